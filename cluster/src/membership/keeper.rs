@@ -15,12 +15,14 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use twin_consensus::peers::Peers;
+use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{LogId, NodeId, Peer, Raft, RaftMetrics, ReplicaId};
 
 use super::overview::answers;
 use super::taking_part::Membership;
 use super::voters::Voters;
+use crate::FIRST_CELL;
 use crate::directory::NodeRow;
 use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
 
@@ -198,7 +200,7 @@ impl Membership {
                 absences = Absences::default();
                 continue;
             }
-            self.lags.look(&raft, self.clock.monotonic());
+            self.lags.look(FIRST_CELL, &raft, self.clock.monotonic());
             let nodes = match self.directory.nodes() {
                 Ok(nodes) if !nodes.is_empty() => nodes,
                 _ => continue,
@@ -218,7 +220,8 @@ impl Membership {
 
     /// Brings the voters of a further cell that this node leads a step nearer to what the registry says. The others keep their votes until a new one
     /// has caught up.
-    pub(crate) async fn keep_voters_of_cell(&self, raft: &Raft, voters: &[ReplicaId]) -> Result<(), Refusal> {
+    pub(crate) async fn keep_voters_of_cell(&self, cell: CellId, raft: &Raft, voters: &[ReplicaId]) -> Result<(), Refusal> {
+        self.lags.look(cell, raft, self.clock.monotonic());
         let nodes = self.directory.nodes()?.into_iter().filter(|(_, row)| voters.contains(&row.replica));
         let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
         // While a node is missing that shall vote, all stay as they are.

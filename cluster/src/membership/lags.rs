@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
+use twin_core::numbers::CellId;
 use twin_storage::consensus::{Raft, ReplicaId};
 
 use crate::limits::{CAUGHT_UP_ENTRIES, CAUGHT_UP_WITHIN};
@@ -15,9 +16,9 @@ pub(super) fn has_caught_up(lag_entries: u64, lag: Option<Duration>) -> bool {
     lag_entries <= CAUGHT_UP_ENTRIES && lag.is_some_and(|lag| lag <= CAUGHT_UP_WITHIN)
 }
 
-/// Up to when each replica has all that was committed, by the monotonic clock.
+/// Up to when each replica has all that its cell committed, by the monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct Lags(Mutex<HashMap<ReplicaId, Lag>>);
+pub(crate) struct Lags(Mutex<HashMap<(CellId, ReplicaId), Lag>>);
 
 /// One replica's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Lag {
 
 impl Lags {
     /// To be called now and then.
-    pub(super) fn look(&self, raft: &Raft, now: Duration) {
+    pub(super) fn look(&self, cell: CellId, raft: &Raft, now: Duration) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let committed = metrics.cluster_committed.as_ref().map_or(0, |log_id| log_id.index);
@@ -52,13 +53,13 @@ impl Lags {
         for (replica, matched) in metrics.replication.iter().flatten() {
             let matched = matched.as_ref().map_or(0, |log_id| log_id.index);
             let unknown = Lag { whole_at: None, awaited: (committed, now) };
-            lags.entry(*replica).or_insert(unknown).look(matched, committed, now);
+            lags.entry((cell, *replica)).or_insert(unknown).look(matched, committed, now);
         }
     }
 
     /// How long ago all was committed that the replica has; `None`: that is not known.
-    pub(super) fn of(&self, replica: ReplicaId, now: Duration) -> Option<Duration> {
-        let whole_at = self.0.lock().get(&replica)?.whole_at?;
+    pub(super) fn of(&self, cell: CellId, replica: ReplicaId, now: Duration) -> Option<Duration> {
+        let whole_at = self.0.lock().get(&(cell, replica))?.whole_at?;
         Some(now.saturating_sub(whole_at))
     }
 }

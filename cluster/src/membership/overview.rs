@@ -194,9 +194,7 @@ impl Membership {
             let lag = match (is_here, leads) {
                 (true, true) => Some(Duration::ZERO),
                 (true, false) => self.route.staleness(),
-                (false, true) if cell == crate::FIRST_CELL => self.lags.of(member.replica, now),
-                // Nobody looks since when a copy of a further cell lacks entries.
-                (false, true) => (lag_entries <= CAUGHT_UP_ENTRIES).then_some(Duration::ZERO),
+                (false, true) => self.lags.of(cell, member.replica, now),
                 (false, false) => None,
             };
             let follows_closely = || answers(&metrics, member.replica) && has_caught_up(lag_entries, lag);

@@ -33,7 +33,7 @@ impl Cluster {
         }
         match self.further_cell(row.cell) {
             Some(part) if part.is_ready() => {
-                self.inner.node.membership.keep_voters_of_cell(&part.raft()?, &row.voters).await
+                self.inner.node.membership.keep_voters_of_cell(row.cell, &part.raft()?, &row.voters).await
             }
             _ => Ok(()),
         }
