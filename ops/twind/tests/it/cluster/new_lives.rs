@@ -72,7 +72,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     let nodes = |three: &Three| three.any().request("GET", "nodes", None).1;
     until("all cells survive a loss", || nodes(&three), is_whole);
     let leads = |three: &Three| {
-        let (_, cells) = three.any().request("GET", "cells", None);
+        let (_, cells) = answer(three.any(), "GET", "cells", None);
         cells["cells"].as_array().unwrap().iter().map(|cell| cell["leader"].clone()).collect::<Vec<_>>()
     };
     let leaders = leads(&three);
@@ -82,11 +82,21 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     copy(&data_dir, &image);
     three.start_again(at);
     until("all cells survive a loss", || nodes(&three), is_whole);
+    // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
+    let name = three.members[at].name.clone();
+    let drain = || three.members[at].process().request("POST", &format!("nodes/{name}/drain"), None);
+    until("it leads no cell", drain, |(status, _)| *status < 300);
+    let copied = |three: &Three, value: i64| {
+        let read = || three.members[at].process().request("GET", "twins/t/desired/v?consistency=stale", None);
+        until("its own copy has the write", read, |(status, copied)| *status == 200 && *copied == value);
+    };
     // Only the further cell knows of these.
     for value in 1..50 {
         put(&three, value);
+        if value >= 47 {
+            copied(&three, value);
+        }
     }
-    until("all cells survive a loss", || nodes(&three), is_whole);
     three.members[at].stop();
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
