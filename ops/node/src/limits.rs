@@ -40,6 +40,9 @@ pub const BACKLOG: i32 = 1_024;
 /// time against three thousand new connections a second from behind the same address over TLS, which takes two of them first, and ten
 /// thousand without.
 pub const STRANGERS_MAX: usize = CONNECTIONS_MAX / 2;
+/// Connections without a token from which on one that takes one of the process's last open files closes another: the disk and the other nodes
+/// need the rest of these.
+pub const STRANGERS_SHORT_OF_FILES_MAX: usize = 64;
 /// Connections that are kept apart from those since they showed a token; more of them are closed as strangers are. With both at their bound
 /// there is room for the next one: one token alone must not lock all others out.
 pub const ACQUAINTED_MAX: usize = CONNECTIONS_MAX / 2 - 64;

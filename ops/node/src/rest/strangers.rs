@@ -4,7 +4,8 @@
 //! [`STRANGERS_MAX`] such connections are kept; past it the newest is let in, and the oldest of the source that has most of them is closed.
 //! They count from when the node first reads of them, however fast others come. So a client that has a token, and shows it at once, is
 //! served; one that takes longer, over TLS and a slow line, is closed only for want of sources that have more. A connection that showed a
-//! token is never closed by this, unless [`ACQUAINTED_MAX`] others have: one that comes then stays a stranger, token or not.
+//! token is never closed by this, unless [`ACQUAINTED_MAX`] others have: one that comes then stays a stranger, token or not. Where the process runs
+//! out of open files, the bound is [`STRANGERS_SHORT_OF_FILES_MAX`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -20,10 +21,11 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio_util::sync::CancellationToken;
+use twin_transports::open_files;
 use twin_transports::source::source;
 
 use super::entered::Entered;
-use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX};
+use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX, STRANGERS_SHORT_OF_FILES_MAX};
 
 /// All of them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -110,6 +112,8 @@ struct Place {
     all: Strangers,
     /// It is not in the table any more: asked with each request, and the table is everybody's.
     is_known: AtomicBool,
+    /// The connection took one of the last files that the process may open.
+    is_short_of_files: bool,
     /// It is sent a backup.
     takes_backup: AtomicBool,
     /// Cancelled once the client has closed its sending side, and most likely all of it.
@@ -127,11 +131,17 @@ impl Strangers {
 
     /// Called with each new connection, before anything is read of it.
     pub(crate) fn enter(&self, stream: TcpStream) -> Entered {
-        Entered::new(stream, self.stranger())
+        let stranger = self.stranger_among(!open_files::may_keep(&stream));
+        Entered::new(stream, stranger)
     }
 
     pub(super) fn stranger(&self) -> Stranger {
+        self.stranger_among(false)
+    }
+
+    fn stranger_among(&self, is_short_of_files: bool) -> Stranger {
         Stranger(Arc::new(Place {
+            is_short_of_files,
             number: AtomicU64::new(0),
             end: Arc::default(),
             all: self.clone(),
@@ -170,7 +180,8 @@ impl Stranger {
         }
         let source = source(peer()?.ip());
         let mut kept = all.0.kept.lock();
-        let is_full = kept.by_age.len() >= STRANGERS_MAX;
+        let strangers_max = if self.0.is_short_of_files { STRANGERS_SHORT_OF_FILES_MAX } else { STRANGERS_MAX };
+        let is_full = kept.by_age.len() >= strangers_max;
         let gone = if is_full { kept.next_to_go().and_then(|number| kept.leave(number)) } else { None };
         number.store(kept.enter(Connection { source, end: end.clone() }), Ordering::Relaxed);
         all.0.open.set(count(kept.by_age.len()));

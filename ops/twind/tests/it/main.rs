@@ -35,6 +35,7 @@ mod keys;
 mod mqtt;
 mod odd_files;
 mod one_uplink;
+mod open_files;
 mod passengers;
 mod process;
 mod refusals;
