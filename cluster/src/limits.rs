@@ -96,6 +96,8 @@ pub const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(60);
 pub const ROUND_HANGS_AFTER: Duration = Duration::from_secs(10);
 /// A leader that has committed nothing for this long, though it was asked to, gives the lead away: as long as a write waits for its outcome.
 pub const STANDSTILL_AFTER: Duration = twin_consensus::limits::COMMIT_DEADLINE;
+/// Interval at which a node that leads and takes no writes says so in its log.
+pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A node gives the lead away for trouble of its own at most once in this time: where all are in trouble, gateways would only connect anew.
 pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
 /// A disk is slow if the log's usual round takes so long on it: a hundred times what flash needs, and several times what a busy hard disk does.

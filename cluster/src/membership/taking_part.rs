@@ -30,6 +30,10 @@ pub(crate) struct Membership {
     pub(super) changing_voters: Mutex<()>,
     pub(super) lags: Lags,
     pub(super) condition: OwnCondition,
+    /// Time for which this node has led the first cell and committed nothing, once that is too long.
+    pub(crate) standstill: parking_lot::Mutex<Option<Duration>>,
+    /// When the log said last that this node leads and takes no writes, by the monotonic clock.
+    pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
     /// The cluster goes on without this node.
     pub(super) given_up: watch::Sender<Option<GivenUp>>,
     pub(super) stop: CancellationToken,
@@ -58,6 +62,8 @@ impl Membership {
             changing_voters,
             lags,
             condition,
+            standstill: parking_lot::Mutex::default(),
+            standstill_logged_at: parking_lot::Mutex::default(),
             given_up,
             stop,
         })

@@ -25,7 +25,7 @@ use super::handing_over::Successor;
 use super::slow_disk::RoundTimes;
 use super::taking_part::Membership;
 use crate::limits::{
-    DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER,
+    DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL,
 };
 
 /// Why this node should not lead.
@@ -133,6 +133,7 @@ impl Membership {
             };
             let leads = leads(&raft);
             let stands_still_for = commits.look(leads, &self.directory, now).await;
+            *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
             let trouble = if disk.is_full(now) {
                 Some(Trouble::NoRoom)
             } else if let Some(elapsed) = hangs {
@@ -156,13 +157,26 @@ impl Membership {
         }
     }
 
+    /// Is it time to say again in the log that this node leads and takes no writes?
+    fn standstill_is_news(&self, now: Duration) -> bool {
+        let mut logged_at = self.standstill_logged_at.lock();
+        let is_news = logged_at.is_none_or(|at| now.saturating_sub(at) >= STANDSTILL_LOG_INTERVAL);
+        if is_news {
+            *logged_at = Some(now);
+        }
+        is_news
+    }
+
     /// Gives the lead of a cell to a node that is better off, if there is one. `left_at`: when that was tried last.
     async fn leave_lead(&self, raft: &Raft, trouble: Trouble, now: Duration, left_at: &mut Option<Duration>) {
         if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
             return;
         }
         if let Err(refusal) = self.successor(raft, trouble.wanted()) {
-            tracing::debug!(%refusal, %trouble, "this node leads on");
+            // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
+            if matches!(trouble, Trouble::Hangs(_) | Trouble::StandsStill(_)) && self.standstill_is_news(now) {
+                tracing::warn!(%refusal, why = %trouble, "this node takes no writes, and leads on");
+            }
             return;
         }
         *left_at = Some(now);

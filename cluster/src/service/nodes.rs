@@ -109,6 +109,12 @@ impl Cluster {
         self.is_ready() || !self.role().is_active() && self.inner.route.reaches_leader(&raft).await
     }
 
+    /// Time for which this node has led and committed nothing, once that is too long; no other node could take over meanwhile. Needs none of the threads
+    /// that commit.
+    pub fn standstill(&self) -> Option<std::time::Duration> {
+        *self.inner.node.membership.standstill.lock()
+    }
+
     /// Would a request have been answered lately, here or by the active node?
     pub fn would_answer(&self) -> bool {
         let has_active = || self.with_role(|role| matches!(role, Role::Standby { active: Some(_) }));

@@ -33,3 +33,20 @@ async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
     three.stop().await;
     own.shutdown_background();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stands_still_and_has_no_successor_says_for_how_long() {
+    let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let wires = Arc::new(Wires::new().unwrap());
+    let theirs = wires.clone();
+    let only = own.spawn(async move { Member::found(&theirs).await }).await.unwrap();
+    assert_eq!(only.cluster.standstill(), None);
+
+    let (release, stuck) = channel::<()>();
+    drop(own.spawn(async move { stuck.recv() }));
+    until("it says so", || only.cluster.standstill().is_some()).await;
+    drop(release);
+    until("it commits again", || only.cluster.standstill().is_none()).await;
+    only.cluster.shutdown().await;
+    own.shutdown_background();
+}

@@ -78,6 +78,10 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
     if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
         return Err(failed);
     }
+    if let Some(time) = rest.cluster.standstill().filter(|_| rest.cluster.is_ready()) {
+        let why = format!("this node is active and has committed nothing for {} s, and no other one has taken over", time.as_secs());
+        return Err(not_ready(&rest.budgets, &why));
+    }
     // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.
     let cluster = rest.cluster.clone();
     let answers = timeout(READY_TIMEOUT, rest.runtime.spawn(async move { cluster.answers().await })).await;
