@@ -7,6 +7,7 @@
 //! The group itself is `twin_consensus`. Each folder has one job, and uses only those above it:
 //!
 //! - `changes`: rows and rules of changes of many twins;
+//! - `nearness`: the rule by which sites go to their nearest cell;
 //! - `directory`: nodes, sites and tokens;
 //! - `events`: who hears of what is committed;
 //! - `grains`: active twins;
@@ -24,6 +25,7 @@ mod gateways;
 mod grains;
 pub mod limits;
 pub mod membership;
+mod nearness;
 pub mod one_cell;
 pub mod recovery;
 mod refusals;
@@ -42,10 +44,12 @@ pub use cell::WillPage;
 pub use changes::{ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
+pub use directory::moves::PlacedBy;
 pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};
 pub use events::{event_ring, event_stream, followers, observers, replay, security};
 pub use gateways::{GatewayStatus, GatewaysSummary, KeyedAnswer, MethodAnswer, NewKey, RSSI_STEPS_DBM};
 pub use membership::{DiskView, GroupView, NodeView};
+pub use service::nearness::{CellDistance, Explanation, PlaceRule, SitesHeld};
 pub use service::{
     AddressConflict, Answer, AnswerRow, Ask, AskError, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState,
     ChangeView, Cluster, ClusterOptions, ClusterStats, DeviceCells, DevicesChanged, ExportPage, ExportPlace,

@@ -252,3 +252,22 @@ pub const SITE_HANGING_SHOWN_MAX: usize = 1000;
 pub const EXPORT_PAGE_SITES_MAX: usize = 64;
 /// Wills of devices that are read at a time.
 pub const WILLS_PAGE: usize = 256;
+
+/// Interval at which the leader of a cell looks for sites to survey or to move. A cell moves one site a look at most: 500 take 17 minutes.
+pub const NEARNESS_LOOK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between the surveys of a site that has found its place. One costs its line 4 KB for each cell.
+pub const SURVEY_INTERVAL: Duration = Duration::from_secs(180);
+/// Longest wait for a gateway's answer to a survey, in which it may wait in vain for every node.
+pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Looks of which the shortest round trip to another voter counts: a busy machine makes some longer.
+pub const VOTER_LOOKS: usize = 15;
+/// Surveys in a row that must find the same cell nearer before a new site goes there. Twice as many settle it in any case.
+pub const NEW_SITE_SURVEYS: u32 = 3;
+/// Margin by which another cell must be nearer to a new site, as a time and in percent. Less is noise.
+pub const NEW_SITE_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
+/// Margin by which another cell must be nearer to any other site, as a time and in percent: a move stops its writes for a moment.
+pub const NEARER_MARGIN: (Duration, u32) = (Duration::from_millis(10), 30);
+/// Time for which every survey must find that margin. Longer than a lead stays away from its zone after a restart.
+pub const NEARER_FOR: Duration = Duration::from_secs(15 * 60);
+/// Time after a move in which a site does not move by itself.
+pub const REST_AFTER_MOVE: Duration = Duration::from_secs(3600);

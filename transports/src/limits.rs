@@ -260,3 +260,6 @@ pub const CONNECTION_ID_BYTES: usize = 12;
 pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// Open files that devices and gateways leave to others: a hundred for the disk and the other nodes, and as many requests.
 pub const OPEN_FILES_KEPT: u64 = 256;
+
+/// Nodes in one survey: the leaders of all cells, with room for clusters to grow.
+pub const SURVEY_NODES_MAX: usize = 64;

@@ -8,6 +8,7 @@ mod console_tokens;
 mod directory;
 mod gates;
 pub(crate) mod moves;
+mod nearer_moves;
 mod nodes;
 mod policies;
 mod roster;

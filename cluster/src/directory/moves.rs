@@ -24,8 +24,20 @@ pub(crate) enum MoveStep {
     Over,
 }
 
+/// The authority by which a site is in its cell.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PlacedBy {
+    /// Nobody has chosen yet: the rule of nearness will, once it has measured.
+    #[default]
+    Default,
+    /// The rule of nearness, which goes on watching.
+    Nearest,
+    /// An operator. The site does not move by itself.
+    Pinned,
+}
+
 record! {
-    /// The latest move of a site, in the registry.
+    /// The latest move of a site, in the registry. Number 0: the site never moved, and the row only says by whom it is placed.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct MoveRow {
         /// Number among all moves of all sites.
@@ -42,13 +54,20 @@ record! {
         pub since: WallTime,
         /// Why it is there, for people.
         pub reason: String,
+        /// Authority by which it is there.
+        pub by: PlacedBy = PlacedBy::Pinned,
     }
 }
 
 impl MoveRow {
     /// Begins a move of a site that is where it is since then.
     pub(crate) fn begin(number: u64, (from, to): (CellId, CellId), since: WallTime, reason: String) -> Self {
-        Self { number, from, to, step: MoveStep::Copying, epoch: 0, since, reason }
+        Self { number, from, to, step: MoveStep::Copying, epoch: 0, since, reason, by: PlacedBy::Pinned }
+    }
+
+    /// The row of a site in this cell that never moved.
+    pub(crate) fn unmoved(cell: CellId) -> Self {
+        Self { by: PlacedBy::Default, ..Self::begin(0, (cell, cell), WallTime::default(), String::new()).over() }
     }
 
     /// Is the site on its way, so that it can neither be deleted nor move elsewhere?

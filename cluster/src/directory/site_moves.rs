@@ -12,7 +12,7 @@ use twin_storage::families::{Family, cluster as cluster_family, site as site_fam
 
 use super::cells::{FIRST_CELL_NAME, in_another_cell};
 use super::directory::{Directory, unreadable};
-use super::moves::{Mark, MarkRow, MoveRow, MoveStep};
+use super::moves::{Mark, MarkRow, MoveRow, MoveStep, PlacedBy};
 use super::rows::{ClusterRow, SiteRow};
 use super::sealed_sites::moves;
 use super::sites::Enrolment;
@@ -162,7 +162,13 @@ impl Directory {
     ///
     /// # Errors
     /// The site is on its way to another cell, or can no longer stay.
-    pub(crate) async fn ask_move(&self, site: &SiteId, to: CellId, reason: String) -> Result<MoveAsked, Refusal> {
+    pub(crate) async fn ask_move(
+        &self,
+        site: &SiteId,
+        to: CellId,
+        reason: String,
+        by: PlacedBy,
+    ) -> Result<MoveAsked, Refusal> {
         if reason.len() > REASON_BYTES_MAX {
             let message = format!("a reason has at most {REASON_BYTES_MAX} bytes, and this one has {}", reason.len());
             return Err(Refusal::Invalid { message });
@@ -179,26 +185,31 @@ impl Directory {
             return Err(Refusal::SiteDeleting { site: site.clone() });
         }
         let since = latest.as_ref().map(|row| row.since).unwrap_or_default();
-        if let Some(row) = latest.filter(MoveRow::is_under_way) {
+        if let Some(row) = latest.clone().filter(MoveRow::is_under_way) {
             if row.step != MoveStep::Cancelling && row.to == to {
-                writing.confirm().await?;
+                if row.by == by {
+                    writing.confirm().await?;
+                } else {
+                    writing.commit(vec![move_change(site, &MoveRow { by, reason, ..row })]).await?;
+                }
                 return Ok(MoveAsked::UnderWay);
             }
             if row.step == MoveStep::Copying && row.from == to {
                 let row = row.cancelled("an operator cancelled the move").unwrap_or(row);
-                writing.commit(vec![move_change(site, &row)]).await?;
+                writing.commit(vec![move_change(site, &MoveRow { by, ..row })]).await?;
                 return Ok(MoveAsked::UnderWay);
             }
             writing.confirm().await?;
             return Err(moves(site));
         }
         if placed.cell == to {
-            writing.confirm().await?;
+            let row = latest.unwrap_or_else(|| MoveRow::unmoved(to));
+            writing.commit(vec![move_change(site, &MoveRow { by, reason, ..row })]).await?;
             return Ok(MoveAsked::Stays);
         }
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
-        let row = MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason);
+        let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
         let own = RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster));
         writing.commit(vec![move_change(site, &row), own]).await?;
         Ok(MoveAsked::UnderWay)
@@ -213,7 +224,7 @@ impl Directory {
         Ok(())
     }
 
-    fn known_move(&self, site: &SiteId) -> Result<(SiteRow, Option<MoveRow>), Refusal> {
+    pub(super) fn known_move(&self, site: &SiteId) -> Result<(SiteRow, Option<MoveRow>), Refusal> {
         let placed = self.placed(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         Ok((placed, self.latest_move(site)?))
     }
@@ -307,6 +318,6 @@ impl Directory {
     }
 }
 
-fn move_change(site: &SiteId, row: &MoveRow) -> RowChange {
+pub(super) fn move_change(site: &SiteId, row: &MoveRow) -> RowChange {
     RowChange::put(Family::Cluster, cluster_family::site_move(site), encode(row))
 }

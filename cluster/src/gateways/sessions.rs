@@ -7,13 +7,14 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use twin_core::clock::Clock;
 use twin_core::command::Held;
-use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::{OutboxId, Version, WallTime};
 use twin_core::op::Op;
 use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
 use twin_transports::frames::session::Heartbeat;
+use twin_transports::frames::survey::Survey;
 use twin_transports::frames::uplink::{HolderAsked, Uplink};
 use twin_transports::link::Way;
 use twin_transports::server::{CallPayloads, Downlink, VerifiedHello};
@@ -229,6 +230,22 @@ impl Sessions {
         session.downlink.ask_holder(asked);
         let status = table.heard.get(gateway).and_then(|heard| heard.status);
         Some(status.and_then(|status| status.health.round_trip_us).unwrap_or(0))
+    }
+
+    /// Gateways that have a link of their own to this node, by site.
+    pub(crate) fn with_own_links(&self) -> HashMap<SiteId, Vec<GatewayName>> {
+        let mut by_site: HashMap<SiteId, Vec<GatewayName>> = HashMap::new();
+        for (gateway, session) in &self.table.read().open {
+            if !matches!(session.hello.way, Way::Via(_)) {
+                by_site.entry(gateway.site.clone()).or_default().push(gateway.name.clone());
+            }
+        }
+        by_site
+    }
+
+    /// Asks a gateway how far some nodes are. `false`: it was not asked.
+    pub(crate) fn survey(&self, gateway: &GatewayId, survey: Survey) -> bool {
+        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.survey(survey))
     }
 
     /// Counts these gateways as if their sessions had just ended: their site came from another cell, and they are on their way here.

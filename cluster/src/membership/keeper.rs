@@ -220,7 +220,12 @@ impl Membership {
 
     /// Brings the voters of a further cell that this node leads a step nearer to what the registry says. The others keep their votes until a new one
     /// has caught up.
-    pub(crate) async fn keep_voters_of_cell(&self, cell: CellId, raft: &Raft, voters: &[ReplicaId]) -> Result<(), Refusal> {
+    pub(crate) async fn keep_voters_of_cell(
+        &self,
+        cell: CellId,
+        raft: &Raft,
+        voters: &[ReplicaId],
+    ) -> Result<(), Refusal> {
         self.lags.look(cell, raft, self.clock.monotonic());
         let nodes = self.directory.nodes()?.into_iter().filter(|(_, row)| voters.contains(&row.replica));
         let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();

@@ -25,7 +25,8 @@ use super::handing_over::Successor;
 use super::slow_disk::RoundTimes;
 use super::taking_part::Membership;
 use crate::limits::{
-    DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL,
+    DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER,
+    STANDSTILL_LOG_INTERVAL,
 };
 
 /// Why this node should not lead.

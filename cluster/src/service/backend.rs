@@ -11,6 +11,7 @@ use twin_core::refusal::Refusal;
 use twin_transports::credit::Load;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
+use twin_transports::frames::survey::SurveyAnswer;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, Release};
 use twin_transports::link::Way;
 use twin_transports::server::{
@@ -283,6 +284,10 @@ impl Backend for Cluster {
 
     fn holder_answered(&self, gateway: &GatewayId, answer: HolderAnswer) {
         self.inner.uplinks.answered(gateway, Some(answer));
+    }
+
+    fn survey_answered(&self, gateway: &GatewayId, answer: SurveyAnswer) {
+        self.take_survey(gateway, &answer);
     }
 
     fn load(&self) -> Load {

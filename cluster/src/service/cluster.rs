@@ -42,6 +42,7 @@ pub(crate) struct Inner {
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
     pub(super) moving_sites: MovingSites,
+    pub(super) nearness: super::nearness::Nearness,
     pub(super) observers: Arc<Observers>,
     pub(crate) counters: Arc<Counters>,
     /// Of its group.

@@ -20,6 +20,7 @@ mod hosts;
 mod listing;
 mod moves;
 mod mqtt_devices;
+pub(crate) mod nearness;
 mod node;
 mod nodes;
 mod old_directory;

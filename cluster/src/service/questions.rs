@@ -14,8 +14,10 @@ use twin_storage::consensus::ReplicaId;
 use super::claims::Freed;
 use super::cluster::{Cluster, Inner};
 use super::moves::Task;
+use super::nearness::NearerMove;
 use crate::FIRST_CELL;
 use crate::directory::ClaimRow;
+use crate::directory::moves::PlacedBy;
 use crate::gateways::GatewayRow;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::routing::Role;
@@ -34,7 +36,11 @@ pub(super) enum Question {
     /// Begin the site in this cell. To the leader of the first cell.
     Place(SiteId, CellId),
     /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
-    Move(SiteId, CellId, String),
+    Move(SiteId, CellId, String, PlacedBy),
+    /// Asks the leader of a cell where gateways reach it, and how far its nearest other voter is.
+    Reach(CellId),
+    /// Asks the leader of the first cell for a move that the rule of nearness wants.
+    MoveNearer(NearerMove),
     /// Something that the leader of this cell does for the move of a site with this number.
     MoveTask(CellId, SiteId, u64, Task),
     /// Asks the leader of the site's cell for the credential that a gateway must prove.
@@ -94,7 +100,9 @@ impl Cluster {
                 None => Err(owner_changed()),
             }),
             Question::Place(site, cell) => encoded(&self.inner.node.registry.place_site(&site, cell).await),
-            Question::Move(site, cell, reason) => encoded(&self.begin_move(&site, cell, reason).await),
+            Question::Move(site, cell, reason, by) => encoded(&self.begin_move(&site, cell, reason, by).await),
+            Question::Reach(cell) => encoded(&self.reach_of(cell)),
+            Question::MoveNearer(wanted) => encoded(&self.grant_nearer_move(wanted).await),
             Question::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_task(&site, number, task).await,
                 None => Err(owner_changed()),

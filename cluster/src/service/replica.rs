@@ -151,6 +151,7 @@ impl Replicated {
             waiting_for_claims: Waiting::default(),
             listing_devices: tokio::sync::Mutex::default(),
             moving_sites: MovingSites::default(),
+            nearness: super::nearness::Nearness::default(),
             observers: hosts.observers.clone(),
             counters,
             commits,

@@ -53,6 +53,8 @@ pub struct PlaceView {
     pub moving: Option<String>,
     /// Why it is there, or why its latest move was cancelled.
     pub reason: Option<String>,
+    /// Authority by which it is there.
+    pub by: crate::PlacedBy,
 }
 
 /// One page of sites, by id.
@@ -227,7 +229,13 @@ impl Cluster {
             MoveStep::Over => None,
         };
         let since = Some(row.since).filter(|since| *since != WallTime::default());
-        Ok(Some(PlaceView { since, moving, reason: Some(row.reason).filter(|reason| !reason.is_empty()), ..place }))
+        Ok(Some(PlaceView {
+            by: row.by,
+            since,
+            moving,
+            reason: Some(row.reason).filter(|reason| !reason.is_empty()),
+            ..place
+        }))
     }
 
     fn gateway_view(&self, site: &SiteId, name: GatewayName, row: &GatewayRow) -> GatewayView {

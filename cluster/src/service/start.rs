@@ -243,6 +243,7 @@ impl Cluster {
         let Node { tasks, stop, .. } = &*self.inner.node;
         tasks.spawn(self.clone().finish_what_was_begun());
         tasks.spawn(self.clone().go_on_with_changes());
+        tasks.spawn(self.clone().keep_sites_near());
         tasks.spawn(self.inner.route.clone().keep_copy_age(raft, stop.clone()));
     }
 }

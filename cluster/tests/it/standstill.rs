@@ -5,7 +5,7 @@ use std::sync::mpsc::channel;
 
 use twin_wires::Wires;
 
-use super::nodes::{Member, Three};
+use super::nodes::{Member, Three, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {

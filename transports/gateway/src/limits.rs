@@ -285,3 +285,8 @@ pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
 /// Most of these notes: a kilobyte.
 pub const AGE_NOTES_MAX: usize = 64;
+
+/// Round trips that are timed to each node of a survey. The shortest counts: the others waited in some queue.
+pub const PROBES: usize = 3;
+/// Longest wait for one of them: twice the round trip by a geostationary satellite.
+pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -14,10 +14,11 @@ use crate::frames::incoming::{self, IncomingBatch, STATE_BATCH_KIND};
 use crate::frames::link::{Ping, Pong};
 use crate::frames::readings::{self, GET_KIND, Get, VIEWS_KIND, Views};
 use crate::frames::session::{Challenge, Credit, Heartbeat, Hello, Notice, Open, Proof, Refused, Welcome};
+use crate::frames::survey::{Survey, SurveyAnswer};
 use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, NeighbourAnswer, NeighbourAsked, Release, Uplink};
 use crate::limits::{
     ATTACH_ITEMS_MAX, BATCH_MESSAGES_MAX, DATAGRAM_BYTES_MAX, DESIRED_ITEMS_MAX, FRAME_DEPTH_MAX, FRAME_HEADER_BYTES,
-    NEIGHBOURS_MAX, READ_TWINS_MAX,
+    NEIGHBOURS_MAX, READ_TWINS_MAX, SURVEY_NODES_MAX,
 };
 
 macro_rules! frames {
@@ -92,6 +93,8 @@ frames! {
     44 => NeighbourAsked,
     45 => NeighbourAnswer,
     46 => Release,
+    47 => Survey,
+    48 => SurveyAnswer,
 }
 
 impl Frame {
@@ -117,6 +120,10 @@ impl Frame {
             Self::Uplink(Uplink { neighbours, .. })
             | Self::NeighbourAnswer(NeighbourAnswer { uplink: Uplink { neighbours, .. }, .. }) => {
                 ("neighbours", neighbours.len(), NEIGHBOURS_MAX)
+            }
+            Self::Survey(Survey { nodes, .. }) => ("nodes", nodes.len(), SURVEY_NODES_MAX),
+            Self::SurveyAnswer(SurveyAnswer { round_trips_us, .. }) => {
+                ("round trips", round_trips_us.len(), SURVEY_NODES_MAX)
             }
             Self::BatchAck(BatchAck { refused, .. }) => ("refusals", refused.len(), BATCH_MESSAGES_MAX),
             _ => return Ok(()),

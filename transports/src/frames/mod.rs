@@ -26,4 +26,5 @@ pub mod link;
 pub mod readings;
 mod record;
 pub mod session;
+pub mod survey;
 pub mod uplink;

@@ -16,6 +16,7 @@ use crate::auth::GatewayKey;
 use crate::credit::Load;
 use crate::frames::device::Call;
 use crate::frames::session::Heartbeat;
+use crate::frames::survey::{Survey, SurveyAnswer};
 use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, Release, Uplink};
 use crate::link::Way;
 
@@ -184,6 +185,11 @@ pub trait Backend: Send + Sync + 'static {
         let _ = (gateway, answer);
     }
 
+    /// Takes a gateway's answer to [`Downlink::survey`].
+    fn survey_answered(&self, gateway: &GatewayId, answer: SurveyAnswer) {
+        let _ = (gateway, answer);
+    }
+
     /// A heartbeat arrived.
     fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat);
 }
@@ -256,6 +262,12 @@ pub trait Downlink: Send + Sync {
     /// Asks the gateway whether it still holds its store's uplink.
     fn ask_holder(&self, asked: HolderAsked) {
         let _ = asked;
+    }
+
+    /// Asks the gateway how far some nodes are. `false`: it was not asked, as the session is busy or none of a gateway.
+    fn survey(&self, survey: Survey) -> bool {
+        let _ = survey;
+        false
     }
 
     /// Ends the session with this code and message for the gateway.

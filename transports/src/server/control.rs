@@ -61,6 +61,7 @@ impl<B: Backend> Session<B> {
             Frame::Claim(claim) => self.backend.uplink_claimed(&self.gateway, claim),
             Frame::Release(release) => self.backend.uplink_released(&self.gateway, release),
             Frame::HolderAnswer(answer) => self.backend.holder_answered(&self.gateway, answer),
+            Frame::SurveyAnswer(answer) => self.backend.survey_answered(&self.gateway, answer),
             other => {
                 let message =
                     format!("a {} does not belong on the control stream of an open session", other.kind_name());

@@ -35,6 +35,7 @@ use super::uplink_news::UplinkNews;
 use super::weight;
 use crate::frames::device::Call;
 use crate::frames::session::Notice;
+use crate::frames::survey::Survey;
 use crate::frames::uplink::{HolderAsked, Uplink};
 use crate::limits::{
     CALLS_QUEUED_MAX, DELIVERED_INTERVAL, DESIRED_IN_FLIGHT_MAX, FETCH_RETRY_INTERVAL, SESSION_TWINS_MAX,
@@ -233,6 +234,10 @@ impl Downlink for SessionDownlink {
 
     fn ask_holder(&self, asked: HolderAsked) {
         self.uplink_news.ask(asked);
+    }
+
+    fn survey(&self, survey: Survey) -> bool {
+        self.calls.clone().try_acquire_owned().is_ok_and(|permit| self.out.send(survey, permit))
     }
 
     fn close(&self, code: &'static str, message: &str) {

@@ -88,8 +88,13 @@ impl Wires {
 
     /// A wire to the node whose own socket is at `node`: gives the address at which the others reach it.
     pub fn to(&self, node: SocketAddr) -> io::Result<SocketAddr> {
+        self.between((Ipv4Addr::LOCALHOST, 0).into(), node)
+    }
+
+    /// A wire from the address `front` to the node whose own socket is at `node`: gives `front`, with the port that it got.
+    pub fn between(&self, front: SocketAddr, node: SocketAddr) -> io::Result<SocketAddr> {
         let Some(runtime) = &self.runtime.0 else { return Err(io::ErrorKind::NotConnected.into()) };
-        let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let socket = std::net::UdpSocket::bind(front)?;
         socket.set_nonblocking(true)?;
         let addr = socket.local_addr()?;
         let _runtime = runtime.enter();

@@ -197,6 +197,13 @@ impl Peers {
         self.inner.heard_at.lock().iter().map(|(replica, at)| (*replica, at.elapsed())).collect()
     }
 
+    /// Usual round trip to another node, as QUIC measures it under Raft's messages; `None`: there is no connection.
+    pub fn round_trip(&self, to: ReplicaId) -> Option<Duration> {
+        let slot = Arc::clone(self.inner.links.lock().get(&(to, Carries::Nodes))?);
+        let connection = slot.try_lock().ok()?;
+        connection.as_ref().filter(|connection| connection.close_reason().is_none()).map(Connection::rtt)
+    }
+
     pub(super) fn heard(&self, replica: ReplicaId) {
         self.inner.heard_at.lock().insert(replica, Instant::now());
     }

@@ -13,7 +13,7 @@ use twin_core::refusal::Refusal;
 
 use super::{Task, TaskDone};
 use crate::FIRST_CELL;
-use crate::directory::moves::{MoveRow, MoveStep};
+use crate::directory::moves::{MoveRow, MoveStep, PlacedBy};
 use crate::directory::{ClaimRow, MoveAsked};
 use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
 use crate::service::cluster::Cluster;
@@ -44,12 +44,17 @@ pub enum MovePoint {
 impl Cluster {
     /// Has a site of this cell move to another one, or stay, through whichever node leads the first one. It goes on whether anybody waits or not.
     pub async fn move_site(&self, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
+        self.move_site_by(PlacedBy::Pinned, site, to, reason).await
+    }
+
+    /// Moves a site as [`Self::move_site`] does, which pins it. With [`PlacedBy::Default`] the rule of nearness judges it there as a new one.
+    pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
         if to != self.inner.id {
             self.check_mqtt_devices(site)?;
         }
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
-            Some(first) => first.begin_move(site, to, reason).await,
-            None => self.ask_leader(FIRST_CELL, &Question::Move(site.clone(), to, reason)).await,
+            Some(first) => first.begin_move(site, to, reason, by).await,
+            None => self.ask_leader(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await,
         }
     }
 
@@ -59,9 +64,10 @@ impl Cluster {
         site: &SiteId,
         to: CellId,
         reason: String,
+        by: PlacedBy,
     ) -> Result<(), Refusal> {
         let lead = self.inner.directory.lead()?;
-        match self.inner.directory.ask_move(site, to, reason).await? {
+        match self.inner.directory.ask_move(site, to, reason, by).await? {
             MoveAsked::UnderWay => self.drive(&lead, site),
             MoveAsked::Stays => {}
         }
@@ -69,7 +75,7 @@ impl Cluster {
     }
 
     /// Refuses a site whose devices speak MQTT to the node: what lets them in, and keeps some of them out, stays in the cell.
-    pub(super) fn check_mqtt_devices(&self, site: &SiteId) -> Result<(), Refusal> {
+    pub(in crate::service) fn check_mqtt_devices(&self, site: &SiteId) -> Result<(), Refusal> {
         let product_key = self.inner.node.registry.cluster()?.product_key;
         if self.inner.gateways.of_site(site)?.iter().any(|(_, row)| row.product_key != product_key) {
             let message = format!("site {site} has MQTT devices, and such sites stay in their cell");
@@ -105,7 +111,7 @@ impl Cluster {
     }
 
     /// Has a task drive the move of a site, if none does under this lead.
-    fn drive(&self, lead: &Lead, site: &SiteId) {
+    pub(in crate::service) fn drive(&self, lead: &Lead, site: &SiteId) {
         let before = self.inner.node.moves.driven.lock().insert(site.clone(), lead.epoch);
         if before == Some(lead.epoch) {
             return;

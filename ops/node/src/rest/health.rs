@@ -79,7 +79,10 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
         return Err(failed);
     }
     if let Some(time) = rest.cluster.standstill().filter(|_| rest.cluster.is_ready()) {
-        let why = format!("this node is active and has committed nothing for {} s, and no other one has taken over", time.as_secs());
+        let why = format!(
+            "this node is active and has committed nothing for {} s, and no other one has taken over",
+            time.as_secs()
+        );
         return Err(not_ready(&rest.budgets, &why));
     }
     // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.

@@ -64,6 +64,7 @@ mod segments;
 mod server;
 mod site_bodies;
 mod site_list;
+mod site_place;
 mod site_summary;
 mod sites;
 mod stale;

@@ -36,6 +36,7 @@ use super::{
     paths(
         twins::list, twins::get, twins::put, twins::patch, twins::delete, questions::query, batch::update, batch::get, batch::import,
         exports::get, sections::get, sections::put, sections::patch, sections::delete, delta::get, alarms::get, methods::call, events::all,
+        super::site_place::explain,
         events::of_twin, site_list::list, site_summary::get, sites::delete, sites::get, sites::put, gateways::delete, gateways::end_old_key,
         gateways::post, gateways::rotate, devices::list, devices::post, mqtt_devices::post, device_keys::rotate, aws_things::post,
         aws_things::revoke, cells::list, cells::post, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,

@@ -167,6 +167,7 @@ pub(crate) fn api() -> Vec<Endpoint> {
             .on(Method::PUT, web::to(sites::put))
             .on(Method::DELETE, web::to(sites::delete))
             .with_copy(),
+        Endpoint::at("/sites/{id}/place").on(Method::GET, web::to(super::site_place::explain)),
         Endpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
         Endpoint::at("/sites/{id}/gateways/{name}").on(Method::DELETE, web::to(gateways::delete)),
         Endpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),

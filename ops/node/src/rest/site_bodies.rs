@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use twin_cluster::{
-    ConflictPolicy, Enrolment, GatewayStatus, GatewayView, PlaceView, SiteView, UplinkLack, UplinkView,
+    ConflictPolicy, Enrolment, GatewayStatus, GatewayView, PlaceView, PlacedBy, SiteView, UplinkLack, UplinkView,
 };
 use twin_transports::link::Way;
 use utoipa::ToSchema;
@@ -74,6 +74,8 @@ pub(crate) struct PlacePutBody {
     /// Why the site is to be there, for people.
     #[schema(max_length = 256)]
     reason: Option<String>,
+    /// Leaves the site to the rule of nearness, from `cell` or from where it is. Without it a site stays in the cell that was named.
+    auto: Option<bool>,
 }
 
 /// Where a site is.
@@ -91,11 +93,19 @@ pub(crate) struct PlaceBody {
     moving: Option<String>,
     /// Why it was moved there; or `stayed: ` and why its latest move was cancelled.
     reason: Option<String>,
+    /// `default`: nobody has chosen its cell yet; `nearest`: the rule of nearness has; `pinned`: an operator has, and it stays there.
+    #[schema(example = "nearest")]
+    why: &'static str,
 }
 
 impl From<PlaceView> for PlaceBody {
-    fn from(PlaceView { cell, node, since, moving, reason }: PlaceView) -> Self {
-        Self { cell, node, since: since.and_then(time), moving, reason }
+    fn from(PlaceView { cell, node, since, moving, reason, by }: PlaceView) -> Self {
+        let why = match by {
+            PlacedBy::Default => "default",
+            PlacedBy::Nearest => "nearest",
+            PlacedBy::Pinned => "pinned",
+        };
+        Self { cell, node, since: since.and_then(time), moving, reason, why }
     }
 }
 

@@ -5,7 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::{ConflictPolicy, Enrolment, FIRST_CELL, Removal, SiteChange, SiteMade, SiteView};
+use twin_cluster::{ConflictPolicy, Enrolment, FIRST_CELL, Removal, SiteChange, SiteMade};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -23,6 +23,7 @@ use super::problem::Problem;
 use super::query::Query;
 use super::segments::site_id;
 use super::site_bodies::{PutBody, SiteBody};
+use super::site_place::{place, put_in_place};
 use super::stale::{CONSISTENCY, NodeCopy};
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
 
@@ -81,11 +82,12 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
         asked.push(format!("one uplink {one_uplink:?}, proxy {pinned:?}"));
     }
     asked.extend(title.iter().map(|title| format!("title {title}")));
-    asked.extend(place.iter().map(|place| format!("cell {}", place.cell)));
+    asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
     let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
     let once = keyed(&request, "site 1", &asked)?;
     audit_detail(&request, asked_in_words(&given));
-    let asked_cell = place.as_ref().map(|place| cell_named(&rest, &place.cell)).transpose()?;
+    let asked_cell =
+        place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
     is_placed(&rest, &id, asked_cell).await?;
     // While a site is on its way it takes no change but this one.
     let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
@@ -97,49 +99,16 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
     };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut site = rest.cluster.site(&id).await?;
-    if let (Some(place), Some(cell), false) = (place, asked_cell, created) {
-        begin_move(&rest, &mut site, cell, place).await?;
+    if let Some(place) = place {
+        // A repeat of the request that made the site does not move it back.
+        let cell = asked_cell.filter(|_| !created);
+        put_in_place(&rest, &mut site, cell, place).await?;
     }
     let mut response = json(status, &SiteBody::from(site))?;
     if once.is_some() {
         tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
     }
     Ok(response)
-}
-
-/// Where a site is to be.
-struct PlaceAsked {
-    /// The name of a cell.
-    cell: String,
-    reason: String,
-}
-
-fn place(given: Option<&Value>) -> Result<Option<PlaceAsked>, Problem> {
-    let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
-    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason"], "a place")?;
-    let text = |member: &str, what: &str| match given.get(member) {
-        None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/place/{member}"), format!("a place has {what}"))),
-    };
-    let (cell, reason) = (text("cell", "the name of a cell")?, text("reason", "a reason in words")?);
-    match (cell, reason) {
-        (Some(cell), reason) => Ok(Some(PlaceAsked { cell, reason: reason.unwrap_or_default() })),
-        (None, Some(_)) => Err(Problem::rule("no-cell", "/place/cell", "a reason goes with the cell that it is for")),
-        (None, None) => Ok(None),
-    }
-}
-
-/// Begins to move a site that is in another cell than asked for, or has it stay in this one.
-async fn begin_move(rest: &Rest, site: &mut SiteView, cell: CellId, asked: PlaceAsked) -> Result<(), Problem> {
-    let Some(place) = &mut site.place else { return Ok(()) };
-    if cell == rest.cluster.id() && place.moving.is_none() {
-        return Ok(());
-    }
-    rest.cluster.move_site(&site.id, cell, asked.reason.clone()).await?;
-    place.moving = Some(asked.cell);
-    place.reason = Some(asked.reason).filter(|reason| !reason.is_empty());
-    Ok(())
 }
 
 /// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
@@ -190,13 +159,16 @@ fn asked_in_words(given: &Members) -> String {
         ("proxy", uplink("proxy")),
         ("cell", given.get("place").and_then(Value::as_object).and_then(|place| place.get("cell"))),
     ];
-    let asked = asked
+    let mut asked = asked
         .into_iter()
         .filter_map(|(called, value)| match value? {
             Value::Null => Some(format!("{called} any")).filter(|_| called == "proxy"),
             value => Some(format!("{called} {}", value.as_str()?)),
         })
         .collect::<Vec<_>>();
+    let is_auto =
+        given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
+    asked.extend(is_auto.then(|| "left to the rule of nearness".to_owned()));
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }
 

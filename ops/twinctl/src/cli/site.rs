@@ -40,6 +40,11 @@ pub(crate) enum Site {
     },
     /// Move a site to another cell, with its twins and gateways.
     Move(MoveArgs),
+    /// Say why a site is in its cell: its distance to each cell, and the rule that decides.
+    Explain {
+        /// The site.
+        id: String,
+    },
     /// The ids that may be attached where the site's enrolment is list.
     Devices {
         /// The site.
@@ -65,12 +70,15 @@ pub(crate) enum Site {
 #[derive(Debug, Args)]
 pub(crate) struct MoveArgs {
     /// The site.
-    #[arg(required_unless_present = "all_from", requires = "cell")]
+    #[arg(required_unless_present = "all_from")]
     pub(crate) id: Option<String>,
-    /// The cell to which it goes: `twinctl cell ls` lists them.
+    /// The cell to which it goes, and in which it stays: `twinctl cell ls` lists them.
     #[arg(long, value_name = "CELL")]
     pub(crate) cell: Option<String>,
-    /// Move all sites out of this cell, one after the other: without --cell each to the one with the fewest.
+    /// Leave it to the rule, which moves it to the nearest cell.
+    #[arg(long)]
+    pub(crate) auto: bool,
+    /// Move all sites out of this cell, one after the other: without --cell each to the one with the fewest, and on by the rule.
     #[arg(long, value_name = "CELL", conflicts_with = "id")]
     pub(crate) all_from: Option<String>,
     /// Why, for people.

@@ -20,6 +20,7 @@ mod node;
 mod query;
 mod removal;
 mod site;
+mod site_explain;
 mod site_list;
 mod site_move;
 mod token;

@@ -201,6 +201,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{created}"))
         }
+        Site::Explain { id } => super::site_explain::run(client, output, &id),
         Site::Move(args) => site_move::run(client, output, &args),
         Site::Devices { id, add, remove } => devices(client, output, &id, add.as_deref(), remove.as_deref()),
     }

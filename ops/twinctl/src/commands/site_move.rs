@@ -64,28 +64,37 @@ const FIRST: &str = "first";
 /// The site where twins are made that name none. It does not move.
 const DEFAULT_SITE: &str = "default";
 
+/// An operator's word on a move, beside its cell.
+#[derive(Clone, Copy)]
+struct Wish<'a> {
+    reason: Option<&'a str>,
+    /// The site is left to the rule of nearness.
+    auto: bool,
+}
+
 /// Carries out `twinctl site move ...`.
 pub(super) fn run(client: &Client, output: Output, args: &MoveArgs) -> Result<(), Failure> {
-    let reason = args.reason.as_deref();
+    let wish = Wish { reason: args.reason.as_deref(), auto: args.auto || args.cell.is_none() };
     match (&args.id, &args.cell, &args.all_from) {
-        (Some(id), Some(cell), _) => move_site(client, output, id, cell, reason),
-        (_, cell, Some(from)) => empty(client, output, from, cell.as_deref(), reason),
-        _ => Err(Failure::Usage("name a site and a --cell, or a cell with --all-from".to_owned())),
+        (Some(id), Some(cell), _) => move_site(client, output, id, Some(cell), wish),
+        (Some(id), None, _) if args.auto => move_site(client, output, id, None, wish),
+        (_, cell, Some(from)) => empty(client, output, from, cell.as_deref(), wish),
+        _ => Err(Failure::Usage("name a site and a --cell or --auto, or a cell with --all-from".to_owned())),
     }
 }
 
 /// Moves a site and waits until that is over, which it is sooner or later whether anybody waits or not.
-fn move_site(client: &Client, output: Output, id: &str, cell: &str, reason: Option<&str>) -> Result<(), Failure> {
+fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish: Wish<'_>) -> Result<(), Failure> {
     let path = ApiPath::new("sites").segment(id)?;
     // A PUT would make it.
-    let mut answer = client.get(path.clone())?;
-    let before: SiteView = answer.read()?;
+    let before: SiteView = client.get(path.clone())?.read()?;
     let Some(before) = before.place else {
         return Err(Failure::Usage(format!("there is one cell only, so that site {} stays there", printable(id))));
     };
+    let cell = cell.or(before.moving.as_deref()).unwrap_or(&before.cell);
+    let place = json!({ "place": { "cell": cell, "reason": wish.reason, "auto": wish.auto } });
+    let mut answer = client.ask(Ask::new(Method::PUT, path.clone()).json(place.to_string()))?;
     if before.cell != cell || before.moving.is_some() {
-        let put = Ask::new(Method::PUT, path.clone());
-        client.ask(put.json(json!({ "place": { "cell": cell, "reason": reason } }).to_string()))?;
         eprintln!(
             "site {} is on its way to cell {}; this goes on also if you stop waiting",
             printable(id),
@@ -95,7 +104,8 @@ fn move_site(client: &Client, output: Output, id: &str, cell: &str, reason: Opti
     }
     let site: SiteView = answer.read()?;
     let Some(place) = site.place else { return Err(answer.not_understood("it has no place".to_owned())) };
-    if place.cell != cell {
+    // The rule may have taken it on already.
+    if place.cell != cell && !(wish.auto && place.cell != before.cell) {
         let why = place.reason.as_deref().map_or_else(|| "somebody else moved it".to_owned(), printable);
         return Err(Failure::Stayed { site: printable(id), cell: printable(&place.cell), why });
     }
@@ -104,7 +114,8 @@ fn move_site(client: &Client, output: Output, id: &str, cell: &str, reason: Opti
     }
     let node = place.node.as_deref().map_or_else(|| "no node now".to_owned(), printable);
     let is_there = if before.cell == cell { "stays" } else { "is now" };
-    output::line(&format!("site {}: {is_there} in cell {}, led by {node}", printable(id), printable(cell)))
+    let then = if wish.auto { "; it goes to the nearest cell by itself" } else { "" };
+    output::line(&format!("site {}: {is_there} in cell {}, led by {node}{then}", printable(id), printable(&place.cell)))
 }
 
 /// The site as it is once it is on its way no more.
@@ -126,7 +137,7 @@ fn moved(client: &Client, path: &ApiPath) -> Result<Answer, Failure> {
 }
 
 /// Moves all sites out of a cell, one after the other.
-fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, reason: Option<&str>) -> Result<(), Failure> {
+fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, wish: Wish<'_>) -> Result<(), Failure> {
     let Cells { cells } = client.get(ApiPath::new("cells"))?.read()?;
     if cells.iter().all(|cell| cell.name != from) {
         return Err(Failure::Usage(format!("there is no cell {}; `twinctl cell ls` lists them", printable(from))));
@@ -143,7 +154,7 @@ fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, reason: 
         let Some(cell) = to.map(str::to_owned).or(fewest) else {
             return Err(Failure::Usage("there is one cell only".to_owned()));
         };
-        move_site(client, output, &id, &cell, reason)?;
+        move_site(client, output, &id, Some(&cell), wish)?;
         *others.entry(cell).or_default() += 1;
         moved += 1;
     }

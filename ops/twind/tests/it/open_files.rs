@@ -14,7 +14,10 @@ fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new("sh");
     command.args(["-c", r#"ulimit -n 512 && exec "$@""#, "sh", env!("CARGO_BIN_EXE_twind"), "serve"]);
-    command.args(["--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--data-dir"]).arg(dir.path()).stderr(Stdio::null());
+    command
+        .args(["--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--data-dir"])
+        .arg(dir.path())
+        .stderr(Stdio::null());
     let node = Twind::run(command, dir.path());
     // Each is answered and stays connected, without ever showing a token.
     let stays = |number| {

@@ -7,16 +7,18 @@ use twin_transports::link::SendStream;
 
 use crate::session::due::Due;
 use crate::session::end::End;
+use crate::session::survey::Surveys;
 use crate::shared::Shared;
 
 /// Sends what there is, then waits for more, or until something's time has come.
-pub(crate) async fn control(shared: &Shared, mut writer: FrameWriter<SendStream>, due: &Due) -> End {
+pub(crate) async fn control(shared: &Shared, mut writer: FrameWriter<SendStream>, due: &Due, surveys: &Surveys) -> End {
     loop {
         let (mut frames, next, now) = shared.with(|core, now| {
             let next = core.tick(now);
             (core.take_control(now), next, now)
         });
         frames.extend(shared.lan.iter().flat_map(|lan| lan.take_outgoing()));
+        frames.extend(surveys.take_answer().map(Frame::from));
         if !frames.is_empty() {
             for frame in &frames {
                 if let Err(error) = put(&mut writer, frame) {

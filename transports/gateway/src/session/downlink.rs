@@ -14,10 +14,16 @@ use crate::lan::answer_node;
 use crate::method::{Handler, MethodAnswer, MethodCall};
 use crate::session::due::Due;
 use crate::session::end::End;
+use crate::session::survey::Surveys;
 use crate::shared::Shared;
 
 /// Gives each frame to the core; runs the handlers of calls.
-pub(crate) async fn downlink(shared: &Arc<Shared>, mut reader: FrameReader<RecvStream>, due: &Due) -> End {
+pub(crate) async fn downlink(
+    shared: &Arc<Shared>,
+    mut reader: FrameReader<RecvStream>,
+    due: &Due,
+    surveys: &Surveys,
+) -> End {
     loop {
         match reader.next().await {
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
@@ -35,6 +41,7 @@ pub(crate) async fn downlink(shared: &Arc<Shared>, mut reader: FrameReader<RecvS
                     answer_node(shared, lan, asked);
                 }
             }
+            Ok(Some(Frame::Survey(survey))) => surveys.ask(survey),
             Ok(Some(Frame::Call(call))) => {
                 if let CallStep::Run(call) = shared.with(|core, _| core.call(call)) {
                     run(shared, call);

@@ -8,6 +8,8 @@
 //!
 //! Which node is the active one is found by asking all of them ([`search`]): [`names`] says where they are, [`known_nodes`] who there is besides those of the options, [`order`] who is asked first,
 //! [`reached`] asks one, by the way that [`ways`] knows to be open, and [`answers`] says what came of it if none serves.
+//!
+//! [`survey`] tells the node how far other nodes are, as [`probe`] measures it.
 
 mod answers;
 pub(crate) mod connect;
@@ -25,11 +27,13 @@ mod open;
 mod order;
 mod parting;
 mod pause;
+mod probe;
 pub(crate) mod reached;
 mod readings;
 mod renewal;
 mod replacement;
 mod retry;
 mod search;
+mod survey;
 mod uplink;
 mod ways;

@@ -20,6 +20,7 @@ use crate::session::parting::part;
 use crate::session::reached::Reached;
 use crate::session::readings::readings;
 use crate::session::replacement::replacement;
+use crate::session::survey::Surveys;
 use crate::session::uplink::uplink;
 use crate::shared::Shared;
 
@@ -73,7 +74,7 @@ pub(crate) async fn run_session<F: Future<Output = Reached>>(
     let _disconnect = Disconnect(shared);
     shared.readings.lock().connected();
     shared.readings_wake.notify_one();
-    let due = Due::default();
+    let (due, surveys) = (Due::default(), Surveys::default());
     let other = async {
         tokio::select! {
             reached = replacement(shared, link, &due, reach) => reached,
@@ -83,12 +84,13 @@ pub(crate) async fn run_session<F: Future<Output = Reached>>(
     let end = tokio::select! {
         biased;
         end = goodbye(shared, link) => end,
-        end = downlink(shared, reader, &due) => end,
+        end = downlink(shared, reader, &due, &surveys) => end,
         end = uplink(shared, link, Class::Alarm, &due) => end,
         end = uplink(shared, link, Class::State, &due) => end,
         end = uplink(shared, link, Class::Event, &due) => end,
         end = readings(shared, link, &due) => end,
-        end = control(shared, writer, &due) => end,
+        end = control(shared, writer, &due, &surveys) => end,
+        end = surveys.run(shared, link) => end,
         end = heartbeats(shared, link, welcome.heartbeat_ms, &due) => end,
         reached = other => {
             part(shared, link, None);

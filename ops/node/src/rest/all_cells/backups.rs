@@ -71,6 +71,7 @@ pub(crate) async fn back_up_all_cells(
         let detail = "a site is on its way to another cell, and could be missing in a backup".to_owned();
         Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
     };
+    let sites_held = rest.cluster.hold_sites();
     let placement = rest.cluster.proven_placement().await?.ok_or_else(moving)?;
     let estimated = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
     let (data, checking) = (rest.clone(), Checking::new(rest.cluster.lineage(), keys)?);
@@ -86,6 +87,7 @@ pub(crate) async fn back_up_all_cells(
     let (parts, coming) = mpsc::channel(1);
     let making = Making {
         placement,
+        _sites_held: sites_held,
         writer,
         checking,
         into_one: IntoOneCell::new(rest.cluster.clone()),
@@ -133,6 +135,7 @@ async fn pass_on(cell: CellId, mut answer: CellAnswer, parts: &Sender<Part>) {
 struct Making {
     /// Number of moves of sites before any cell was asked.
     placement: u64,
+    _sites_held: twin_cluster::SitesHeld,
     writer: Writer,
     checking: Checking,
     into_one: IntoOneCell,

@@ -11,6 +11,7 @@ mod many_gateways;
 mod members;
 mod moved_lead;
 mod moved_site;
+mod nearest_cell;
 mod new_lives;
 mod old_data;
 mod refused;

@@ -202,14 +202,19 @@ impl Three {
 
     /// The same, with the first node's data directory here.
     pub fn start_on(first: Option<PathBuf>) -> Self {
+        Self::start_with(first, &[])
+    }
+
+    /// Starts three voters, each with these options too.
+    pub fn start_with(first: Option<PathBuf>, options: &[&str]) -> Self {
         let (folder, wires) = (tempfile::tempdir().unwrap(), Wires::new().unwrap());
         let first = first.unwrap_or_else(|| folder.path().join("n1"));
-        let founder = Member::start("n1", first, &wires, "", &[]);
+        let founder = Member::start("n1", first, &wires, "", options);
         let token = founder.process().token.clone();
         let mut three = Self { folder, wires, token, members: vec![founder] };
         for name in ["n2", "n3"] {
             let (at, file) = three.invitation(name);
-            let more = ["--join", &at, "--join-token-file", &file];
+            let more = [&["--join", &at, "--join-token-file", &file], options].concat();
             let member = Member::start(name, three.folder.path().join(name), &three.wires, &three.token, &more);
             three.members.push(member);
         }

@@ -1,0 +1,57 @@
+//! The registry's side of moves that the rule of nearness asks for.
+
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family};
+
+use super::directory::Directory;
+use super::moves::{MoveRow, PlacedBy};
+use super::rows::ClusterRow;
+use super::site_moves::move_change;
+use crate::refusals::newest;
+use crate::rows::encode;
+
+impl Directory {
+    /// Begins to move a site `from` its cell `to` a nearer one; where both are the same, notes that it has found its place. `seen` is the site's row
+    /// of moves by which the rule decided. `false`: nothing was changed, as the row is another one by now, or one of the cells is busy with a move.
+    ///
+    /// **Invariant:** the rule never overrules an operator. His word changes the row, and is looked for with the right to write.
+    pub(crate) async fn ask_nearer_move(
+        &self,
+        site: &SiteId,
+        seen: Option<&MoveRow>,
+        (from, to): (CellId, CellId),
+        reason: String,
+    ) -> Result<bool, Refusal> {
+        let writing = self.writing().await?;
+        let (placed, latest) = newest(&writing, self.known_move(site)).await?;
+        let is_free = |row: &MoveRow| row.by != PlacedBy::Pinned && !row.is_under_way();
+        let is_as_seen = placed.cell == from && !placed.deleting && latest.as_ref() == seen && seen.is_none_or(is_free);
+        if !is_as_seen || from != to && !self.are_ready_for_move([from, to])? {
+            return writing.confirm().await.map(|()| false);
+        }
+        let (latest, by) = (latest.unwrap_or_else(|| MoveRow::unmoved(from)), PlacedBy::Nearest);
+        let rows = if from == to {
+            vec![move_change(site, &MoveRow { by, ..latest })]
+        } else {
+            let cluster = self.cluster()?;
+            let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
+            let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (from, to), latest.since, reason) };
+            vec![move_change(site, &row), RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster))]
+        };
+        writing.commit(rows).await.map(|()| true)
+    }
+
+    /// Do both cells exist, with no site on its way to or from either?
+    fn are_ready_for_move(&self, cells: [CellId; 2]) -> Result<bool, Refusal> {
+        for site in self.moves_under_way()? {
+            if self.latest_move(&site)?.is_some_and(|row| cells.contains(&row.from) || cells.contains(&row.to)) {
+                return Ok(false);
+            }
+        }
+        let known = self.cells()?;
+        Ok(cells.iter().all(|cell| known.iter().any(|row| row.cell == *cell)))
+    }
+}

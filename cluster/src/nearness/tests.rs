@@ -1,0 +1,138 @@
+use std::time::Duration;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use twin_core::numbers::CellId;
+
+use super::{Distance, Standing, Trend, Verdict};
+use crate::limits::{NEARER_FOR, NEARNESS_LOOK_INTERVAL, REST_AFTER_MOVE, SURVEY_INTERVAL};
+
+/// Distances to the cells 1, 2, … in milliseconds, of which one is between the voters.
+fn survey(totals: &[u64]) -> Vec<Distance> {
+    let distance = |(total, cell): (&u64, u32)| Distance {
+        cell: CellId::new(cell),
+        to_leader: Some(Duration::from_millis(total - 1)),
+        to_voter: Some(Duration::from_millis(1)),
+    };
+    totals.iter().zip(1..).map(distance).collect()
+}
+
+/// A site as its leaders treat it.
+struct Site {
+    cell: CellId,
+    standing: Standing,
+    trend: Trend,
+    now: Duration,
+    moved_at: Vec<Duration>,
+}
+
+impl Site {
+    fn new(cell: u32, standing: Standing) -> Self {
+        let now = Duration::ZERO;
+        Self { cell: CellId::new(cell), standing, trend: Trend::new(now), now, moved_at: Vec::new() }
+    }
+
+    fn take(&mut self, distances: &[Distance]) {
+        self.now += if self.standing == Standing::New { NEARNESS_LOOK_INTERVAL } else { SURVEY_INTERVAL };
+        self.trend.add(self.cell, distances, self.standing, self.now);
+        match self.trend.verdict(self.standing, self.now) {
+            Verdict::Move(cell) => {
+                (self.cell, self.standing, self.trend) = (cell, Standing::Moved, Trend::new(self.now));
+                self.moved_at.push(self.now);
+            }
+            Verdict::Stay if self.standing == Standing::New => self.standing = Standing::Settled,
+            _ => {}
+        }
+    }
+
+    fn take_for(&mut self, time: Duration, distances: &[Distance]) {
+        let end = self.now + time;
+        while self.now < end {
+            self.take(distances);
+        }
+    }
+}
+
+#[test]
+fn a_new_site_goes_to_the_nearest_further_cell_within_seconds_and_a_pinned_one_never() {
+    let mut site = Site::new(2, Standing::New);
+    site.take_for(Duration::from_secs(6), &survey(&[2, 40, 30, 20]));
+    assert_eq!(site.cell, CellId::new(4), "the first cell is no target");
+    let mut pinned = Site::new(2, Standing::Pinned);
+    pinned.take_for(3 * REST_AFTER_MOVE, &survey(&[2, 400, 3]));
+    assert_eq!((pinned.cell, pinned.trend.verdict(Standing::Pinned, pinned.now)), (CellId::new(2), Verdict::Pinned));
+}
+
+#[test]
+fn a_settled_site_needs_ten_milliseconds_and_thirty_percent_for_a_quarter_of_an_hour() {
+    for (here, there, moves) in [(20, 11, false), (20, 10, true), (100, 71, false), (100, 70, true)] {
+        let mut site = Site::new(2, Standing::Settled);
+        site.take_for(NEARER_FOR, &survey(&[500, here, there]));
+        assert!(site.moved_at.is_empty());
+        site.take(&survey(&[500, here, there]));
+        assert_eq!(!site.moved_at.is_empty(), moves, "{here} ms against {there}");
+    }
+}
+
+#[test]
+fn nothing_moves_while_a_cell_has_no_leader_and_the_quarter_begins_anew_afterwards() {
+    let (whole, mut troubled) = (survey(&[50, 90, 5, 50]), survey(&[50, 90, 5, 50]));
+    troubled[3].to_voter = None;
+    for standing in [Standing::New, Standing::Settled] {
+        let mut site = Site::new(2, standing);
+        site.take_for(2 * REST_AFTER_MOVE, &troubled);
+        assert!(site.moved_at.is_empty());
+    }
+    let mut site = Site::new(2, Standing::Settled);
+    site.take_for(NEARER_FOR, &whole);
+    site.take(&troubled);
+    site.take_for(NEARER_FOR, &whole);
+    assert!(site.moved_at.is_empty());
+}
+
+#[test]
+fn a_store_that_was_silent_for_long_is_measured_anew() {
+    let mut site = Site::new(2, Standing::Settled);
+    site.take(&survey(&[50, 90, 5]));
+    site.now += NEARER_FOR;
+    assert_eq!(site.trend.verdict(site.standing, site.now), Verdict::Unmeasured);
+    site.take(&survey(&[50, 90, 5]));
+    assert_eq!(site.trend.verdict(site.standing, site.now), Verdict::Wait(CellId::new(3), NEARER_FOR));
+}
+
+proptest! {
+    /// Each line is up to a fifth and 4 ms slower than at its best, and now and then one is congested for a survey.
+    #[test]
+    fn noisy_lines_move_a_site_that_is_at_its_nearest_cell_nowhere(
+        lines in vec(5_u64..80, 4),
+        noise in vec((vec(0_u64..100, 4), 0_usize..4), 200),
+    ) {
+        let nearest = (1..4).min_by_key(|at| lines[*at]).unwrap();
+        let mut site = Site::new(nearest as u32 + 1, Standing::Settled);
+        for (number, (noise, congested)) in noise.into_iter().enumerate() {
+            let mut totals: Vec<u64> = lines.iter().zip(noise).map(|(line, noise)| line + (line / 5 + 4) * noise / 100).collect();
+            totals[congested] += if number % 5 == 0 { 0 } else { 500 };
+            site.take(&survey(&totals));
+        }
+        prop_assert!(site.moved_at.is_empty(), "{:?}", site.moved_at);
+    }
+
+    #[test]
+    fn however_lines_change_a_site_rests_for_an_hour_and_ends_near_its_best_cell(
+        spells in vec((vec(2_u64..200, 4), 1_u32..30), 1..20),
+        is_new: bool,
+    ) {
+        let mut site = Site::new(2, if is_new { Standing::New } else { Standing::Settled });
+        for (lines, surveys) in &spells {
+            site.take_for(SURVEY_INTERVAL * *surveys, &survey(lines));
+        }
+        let lines = &spells[spells.len() - 1].0;
+        site.take_for(3 * REST_AFTER_MOVE, &survey(lines));
+        prop_assert!(site.moved_at.windows(2).all(|pair| pair[1] >= pair[0] + REST_AFTER_MOVE), "{:?}", site.moved_at);
+        let (own, best) = (lines[site.cell.get() as usize - 1], *lines[1..].iter().min().unwrap());
+        prop_assert!(own < best + 10 || own * 70 < best * 100, "{} ms, and {} elsewhere", own, best);
+        let moves = site.moved_at.len();
+        site.take_for(REST_AFTER_MOVE, &survey(lines));
+        prop_assert_eq!(site.moved_at.len(), moves, "a steady hour");
+    }
+}

@@ -1,0 +1,173 @@
+//! Tells an operator why a site is in its cell.
+
+use std::time::Duration;
+
+use twin_core::ids::{GatewayName, SiteId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use super::surveys::SiteSurveys;
+use crate::limits::NEARER_MARGIN;
+use crate::nearness::{Standing, Verdict};
+use crate::service::cluster::Cluster;
+use crate::service::sites::PlaceView;
+
+/// The part of the rule that decides about a site now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlaceRule {
+    /// The cluster has one cell.
+    OneCell,
+    /// An operator has named the cell.
+    Pinned,
+    /// There are too few measurements.
+    Unmeasured,
+    /// No cell is nearer by the margin.
+    Nearest,
+    /// Another cell is nearer, but not for long enough yet.
+    Waiting,
+    /// The site would move, and something holds it back.
+    Held,
+    /// The site is on its way, or about to be.
+    Moving,
+}
+
+/// A site's distance to one cell. `None`: not measured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CellDistance {
+    /// Name of the cell.
+    pub cell: String,
+    /// Name of the node that led it.
+    pub leader: Option<String>,
+    /// Round trip from the site to that node.
+    pub to_leader: Option<Duration>,
+    /// Round trip from that node to the nearest other voter.
+    pub to_voter: Option<Duration>,
+}
+
+/// The reasons for a site's place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Explanation {
+    /// The place; `None`: the cluster has one cell.
+    pub place: Option<PlaceView>,
+    /// The part of the rule that decides.
+    pub rule: PlaceRule,
+    /// The decision in a sentence.
+    pub detail: String,
+    /// The gateway that answered the latest survey, and when.
+    pub measured: Option<(GatewayName, WallTime)>,
+    /// Distances by that survey. Without one, the round trip of a gateway's own link to this cell's leader.
+    pub distances: Vec<CellDistance>,
+}
+
+impl Cluster {
+    /// Explains the place of a site of this cell, which this node leads.
+    ///
+    /// # Errors
+    /// There is no such site, or this node does not lead its cell.
+    pub async fn explain_site(&self, site: &SiteId) -> Result<Explanation, Refusal> {
+        let view = self.site(site).await?;
+        let Some(place) = view.place else {
+            let detail = "the cluster has one cell; `twinctl cell add` makes another".to_owned();
+            return Ok(Explanation {
+                place: None,
+                rule: PlaceRule::OneCell,
+                detail,
+                measured: None,
+                distances: Vec::new(),
+            });
+        };
+        let row = self.inner.directory.latest_move(site)?;
+        let sites = self.inner.nearness.sites.lock();
+        let surveys = sites.get(site);
+        let (rule, detail) = match &place.moving {
+            Some(cell) => (PlaceRule::Moving, format!("the site is on its way to cell {cell}")),
+            None if *site == SiteId::default_site() => {
+                (PlaceRule::Pinned, format!("site {site} always stays in its cell"))
+            }
+            None => self.rule_in_words(site, self.standing(row.as_ref()), surveys)?,
+        };
+        let latest = surveys.and_then(|surveys| surveys.latest.clone());
+        drop(sites);
+        let mut distances = Vec::new();
+        if let Some(latest) = &latest {
+            for ((cell, reach), distance) in latest.cells.iter().zip(&latest.distances) {
+                let leader = reach.as_ref().map(|reach| reach.leader.clone());
+                distances.push(CellDistance {
+                    cell: self.name_of_cell(*cell)?,
+                    leader,
+                    to_leader: distance.to_leader,
+                    to_voter: distance.to_voter,
+                });
+            }
+        } else {
+            let links = view.gateways.iter().filter(|gateway| gateway.connected);
+            let to_leader = links
+                .filter_map(|gateway| gateway.status?.health.round_trip_us)
+                .min()
+                .map(|us| Duration::from_micros(us.into()));
+            let to_voter = self.reach_of(self.inner.id)?.to_voter;
+            distances.push(CellDistance { cell: place.cell.clone(), leader: place.node.clone(), to_leader, to_voter });
+        }
+        Ok(Explanation {
+            place: Some(place),
+            rule,
+            detail,
+            measured: latest.map(|latest| (latest.gateway, latest.at)),
+            distances,
+        })
+    }
+
+    fn rule_in_words(
+        &self,
+        site: &SiteId,
+        standing: Standing,
+        surveys: Option<&SiteSurveys>,
+    ) -> Result<(PlaceRule, String), Refusal> {
+        let verdict = match surveys {
+            Some(surveys) => surveys.trend.verdict(standing, self.inner.node.clock.monotonic()),
+            None if standing == Standing::Pinned => Verdict::Pinned,
+            None => Verdict::Unmeasured,
+        };
+        let held = surveys.and_then(|surveys| surveys.held.as_deref());
+        Ok(match (verdict, held) {
+            (Verdict::Pinned, _) => (
+                PlaceRule::Pinned,
+                format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
+            ),
+            (Verdict::Move(cell), Some(held)) => {
+                (PlaceRule::Held, format!("cell {} is nearer, but {held}", self.name_of_cell(cell)?))
+            }
+            (Verdict::Move(cell), None) => {
+                (PlaceRule::Moving, format!("the site is about to move to cell {}", self.name_of_cell(cell)?))
+            }
+            (Verdict::Wait(cell, left), _) => {
+                let (cell, minutes) = (self.name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
+                (
+                    PlaceRule::Waiting,
+                    format!("cell {cell} is nearer; the site moves there if that lasts for {minutes} more minutes"),
+                )
+            }
+            (Verdict::Stay, _) => {
+                let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
+                (PlaceRule::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
+            }
+            (Verdict::Unmeasured, Some(held)) => (PlaceRule::Held, format!("measuring began anew, as {held}")),
+            (Verdict::Unmeasured, None) => (PlaceRule::Unmeasured, unmeasured_in_words(surveys).to_owned()),
+        })
+    }
+}
+
+fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
+    match surveys {
+        None => "no gateway of the site is connected, so nothing is measured",
+        Some(surveys) if surveys.unanswered > 0 => {
+            "its gateways answer no survey, as those with an earlier SDK do: the site stays where it is"
+        }
+        Some(SiteSurveys { latest: Some(latest), .. })
+            if latest.distances.iter().any(|distance| distance.total().is_none()) =>
+        {
+            "the way to some cell could not be measured: its leader is away, advertises no address, or is not reached from the site"
+        }
+        Some(_) => "the ways to the cells are being measured",
+    }
+}

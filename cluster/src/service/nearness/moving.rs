@@ -1,0 +1,143 @@
+//! A cell's leader asks for the moves that the rule wants, and the registry's leader grants them while the cluster is calm.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::surveys::SiteSurveys;
+use crate::FIRST_CELL;
+use crate::directory::moves::MoveRow;
+use crate::membership::overview::NodeState;
+use crate::nearness::{Standing, Verdict};
+use crate::service::cluster::Cluster;
+use crate::service::questions::Question;
+
+/// A move that the rule wants; from a cell to itself: a new site has found its place.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::service) struct NearerMove {
+    site: SiteId,
+    /// The site's row of moves by which the rule decided.
+    seen: Option<MoveRow>,
+    from: CellId,
+    to: CellId,
+    /// For people.
+    reason: String,
+}
+
+/// The registry's answer to a [`NearerMove`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::service) enum Grant {
+    Begun,
+    /// Not now, for this reason.
+    Later(String),
+    /// Not now, for this reason, which also makes the measurements doubtful.
+    Troubled(String),
+}
+
+/// Keeps sites from moving by themselves until it is dropped.
+#[derive(Debug)]
+pub struct SitesHeld {
+    _hold: Arc<()>,
+}
+
+impl Cluster {
+    /// Keeps sites from moving by themselves while this node leads the first cell: a move would void a backup.
+    pub fn hold_sites(&self) -> SitesHeld {
+        let first = self.part_of(FIRST_CELL);
+        SitesHeld { _hold: first.as_ref().unwrap_or(self).inner.nearness.holds.clone() }
+    }
+
+    /// Asks the registry to note the new sites that stay, and for one move: that of the site which has waited longest.
+    pub(super) async fn move_a_site(&self) {
+        let now = self.inner.node.clock.monotonic();
+        let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
+            let standing = self.standing(surveys.row.as_ref());
+            let to = match surveys.trend.verdict(standing, now) {
+                _ if *site == SiteId::default_site() => return None,
+                Verdict::Move(to) => to,
+                Verdict::Stay if standing == Standing::New => self.inner.id,
+                _ => return None,
+            };
+            let reason = self.gain_in_words(surveys, to).unwrap_or_default();
+            Some((
+                surveys.tried_at,
+                NearerMove { site: site.clone(), seen: surveys.row.clone(), from: self.inner.id, to, reason },
+            ))
+        };
+        let all: Vec<_> = self.inner.nearness.sites.lock().iter().filter_map(wanted).collect();
+        let (stay, go): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, wanted)| wanted.to == wanted.from);
+        for (_, wanted) in go.into_iter().min_by_key(|(tried_at, _)| *tried_at).into_iter().chain(stay) {
+            let site = wanted.site.clone();
+            let granted = self.ask_for_nearer_move(wanted).await;
+            let mut sites = self.inner.nearness.sites.lock();
+            let Some(surveys) = sites.get_mut(&site) else { continue };
+            surveys.tried_at = now;
+            if matches!(granted, Ok(Grant::Begun | Grant::Troubled(_))) {
+                surveys.trend.forget();
+            }
+            surveys.held = match &granted {
+                Ok(Grant::Begun) => None,
+                Ok(Grant::Later(why) | Grant::Troubled(why)) => Some(why.clone()),
+                Err(refusal) => Some(refusal.to_string()),
+            };
+            if granted.is_err_and(|refusal| refusal.retry_after().is_some()) {
+                // The others would wait for the registry as long.
+                return;
+            }
+        }
+    }
+
+    fn gain_in_words(&self, surveys: &SiteSurveys, to: CellId) -> Option<String> {
+        let distances = &surveys.latest.as_ref()?.distances;
+        let ms = |cell| Some(distances.iter().find(|distance| distance.cell == cell)?.total()?.as_millis());
+        Some(format!(
+            "{} ms away, and cell {} was {} ms",
+            ms(to)?,
+            self.name_of_cell(self.inner.id).ok()?,
+            ms(self.inner.id)?
+        ))
+    }
+
+    async fn ask_for_nearer_move(&self, wanted: NearerMove) -> Result<Grant, Refusal> {
+        if wanted.to != wanted.from {
+            self.check_mqtt_devices(&wanted.site)?;
+        }
+        match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
+            Some(first) => first.grant_nearer_move(wanted).await,
+            None => self.ask_leader(FIRST_CELL, &Question::MoveNearer(wanted)).await,
+        }
+    }
+
+    /// Begins the move unless something speaks against it now. For the leader of the first cell.
+    pub(in crate::service) async fn grant_nearer_move(&self, wanted: NearerMove) -> Result<Grant, Refusal> {
+        let NearerMove { site, seen, from, to, reason } = wanted;
+        let lead = self.inner.directory.lead()?;
+        if let Some(trouble) = self.trouble().await? {
+            return Ok(Grant::Troubled(trouble));
+        }
+        if from != to && Arc::strong_count(&self.inner.nearness.holds) > 1 {
+            return Ok(Grant::Later("a backup is being taken".to_owned()));
+        }
+        if !self.inner.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
+            return Ok(Grant::Later("another site is moving, and a cell takes one move at a time".to_owned()));
+        }
+        if from != to {
+            tracing::info!(%site, cell = self.name_of_cell(to)?, "a site begins to move to a nearer cell");
+            self.drive(&lead, &site);
+        }
+        Ok(Grant::Begun)
+    }
+
+    /// The reason why leads may not be where they usually are, if there is one.
+    async fn trouble(&self) -> Result<Option<String>, Refusal> {
+        let view = self.overview_of_all_cells().await?;
+        let absent = view.nodes.iter().find_map(|node| match node.state {
+            NodeState::Away => Some(format!("node {} does not answer", node.name)),
+            _ => (node.draining == Some(true)).then(|| format!("node {} is being drained", node.name)),
+        });
+        Ok(absent.or_else(|| (view.losses_survived == Some(0)).then(|| "a cell lacks a leader or a voter".to_owned())))
+    }
+}

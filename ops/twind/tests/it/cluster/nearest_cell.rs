@@ -1,0 +1,96 @@
+//! A store whose lines to the nodes differ in length.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_wires::{Weather, Wires};
+
+use super::reporting::Reporting;
+use super::three::{Three, answer, twinctl, until};
+
+/// Address of this machine that the nodes advertise to gateways, and at which the store's lines end.
+const FRONT: [u8; 4] = [127, 0, 0, 2];
+/// One way of a long line: more than a busy machine adds to the shortest of several probes.
+const FAR: Duration = Duration::from_millis(150);
+
+/// Leaders of the cells `east` and `west`, once they are different nodes.
+fn leaders(three: &Three) -> [String; 2] {
+    let ask = || {
+        let (_, cells) = answer(three.any(), "GET", "cells", None);
+        let of = |name: &str| cells["cells"].as_array()?.iter().find(|cell| cell["name"] == name)?["leader"].as_str();
+        let leaders = [of("east")?.to_owned(), of("west")?.to_owned()];
+        if leaders[0] != leaders[1] {
+            return Some(leaders);
+        }
+        // A busy machine has elections of its own.
+        for step in ["drain", "resume"] {
+            three.any().request("POST", &format!("nodes/{}/{step}", leaders[0]), None);
+        }
+        None
+    };
+    until("two nodes lead the two cells", ask, Option::is_some).unwrap()
+}
+
+/// Makes the line to the leader of one cell short and all others long, and gives the store's explanation.
+fn explain_near(three: &Three, lines: &[Wires], cell: usize) -> Value {
+    let near = &leaders(three)[cell];
+    for (member, line) in three.members.iter().zip(lines) {
+        line.set_weather(Weather { delay: if member.name == *near { Duration::ZERO } else { FAR }, lost_every: None });
+    }
+    three.any().request("GET", "sites/store/place", None).1
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
+    let three = Three::start_with(None, &["--advertise", "127.0.0.2"]);
+    let lines: Vec<Wires> = three.members.iter().map(|_| Wires::new().unwrap()).collect();
+    for (member, line) in three.members.iter().zip(&lines) {
+        let node: SocketAddr = member.quic.parse().unwrap();
+        line.between((FRONT, node.port()).into(), node).unwrap();
+    }
+    for (name, near) in [("east", "n2"), ("west", "n3")] {
+        // 400: it was added, and the answer was lost.
+        let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near, "preview": true})));
+        until("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
+    }
+    let place = |place: Value| {
+        let put = || three.any().request("PUT", "sites/store", Some(json!({ "place": place })));
+        until("the site is placed", put, |(status, _)| *status < 300).1["place"].clone()
+    };
+    assert_eq!(place(json!({"cell": "east"}))["why"], "pinned");
+    explain_near(&three, &lines, 1);
+    let reporting = Reporting::start(&three, "shelf");
+    reporting.goes_on();
+
+    let is_measured = |said: &Value| said["measuredBy"].is_string() && said["rule"] == "pinned";
+    let pinned = until("the store is measured", || explain_near(&three, &lines, 1), is_measured);
+    assert_eq!((&pinned["place"]["cell"], pinned["cells"].as_array().unwrap().len()), (&json!("east"), 3));
+
+    // There and back again. Where a lead moved in between, the rule has judged by other lines, and is asked anew.
+    for (at, cell) in [(1, "west"), (0, "east")] {
+        explain_near(&three, &lines, at);
+        assert_eq!(place(json!({"auto": true}))["why"], "default");
+        let look = || {
+            let said = explain_near(&three, &lines, at);
+            let is_settled = said["place"]["why"] == "nearest" && said["place"]["moving"].is_null();
+            if (is_settled || said["rule"] == "held") && said["place"]["cell"] != cell {
+                three.any().request("PUT", "sites/store", Some(json!({"place": {"auto": true}})));
+            }
+            said
+        };
+        let is_there = |said: &Value| said["place"]["cell"] == cell && said["place"]["moving"].is_null();
+        let said = until("the store is in its nearest cell", look, is_there);
+        assert_eq!(said["place"]["why"], "nearest", "{said}");
+        assert!(said["place"]["reason"].as_str().unwrap().contains("ms away"), "{said}");
+        reporting.goes_on();
+    }
+    let shown = || twinctl(three.folder.path(), three.any(), &["site", "explain", "store"]);
+    let shown = until("twinctl shows all cells", shown, |shown| shown.contains("measured by gateway g-"));
+    assert!(shown.starts_with("site store: in cell east") && shown.contains("\nwest "), "{shown}");
+    println!("{shown}");
+
+    let last = reporting.finish().await;
+    let (_, twin) = answer(three.any(), "GET", "twins/shelf", None);
+    assert_eq!(twin["properties"]["reported"]["$version"], last + 1, "each report took effect once");
+}

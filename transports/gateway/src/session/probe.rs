@@ -1,0 +1,98 @@
+//! Measures the round trip to a node without a session, a handshake or any state at the node.
+//!
+//! Every QUIC server answers a packet of a reserved version with the versions that it speaks (RFC 9000, sections 6 and 15), also a standby that refuses
+//! gateways. Where a store's firewall blocks UDP, the opening of a TCP connection is timed instead.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use tokio::net::{TcpStream, UdpSocket};
+use tokio::time::{Instant, timeout};
+use twin_transports::entropy::{Entropy, random_array};
+
+use crate::limits::{PROBE_TIMEOUT, PROBES};
+
+/// Servers drop a shorter packet of an unknown version.
+const PACKET_BYTES: usize = 1200;
+/// Versions of the form `0x?a?a?a?a` are reserved for this.
+const RESERVED_VERSION: [u8; 4] = [0x1a, 0x2a, 0x3a, 0x4a];
+/// A long header that is not an Initial's, which would count against the source's first packets.
+const FIRST_BYTE: u8 = 0xe0;
+
+/// The shortest of some round trips to `host:port`; `None`: the node did not answer.
+pub(super) async fn round_trip(node: &str, by_udp: bool, entropy: &dyn Entropy) -> Option<Duration> {
+    let addresses = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(node)).await.ok()?.ok()?;
+    // A name may have an address of a family that this box has no route for.
+    for address in addresses.take(2) {
+        let mut shortest = None;
+        for _ in 0..PROBES {
+            let probe = async { if by_udp { by_quic(address, entropy).await } else { by_tcp(address).await } };
+            if let Ok(Ok(took)) = timeout(PROBE_TIMEOUT, probe).await {
+                shortest = Some(took.min(shortest.unwrap_or(took)));
+            }
+        }
+        if shortest.is_some() {
+            return shortest;
+        }
+    }
+    None
+}
+
+async fn by_tcp(address: SocketAddr) -> io::Result<Duration> {
+    let begun = Instant::now();
+    TcpStream::connect(address).await.map(|_| begun.elapsed())
+}
+
+async fn by_quic(address: SocketAddr, entropy: &dyn Entropy) -> io::Result<Duration> {
+    let any: SocketAddr =
+        if address.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
+    let socket = UdpSocket::bind(any).await?;
+    socket.connect(address).await?;
+    let id: [u8; 8] = random_array(entropy).map_err(io::Error::other)?;
+    let begun = Instant::now();
+    socket.send(&question(id)).await?;
+    let mut packet = [0; 256];
+    loop {
+        let length = socket.recv(&mut packet).await?;
+        if is_answer(&packet[..length], id) {
+            return Ok(begun.elapsed());
+        }
+    }
+}
+
+/// A long header with `id` as both connection ids, and padding.
+fn question(id: [u8; 8]) -> Vec<u8> {
+    let mut packet = [&[FIRST_BYTE][..], &RESERVED_VERSION, &[8], &id, &[8], &id].concat();
+    packet.resize(PACKET_BYTES, 0);
+    packet
+}
+
+/// Is this a Version Negotiation packet that repeats `id`? A host beside the path does not know it.
+fn is_answer(packet: &[u8], id: [u8; 8]) -> bool {
+    packet
+        .split_first()
+        .is_some_and(|(first, rest)| first & 0x80 != 0 && rest.starts_with(&[&[0, 0, 0, 0, 8][..], &id].concat()))
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_transports::entropy::SystemEntropy;
+
+    use super::*;
+
+    #[test]
+    fn only_a_version_negotiation_with_the_questions_id_is_an_answer() {
+        let answer = [&[0xc5, 0, 0, 0, 0, 8][..], &[7; 8], &[8], &[7; 8], &[0, 0, 0, 1]].concat();
+        assert!(is_answer(&answer, [7; 8]));
+        assert!(!is_answer(&answer, [8; 8]) && !is_answer(&answer[..9], [7; 8]) && !is_answer(&[], [7; 8]));
+        assert!(!is_answer(&question([7; 8]), [7; 8]), "an echo");
+    }
+
+    #[tokio::test]
+    async fn a_tcp_port_that_listens_is_measured_and_what_is_no_address_is_not() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        assert!(by_tcp(listener.local_addr().unwrap()).await.is_ok());
+        assert_eq!(round_trip("no port", true, &SystemEntropy::new()).await, None);
+    }
+}

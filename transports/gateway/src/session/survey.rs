@@ -1,0 +1,45 @@
+//! Answers the node's surveys of how far other nodes are, one at a time and beside all else that a session does.
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use twin_transports::frames::survey::{Survey, SurveyAnswer};
+use twin_transports::link::Link;
+
+use crate::session::end::End;
+use crate::session::probe::round_trip;
+use crate::shared::Shared;
+
+/// The latest survey of a session, from its arrival until its answer is sent.
+#[derive(Debug, Default)]
+pub(crate) struct Surveys {
+    asked: Mutex<Option<Survey>>,
+    wake: Notify,
+    answer: Mutex<Option<SurveyAnswer>>,
+}
+
+impl Surveys {
+    /// Takes a survey, in the place of one that has not begun.
+    pub(super) fn ask(&self, survey: Survey) {
+        *self.asked.lock() = Some(survey);
+        self.wake.notify_one();
+    }
+
+    /// The answer that waits for the control stream, if any.
+    pub(super) fn take_answer(&self) -> Option<SurveyAnswer> {
+        self.answer.lock().take()
+    }
+
+    /// Measures whenever the node asks, by the protocol that `link` uses. Never ends by itself.
+    pub(super) async fn run(&self, shared: &Shared, link: &Link) -> End {
+        let by_udp = matches!(link, Link::Quic(_));
+        loop {
+            self.wake.notified().await;
+            let Some(Survey { number, nodes }) = self.asked.lock().take() else { continue };
+            let measured = join_all(nodes.iter().map(|node| round_trip(node, by_udp, &*shared.entropy))).await;
+            let round_trips_us = measured.into_iter().map(|took| u32::try_from(took?.as_micros()).ok()).collect();
+            *self.answer.lock() = Some(SurveyAnswer { number, round_trips_us });
+            shared.control_wake.notify_one();
+        }
+    }
+}
