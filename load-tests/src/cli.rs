@@ -9,6 +9,7 @@ use twin_cluster::PlantedBug;
 use crate::audit::Kind;
 use crate::cluster::Fault;
 use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningArgs};
+use crate::cluster::cells::args::{CellLoadArgs, NearestArgs, RepeatedArgs};
 use crate::links::args::{LinksArgs, WaysArgs};
 use crate::member::Member;
 use crate::mqtt::args::{MqttArgs, MqttAuditArgs};
@@ -33,6 +34,14 @@ pub(crate) enum Command {
     Returning(ReturningArgs),
     /// How long a third node takes to join a cluster of many twins, and what its clients notice
     Join(JoinArgs),
+    /// The longest write while a store moves between cells under load
+    SiteMove(RepeatedArgs),
+    /// How long a store waits when the leader of its cell is killed, and what the store of another cell notices
+    CellFailover(RepeatedArgs),
+    /// CPU of the busiest node for an update with several cells, beside that with one
+    CellLoad(CellLoadArgs),
+    /// Stores with lines of 5 to 80 ms find their nearest cell: the ack before and after
+    Nearest(NearestArgs),
     /// How long the gateways of a store wait when the one that holds their uplink is killed or hangs
     Uplink(UplinkArgs),
     /// The longest write while the uplink of a store goes to another gateway as planned

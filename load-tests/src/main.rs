@@ -52,6 +52,10 @@ fn main() -> ExitCode {
     let outcome = match cli.command {
         Command::Audit(args) => audit::run(&args),
         Command::Failover(args) => cluster::failover::run(&args),
+        Command::SiteMove(args) => cluster::cells::site_move::run(&args),
+        Command::CellFailover(args) => cluster::cells::failover::run(&args),
+        Command::CellLoad(args) => cluster::cells::load::run(&args),
+        Command::Nearest(args) => cluster::cells::nearest::run(&args),
         Command::Drain(args) => cluster::drain::run(&args),
         Command::Returning(args) => cluster::returning::run(&args),
         Command::Join(args) => cluster::join::run(&args),

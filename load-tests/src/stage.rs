@@ -86,6 +86,18 @@ pub(crate) fn open_fleet(
     bench: &mut Bench,
     rest: &Rest,
     node: String,
+    size: (u32, u32),
+    documents: &Arc<Documents>,
+    on_lan: bool,
+) -> anyhow::Result<Fleet> {
+    open_fleet_of_site(bench, (rest, SITE), node, size, documents, on_lan)
+}
+
+/// Opens a fleet as [`open_fleet`] does, in any site.
+pub(crate) fn open_fleet_of_site(
+    bench: &mut Bench,
+    (rest, site): (&Rest, &str),
+    node: String,
     (gateways, devices): (u32, u32),
     documents: &Arc<Documents>,
     on_lan: bool,
@@ -93,7 +105,7 @@ pub(crate) fn open_fleet(
     let dir = bench.directory("stage")?;
     // New names on a node that had a fleet before: an attachment belongs to the outbox that made it.
     let prefix = dir.file_name().context("no name")?.to_string_lossy().into_owned();
-    let credentials = credentials(rest, SITE, &prefix, &dir, gateways)?;
+    let credentials = credentials(rest, site, &prefix, &dir, gateways)?;
     let runtime = bench.runtime.handle().clone();
     let fleet = {
         let _runtime = runtime.enter();

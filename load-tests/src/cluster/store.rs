@@ -17,7 +17,7 @@ use crate::measure::{Ticker, closed_loop};
 use crate::output::{Figure, Target, check_files, say};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS, Plan};
 use crate::rest::Rest;
-use crate::stage::{SITE, open_fleet};
+use crate::stage::{SITE, open_fleet_of_site};
 
 /// Pause between two things that happen to the nodes: gateways whose sessions are shorter wait longer before they connect again.
 pub(super) const CALM: Duration = SESSION_GOOD_AFTER.saturating_add(Duration::from_millis(500));
@@ -34,6 +34,7 @@ pub(super) fn begin(command: &'static str, args: &StoreArgs) -> anyhow::Result<B
 
 /// A store that reports at a steady rate.
 pub(super) struct Store {
+    site: String,
     fleet: Fleet,
     pub(super) load: SteadyLoad,
     pub(super) ticker: Ticker,
@@ -42,10 +43,15 @@ pub(super) struct Store {
 impl Store {
     /// Its gateways are connected, and each was acked something.
     pub(super) fn open(bench: &mut Bench, members: &Members, per_s: f64) -> anyhow::Result<Self> {
-        let fleet = gateways(bench, members)?;
+        let fleet = gateways(bench, members, SITE)?;
+        Self::of_fleet(bench, SITE, fleet, per_s)
+    }
+
+    /// Lets the fleet of any site report, and waits until each gateway was acked something.
+    pub(super) fn of_fleet(bench: &Bench, site: &str, fleet: Fleet, per_s: f64) -> anyhow::Result<Self> {
         let mut load = SteadyLoad::begin(bench.runtime.handle(), &fleet, per_s)?;
         load.acked_since(Instant::now())?;
-        Ok(Self { fleet, load, ticker: Ticker::begin() })
+        Ok(Self { site: site.to_owned(), fleet, load, ticker: Ticker::begin() })
     }
 
     /// Reports nothing more, and counts what became of all reports: lost, taken twice and refused for good is a figure that must be 0.
@@ -54,7 +60,7 @@ impl Store {
         let (calls, reports) = self.load.end()?;
         bench.runtime.block_on(self.fleet.drained())?;
         let refused: u64 = self.fleet.members.iter().map(|member| member.gateway.status().dead_letters_ever).sum();
-        let versions = rest.reported(SITE)?.into_iter().map(|twin| (twin.device, twin.version)).collect();
+        let versions = rest.reported(&self.site)?.into_iter().map(|twin| (twin.device, twin.version)).collect();
         let (mut lost, mut doubled) = (0, 0);
         for (member, reports) in self.fleet.members.iter().zip(reports.iter().copied()) {
             let effects = effects(member.devices.iter().map(TwinId::as_str), reports, &versions);
@@ -78,7 +84,7 @@ pub(super) fn half_load(
     if let Some(per_s) = asked {
         return Ok(f64::from(per_s));
     }
-    let fleet = gateways(bench, members)?;
+    let fleet = gateways(bench, members, SITE)?;
     bench.doing("what the nodes take, shortly");
     let (runtime, reporters) = (bench.runtime.handle(), fleet.reporters(BATCH, bench.plan.in_flight, By::Documents));
     let (loaded, _) = runtime.block_on(closed_loop(reporters, bench.plan.warm_up, bench.plan.write_slice, || {}))?;
@@ -90,10 +96,11 @@ pub(super) fn half_load(
     Ok(loaded.per_s() / 2.0)
 }
 
-fn gateways(bench: &mut Bench, members: &Members) -> anyhow::Result<Fleet> {
+/// Ten connected gateways of a site, with their devices attached.
+pub(super) fn gateways(bench: &mut Bench, members: &Members, site: &str) -> anyhow::Result<Fleet> {
     let documents = Documents::prepare(DOCUMENT_BYTES)?;
     let devices = bench.plan.hot_per_gateway;
-    open_fleet(bench, &members.rests()[0], members.quic(), (GATEWAYS, devices), &documents, false)
+    open_fleet_of_site(bench, (&members.rests()[0], site), members.quic(), (GATEWAYS, devices), &documents, false)
 }
 
 /// Reports of one gateway that are missing among the versions of its twins, and those that took effect twice. A version is 1 when the twin

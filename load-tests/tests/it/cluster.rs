@@ -66,3 +66,10 @@ fn a_third_node_joins_and_has_all_twins() {
     assert!(figure("from its start until the third node votes, 1000 twins")["median"].as_f64().unwrap() > 0.0);
     assert!(figure("p99 of writes meanwhile / before")["median"].as_f64().unwrap() > 0.0);
 }
+
+#[test]
+fn a_store_goes_on_while_it_moves_to_another_cell_and_loses_nothing() {
+    let figure = measure(&["site-move", "--times", "1"]);
+    assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
+    assert!(figure("longest write of a move of 200 twins")["median"].as_f64().unwrap() > 0.0);
+}

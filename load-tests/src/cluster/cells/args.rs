@@ -1,0 +1,38 @@
+//! The command lines of what is measured of cells.
+
+use clap::Args;
+
+use crate::cluster::args::StoreArgs;
+
+#[derive(Debug, Args)]
+pub(crate) struct RepeatedArgs {
+    /// How often it happens
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) times: u32,
+    /// Reports a second of a store
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
+    pub(crate) rate: u32,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CellLoadArgs {
+    /// Nodes, and so cells, of which the first stays empty
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=16))]
+    pub(crate) nodes: u8,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NearestArgs {
+    /// Stores, which come one after the other
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub(crate) stores: u32,
+    /// Where the lengths of their lines come from
+    #[arg(long, value_name = "SEED", default_value_t = 1)]
+    pub(crate) seed: u64,
+    #[command(flatten)]
+    pub(crate) store: StoreArgs,
+}

@@ -1,0 +1,82 @@
+//! An operator's work on cells and the places of sites, over the REST of a cluster in which elections may happen at any time.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::cluster::{AGREE_TIMEOUT, Members, name};
+use crate::node_process::NodeSpec;
+
+/// Pause between two looks at what is waited for.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Name of the further cell that the node at this position leads at first.
+pub(super) fn cell_of(at: usize) -> String {
+    format!("cell-{}", name(at))
+}
+
+/// Starts so many nodes, each with a copy of the first cell.
+pub(super) fn start(founder: NodeSpec, nodes: usize) -> anyhow::Result<Members> {
+    let mut members = Members::start(founder, None)?;
+    while members.rests().len() < nodes {
+        members.add()?;
+        members.wait_until_current(members.rests().len() - 1)?;
+    }
+    Ok(members)
+}
+
+/// Adds a cell near each node but the first, and gives their names.
+pub(super) fn add_cells(members: &Members) -> anyhow::Result<Vec<String>> {
+    let add = |at: usize| {
+        let cell = json!({"name": cell_of(at), "near": name(at), "preview": true});
+        // 400: it was added, and the answer was lost.
+        until(members, (Method::POST, "cells", Some(cell)), |status, _| matches!(status, 201 | 400))?;
+        leader(members, &cell_of(at)).map(|_| cell_of(at))
+    };
+    let cells = (1..members.rests().len()).map(add).collect::<anyhow::Result<_>>()?;
+    members.wait_until_whole()?;
+    Ok(cells)
+}
+
+/// Position of the node that leads a cell; waits until one does.
+pub(super) fn leader(members: &Members, cell: &str) -> anyhow::Result<usize> {
+    let position = |cells: &Value| {
+        let cell = cells["cells"].as_array()?.iter().find(|known| known["name"] == cell)?;
+        (0..members.rests().len()).find(|at| cell["leader"] == name(*at))
+    };
+    let cells = until(members, (Method::GET, "cells", None), |_, cells| position(cells).is_some())?;
+    position(&cells).context("a leader")
+}
+
+/// Makes a site, or changes its `place`, and gives the site's place as it was answered.
+pub(super) fn place(members: &Members, site: &str, place: Value) -> anyhow::Result<Value> {
+    let (path, body) = (format!("sites/{site}"), json!({ "place": place }));
+    Ok(until(members, (Method::PUT, &path, Some(body)), |status, _| status < 300)?["place"].take())
+}
+
+/// The place of a site, once it is on its way no more and `is_good`.
+pub(super) fn settled(members: &Members, site: &str, is_good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+    let is_settled =
+        |status, site: &Value| status == 200 && site["place"]["moving"].is_null() && is_good(&site["place"]);
+    Ok(until(members, (Method::GET, &format!("sites/{site}"), None), is_settled)?["place"].take())
+}
+
+/// Sends a request to one node after the other until the answer is good.
+fn until(
+    members: &Members,
+    (method, path, body): (Method, &str, Option<Value>),
+    is_good: impl Fn(u16, &Value) -> bool,
+) -> anyhow::Result<Value> {
+    let begun = Instant::now();
+    for rest in members.rests().iter().cycle() {
+        let answer = rest.ask(method.clone(), &format!("/api/v1/{path}"), body.as_ref(), None);
+        match answer {
+            Ok((status, body)) if is_good(status, &body) => return Ok(body),
+            other => ensure!(begun.elapsed() < AGREE_TIMEOUT, "{method} {path}: {other:?}"),
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+    anyhow::bail!("a cluster without a node")
+}
