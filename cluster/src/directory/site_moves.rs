@@ -190,7 +190,7 @@ impl Directory {
                 if row.by == by {
                     writing.confirm().await?;
                 } else {
-                    writing.commit(vec![move_change(site, &MoveRow { by, reason, ..row })]).await?;
+                    writing.commit(vec![move_change(site, &MoveRow { reason, by, ..row })]).await?;
                 }
                 return Ok(MoveAsked::UnderWay);
             }
@@ -204,7 +204,7 @@ impl Directory {
         }
         if placed.cell == to {
             let row = latest.unwrap_or_else(|| MoveRow::unmoved(to));
-            writing.commit(vec![move_change(site, &MoveRow { by, reason, ..row })]).await?;
+            writing.commit(vec![move_change(site, &MoveRow { reason, by, ..row })]).await?;
             return Ok(MoveAsked::Stays);
         }
         let cluster = self.cluster()?;

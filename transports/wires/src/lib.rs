@@ -1,10 +1,10 @@
-//! For tests: wires between processes on this machine. UDP packets pass through them, late or not at all if the test wants it.
+//! Wires between processes on this machine, for tests and the demo. UDP packets pass through them, late or not at all if that is wanted.
 //!
 //! Each end is known by the address of its own socket, so a node is cut off from all others at once, in one direction or in both.
 #![allow(clippy::disallowed_methods, reason = "packets are late by the machine's clock")]
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub struct Weather {
 struct State {
     cut: HashMap<SocketAddr, Cut>,
     weather: Weather,
+    /// Sockets in another place than all others. Where there are some, only packets between the two places are late.
+    apart: HashSet<SocketAddr>,
     packets: u64,
 }
 
@@ -56,7 +58,8 @@ impl State {
     fn next(&mut self, from: SocketAddr, to: SocketAddr) -> Option<Duration> {
         self.packets += 1;
         let is_lost = self.weather.lost_every.is_some_and(|every| self.packets.is_multiple_of(every));
-        (!is_lost && self.passes(from, to)).then_some(self.weather.delay)
+        let is_near = !self.apart.is_empty() && self.apart.contains(&from) == self.apart.contains(&to);
+        (!is_lost && self.passes(from, to)).then_some(if is_near { Duration::ZERO } else { self.weather.delay })
     }
 }
 
@@ -106,6 +109,11 @@ impl Wires {
     /// Cuts a node off, by the address of its own socket.
     pub fn cut(&self, node: SocketAddr, how: Cut) {
         self.state.lock().cut.insert(node, how);
+    }
+
+    /// Puts a socket into a second place: from now on the weather delays only packets between the two.
+    pub fn set_apart(&self, socket: SocketAddr) {
+        self.state.lock().apart.insert(socket);
     }
 
     /// No node is cut off any more.

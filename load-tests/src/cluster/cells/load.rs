@@ -53,7 +53,12 @@ impl Chain {
             None => watch = Some(CpuWatch::begin(&pids)),
             Some(watch) => cpu = Some(watch.and_then(|watch| watch.end())),
         };
-        let (loaded, _) = bench.runtime.block_on(closed_loop(reporters.collect(), bench.plan.warm_up, bench.plan.write_slice, mark))?;
+        let (loaded, _) = bench.runtime.block_on(closed_loop(
+            reporters.collect(),
+            bench.plan.warm_up,
+            bench.plan.write_slice,
+            mark,
+        ))?;
         let cpu = cpu.context("the load did not end")??;
         for store in &self.stores {
             bench.runtime.block_on(store.drained())?;

@@ -24,6 +24,9 @@ pub(crate) struct DemoArgs {
     /// Nodes: three processes, of which the active one is killed to show that the store goes on, or one
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = nodes)]
     pub(crate) nodes: u8,
+    /// Show something else: nodes in two places 40 ms apart, and a store that moves to the near one by itself
+    #[arg(long, conflicts_with_all = ["seconds", "data_dir", "nodes", "gateways", "devices", "rate", "http", "quic", "seed"])]
+    pub(crate) places: bool,
     /// Gateways in the store
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=GATEWAYS_MAX))]
     pub(crate) gateways: u16,

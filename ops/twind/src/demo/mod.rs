@@ -4,6 +4,7 @@
 //! what became of them is read from its event stream. [`prices`] steers, [`convergence`] listens,
 //! [`nodes`] are three processes ([`trio`], [`process`]) or one node, and [`loss`] kills the active one.
 //! [`console`] opens a browser's page on it; [`intro`] and [`picture`] are what is shown, [`screen`] shows it.
+//! [`places`] is a demo of its own, of cells.
 
 mod args;
 mod console;
@@ -13,6 +14,7 @@ mod keys;
 mod loss;
 mod nodes;
 mod picture;
+mod places;
 mod prices;
 mod process;
 mod screen;

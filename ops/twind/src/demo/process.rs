@@ -48,6 +48,11 @@ pub(crate) const ANY: &str = "127.0.0.1:0";
 impl NodeStart {
     /// Starts the process, waits until it serves, and says where its REST and its gateways' port are. Blocks.
     pub(crate) fn run(&self) -> anyhow::Result<(NodeProcess, String, String)> {
+        self.run_with(&[])
+    }
+
+    /// Starts the process as [`Self::run`] does, with more options of `twind serve`.
+    pub(crate) fn run_with(&self, options: &[&str]) -> anyhow::Result<(NodeProcess, String, String)> {
         let log = self.log_path();
         let log_file = File::create(&log).with_context(|| format!("cannot write {}", log.display()))?;
         let program = std::env::current_exe().context("cannot find this program")?;
@@ -56,7 +61,8 @@ impl NodeStart {
         command
             .args(["serve", "--until-stdin-ends", "--node-name", &self.name, "--http", &self.at.http])
             .args(["--quic", &self.at.quic, "--peer", peer, "--data-dir"])
-            .arg(&self.data_dir);
+            .arg(&self.data_dir)
+            .args(options);
         if let Some((at, token)) = &self.join {
             command.args(["--join", at, "--join-token-file"]).arg(token);
         }

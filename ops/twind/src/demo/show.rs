@@ -48,6 +48,9 @@ const OUTBOX_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Runs the demo until Ctrl-C, SIGTERM or its time is over.
 pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let mut stop = Stop::listen(args.seconds)?;
+    if args.places {
+        return super::places::run(&args.traces, &mut stop).await;
+    }
     let filter = std::env::var("RUST_LOG").unwrap_or_else(|_| "error".to_owned());
     let mut options = TelemetryOptions { filter, ..TelemetryOptions::default() };
     options.otlp_endpoint.clone_from(&args.traces.otlp_endpoint);

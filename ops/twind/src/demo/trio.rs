@@ -162,7 +162,7 @@ impl Trio {
     }
 }
 
-fn client(urls: &[String], first: &Path) -> anyhow::Result<RestClient> {
+pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<RestClient> {
     let read = |name: &str| {
         let path = first.join(name);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
@@ -171,7 +171,7 @@ fn client(urls: &[String], first: &Path) -> anyhow::Result<RestClient> {
 }
 
 /// Where to join, and the file of a new token.
-fn invitation(rest: &RestClient, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
+pub(super) fn invitation(rest: &RestClient, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let made = rest.ask(Method::POST, "/nodes:invite", Some(&json!({})))?.good("inviting a node")?;
     let nodes = rest.ask(Method::GET, "/nodes", None)?.good("asking for the nodes")?;
     let file = folder.join(format!("{name}.token"));

@@ -123,3 +123,14 @@ fn traces_of_the_demo_lead_into_its_nodes() {
         assert!(names.iter().any(|found| found == name), "no span {name:?} in {names:?}");
     }
 }
+
+#[test]
+fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
+    let output = twind(&["demo", "--places"]).stdin(Stdio::null()).output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    // On a busy machine any node may lead by now, and so any cell may be the nearest. Berlin's voters are far in any case.
+    assert!(figure(&stdout, "before_ms") >= 40.0 && figure(&stdout, "after_ms") > 0.0, "{stdout}");
+    assert_eq!(stdout.matches(" ms to its leader").count(), 3, "{stdout}");
+    println!("{stdout}");
+}

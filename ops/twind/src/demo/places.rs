@@ -1,0 +1,178 @@
+//! `twind demo --places`: two nodes in Berlin, two in Tokyo, and a store in Tokyo that finds the cell near it.
+//!
+//! The nodes are processes. Only the distance is made up: wires delay each packet between the two places.
+
+use std::io::Write as _;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+use twin_core::clock::{Clock as _, SystemClock};
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options};
+use twin_sim::rest::RestClient;
+use twin_sim::store::prepare;
+use twin_wires::{Weather, Wires};
+use ureq::http::Method;
+
+use super::process::{ANY, Addresses, NodeProcess, NodeStart};
+use super::stop::Stop;
+use super::trio::{client, invitation};
+use super::workplace::Workplace;
+use crate::cli::TracesArgs;
+
+/// The nodes and their zones. The store is in the second zone.
+const NODES: [(&str, &str); 4] = [("n1", "berlin"), ("n2", "berlin"), ("n3", "tokyo"), ("n4", "tokyo")];
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+/// Address of this machine that the nodes advertise to gateways, and at which the wires begin.
+const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+const SITE: &str = "shibuya";
+/// Reports of which the median ack is shown.
+const REPORTS: usize = 25;
+/// Longest wait for any step.
+const PATIENCE: Duration = Duration::from_secs(300);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+/// The running nodes.
+struct Places {
+    processes: Vec<NodeProcess>,
+    rest: RestClient,
+    /// Addresses for gateways, with commas between them.
+    quic: String,
+    _wires: Wires,
+}
+
+fn say(line: &str) {
+    // Nobody may be reading.
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
+
+/// Runs the demo to its end, or until it is stopped.
+pub(super) async fn run(traces: &TracesArgs, stop: &mut Stop) -> anyhow::Result<()> {
+    let workplace = Workplace::new(None)?;
+    say(&format!(
+        "Starting n1 and n2 in Berlin, n3 and n4 in Tokyo, with a round trip of {} ms between the two.",
+        ROUND_TRIP.as_millis()
+    ));
+    let (folder, traces) = (workplace.path().to_owned(), traces.clone());
+    let places = spawn_blocking(move || start(&folder, &traces)).await??;
+    let outcome = tokio::select! {
+        outcome = show(&places, &workplace) => outcome,
+        () = stop.wanted() => Ok(()),
+    };
+    // Nothing of them is kept.
+    places.processes.into_iter().for_each(NodeProcess::kill);
+    outcome
+}
+
+fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<Places> {
+    let wires = Wires::new()?;
+    wires.set_weather(Weather { delay: ROUND_TRIP / 2, lost_every: None });
+    let (mut processes, mut urls, mut fronts) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, zone) in NODES {
+        let join =
+            if urls.is_empty() { None } else { Some(invitation(&client(&urls, &folder.join("n1"))?, folder, name)?) };
+        let peer = UdpSocket::bind(ANY)?.local_addr()?;
+        if zone == "berlin" {
+            wires.set_apart(peer);
+        }
+        let at = Addresses { http: ANY.to_owned(), quic: ANY.to_owned(), peer: peer.to_string() };
+        let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
+        let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
+        let (process, url, quic) =
+            start.run_with(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
+        let quic: SocketAddr = quic.parse()?;
+        if zone == "berlin" {
+            wires.set_apart(quic);
+        }
+        let front = wires.between((FRONT, quic.port()).into(), quic);
+        fronts.push(front.with_context(|| format!("this demo needs the loopback address {FRONT}"))?.to_string());
+        processes.push(process);
+        urls.push(url);
+    }
+    Ok(Places { processes, rest: client(&urls, &folder.join("n1"))?, quic: fronts.join(","), _wires: wires })
+}
+
+async fn show(places: &Places, workplace: &Workplace) -> anyhow::Result<()> {
+    let rest = &places.rest;
+    for (cell, near) in [("berlin", "n2"), ("tokyo", "n3")] {
+        // 400: it was added, and the answer was lost.
+        let body = json!({"name": cell, "near": near, "preview": true});
+        until(rest, (Method::POST, "/cells", Some(body)), |status, _| matches!(status, 201 | 400)).await?;
+        say(&format!("  $ twinctl cell add {cell} --near {near}"));
+    }
+    let path = format!("/sites/{SITE}");
+    let body = json!({"enrolment": "open", "place": {"cell": "berlin"}});
+    let site = until(rest, (Method::PUT, &path, Some(body)), |status, _| status < 300).await?;
+    say(&format!(
+        "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site set {SITE} --enrolment open --cell berlin"
+    ));
+    let (asking, folder) = (rest.clone(), workplace.gateways());
+    let credentials =
+        spawn_blocking(move || prepare(&asking, &site, &folder, 1)).await??.pop().context("no credentials")?;
+    let gateway = Gateway::open(Options::new(places.quic.as_str(), credentials, workplace.path().join("outbox")))?;
+    let label = TwinId::new("label-1")?;
+    gateway.attach(&label)?;
+    let before = median_ack_ms(&gateway, &label).await?;
+    say(&format!("  A report is acknowledged after {before:.1} ms."));
+
+    say(&format!(
+        "\nNow it is left to the rule, as every new store is. Its gateway measures the way to each cell.\n  $ twinctl site move {SITE} --auto"
+    ));
+    until(rest, (Method::PUT, &path, Some(json!({"place": {"auto": true}}))), |status, _| status < 300).await?;
+    let is_placed = |_, said: &Value| {
+        said["place"]["why"] == "nearest" && said["place"]["moving"].is_null() && said["measuredBy"].is_string()
+    };
+    let said = until(rest, (Method::GET, &format!("{path}/place"), None), is_placed).await?;
+    for cell in said["cells"].as_array().into_iter().flatten() {
+        let ms = |member: &str| cell[member].as_f64().map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}"));
+        let (name, to_leader, to_voter) =
+            (cell["name"].as_str().unwrap_or_default(), ms("toLeaderMs"), ms("toVoterMs"));
+        say(&format!("  {name:8}{to_leader:>5} ms to its leader, {to_voter:>5} ms on to a second voter"));
+    }
+    let (cell, after) = (said["place"]["cell"].as_str().unwrap_or_default(), median_ack_ms(&gateway, &label).await?);
+    say(&format!("  The store is in cell {cell}. A report is acknowledged after {after:.1} ms."));
+    gateway.shutdown().await;
+    say(&format!("\ncell={cell} before_ms={before:.1} after_ms={after:.1}"));
+    Ok(())
+}
+
+/// Reports one after the other, and gives the median time until the ack.
+async fn median_ack_ms(gateway: &Gateway, device: &TwinId) -> anyhow::Result<f64> {
+    let (clock, mut took) = (SystemClock::new(), Vec::new());
+    for number in 0..REPORTS {
+        let begun = clock.monotonic();
+        let receipt = gateway.report(device, &json!({ "number": number })).await?;
+        tokio::time::timeout(PATIENCE, receipt.acked()).await.context("a report is not acknowledged")??;
+        took.push(clock.monotonic().saturating_sub(begun));
+    }
+    took.sort();
+    Ok(took[REPORTS / 2].as_secs_f64() * 1e3)
+}
+
+/// Sends a request until its answer is good.
+async fn until(
+    rest: &RestClient,
+    (method, path, body): (Method, &str, Option<Value>),
+    is_good: impl Fn(u16, &Value) -> bool,
+) -> anyhow::Result<Value> {
+    let clock = SystemClock::new();
+    let (begun, mut looks) = (clock.monotonic(), tokio::time::interval(LOOK_EVERY));
+    loop {
+        looks.tick().await;
+        let asked = (rest.clone(), method.clone(), path.to_owned(), body.clone());
+        let answer = spawn_blocking(move || asked.0.ask(asked.1, &asked.2, asked.3.as_ref())).await??;
+        if is_good(answer.status, &answer.body) {
+            return Ok(answer.body);
+        }
+        ensure!(
+            clock.monotonic().saturating_sub(begun) < PATIENCE,
+            "{method} {path}: {} {}",
+            answer.status,
+            answer.body
+        );
+    }
+}
