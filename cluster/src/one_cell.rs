@@ -10,7 +10,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{CellId, Floor};
 use twin_storage::BackupRow;
 use twin_storage::families::home_slot::HomeSlot;
-use twin_storage::families::{Family, cluster, home_slot};
+use twin_storage::families::{Family, cluster, home_slot, site};
 
 use crate::cell::HomeSlotRow;
 use crate::directory::aws_certificates::AwsCertificateRow;
@@ -53,7 +53,11 @@ impl IntoOneCell {
             (Family::Site, Some(value)) => {
                 let row: SiteRow = decode("site", &value)?;
                 // That of another cell only says where the site is.
-                (row.cell == from).then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
+                // And a site that its cell has released may have been made again elsewhere.
+                let is_released =
+                    || self.cluster.cell_of_site(&site::decode(&key).ok()?).ok().map(|of| of != Some(from));
+                let is_gone = !is_first && row.deleting && is_released() == Some(true);
+                (row.cell == from && !is_gone).then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
                 cluster::About::Cluster => is_first.then_some(value),

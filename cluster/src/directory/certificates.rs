@@ -9,8 +9,9 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use twin_core::credentials::{Credentials, Proof, Registered};
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::Incarnation;
 use twin_core::record;
 use twin_core::recovery::Raise;
@@ -20,7 +21,8 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, home};
 
 use super::directory::{Directory, unreadable};
-use crate::rows::encode;
+use crate::limits::CERTIFICATES_PER_ENTRY;
+use crate::rows::{decode, encode};
 
 record! {
     /// What lets a device in.
@@ -44,6 +46,9 @@ impl fmt::Debug for DeviceCertificateRow {
         f.debug_struct("DeviceCertificateRow").field("incarnation", &self.incarnation).finish_non_exhaustive()
     }
 }
+
+/// Credentials of some devices.
+pub(crate) type CredentialRows = Vec<(TwinId, DeviceCertificateRow)>;
 
 const NO_CERTIFICATE: [u8; 32] = [0; 32];
 
@@ -95,6 +100,26 @@ impl Directory {
     pub(crate) fn home(&self, twin: &TwinId) -> Result<Option<HomeRow>, Refusal> {
         let row = self.reader().get(Family::Home, &home::key(twin)).map_err(unreadable)?;
         row.map(|row| decode_twin(RowKind::Home, &row)).transpose().map_err(unreadable)
+    }
+
+    /// A page of the credentials of devices whose ids the site has claimed and that have no twin, and the key behind which the next page begins.
+    pub(crate) fn credentials_without_twins(
+        &self,
+        site: &SiteId,
+        after: Option<&[u8]>,
+    ) -> Result<(CredentialRows, Option<Bytes>), Refusal> {
+        let prefix = cluster_family::device_certificates();
+        let scan = self.reader().scan(Family::Cluster, &prefix, after, CERTIFICATES_PER_ENTRY).map_err(unreadable)?;
+        let mut found = Vec::new();
+        for (key, value) in &scan.rows {
+            if let cluster_family::About::DeviceCertificate(device) = cluster_family::decode(key).map_err(unreadable)?
+                && self.home(&device)?.is_none()
+                && self.registry().claim(&device)?.is_some_and(|claim| claim.site == *site)
+            {
+                found.push((device, decode("certificate", value).map_err(unreadable)?));
+            }
+        }
+        Ok((found, scan.rows.into_iter().last().filter(|_| scan.more).map(|(key, _)| key)))
     }
 
     /// Credentials that let a device in, whether its twin exists or not.

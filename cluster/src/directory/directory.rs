@@ -262,12 +262,12 @@ impl Directory {
         writing.commit(vec![RowChange::put(Family::Site, site_family::key(site), encode(&row))]).await
     }
 
-    /// Deletes a site's row, which has nothing hanging on it any more. Done twice it changes nothing.
+    /// Deletes the first cell's row of a site which has nothing hanging on it any more, in whichever cell. Done twice it changes nothing.
     pub(crate) async fn erase_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
         // Nobody registers another one: the site's gate is closed, or it is marked as being deleted.
         self.revoke_aws_certificates(lead, site).await?;
         let writing = self.writing_under(lead).await?;
-        let Some(row) = self.site(site)? else { return writing.confirm().await };
+        let Some(row) = self.placed(site)? else { return writing.confirm().await };
         self.sealed.check(site)?;
         self.check_stays(site)?;
         let cluster = self.cluster()?;

@@ -152,6 +152,11 @@ impl Directory {
             Ok(claim) => claim?,
             Err(refusal) => return Some(refusal),
         };
+        // The ids of a deleted site are the first cell's, wherever a later site of that id is.
+        let is_void = |row: SiteRow| claim.number < row.claims_from;
+        if self.registry.is_none() && self.placed(&claim.site).is_ok_and(|row| row.is_some_and(is_void)) {
+            return None;
+        }
         self.sealed.check(&claim.site).and_then(|()| self.site(&claim.site)).err()
     }
 }
@@ -291,6 +296,13 @@ impl Directory {
         writing.commit(rows).await?;
         self.sealed.remove(site);
         Ok(())
+    }
+
+    /// Deletes a further cell's row of a site that the registry has no more. The mark keeps an old copy of the registry from making it again.
+    pub(crate) async fn erase_released_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+        let Some(row) = self.placed(site)? else { return Ok(()) };
+        let number = self.mark(site)?.map_or(0, |mark| mark.number);
+        self.forget_site(lead, site, &MarkRow { number, mark: Mark::Gone, gone_epoch: row.epoch }).await
     }
 
     /// Forgets a site whose other rows are deleted. The first cell keeps its row, which says where the site is.

@@ -102,14 +102,14 @@ impl Cluster {
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };
         match registry.placed(&claim.site)? {
-            // The site was deleted, and the id is free.
-            None => Ok(()),
+            // The site was deleted, and the id is free. Only the first cell knows whether it still is.
+            None if self.inner.id == FIRST_CELL => Ok(()),
             Some(row) if row.cell == self.inner.id => {
                 name_site(command, &claim.site);
                 Ok(())
             }
-            Some(_) if may_make(command) && command.names_site().is_some() => Ok(()),
-            Some(_) => Err(in_another_cell(format_args!("twin {twin}"))),
+            _ if may_make(command) && command.names_site().is_some() => Ok(()),
+            _ => Err(in_another_cell(format_args!("twin {twin}"))),
         }
     }
 
@@ -292,8 +292,10 @@ impl Cluster {
             } else if !granted.ids.contains(twin) {
                 Err(is_being_granted(twin))
             } else {
-                if before.as_ref().is_none_or(|claim| claim.site != *site) {
-                    let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                // The ids of an earlier site of the holder's id have passed to the first cell.
+                let holder = holder.filter(|row| before.as_ref().is_some_and(|claim| claim.number >= row.claims_from));
+                if holder.is_none() || before.as_ref().is_some_and(|claim| claim.site != *site) {
                     let holder = holder.map_or(FIRST_CELL, |row| row.cell);
                     held.entry(holder).or_default().push((at, before.map(|claim| claim.number)));
                 }

@@ -14,6 +14,7 @@ use twin_storage::consensus::ReplicaId;
 use super::claims::Freed;
 use super::cluster::{Cluster, Inner};
 use super::moves::Task;
+use super::site_release::Release;
 use crate::FIRST_CELL;
 use crate::directory::ClaimRow;
 use crate::gateways::GatewayRow;
@@ -33,6 +34,8 @@ pub(super) enum Question {
     Free(CellId, Vec<(TwinId, Option<u64>)>),
     /// Begin the site in this cell. To the leader of the first cell.
     Place(SiteId, CellId),
+    /// A further cell has deleted all of a site. To the leader of the first cell.
+    Release(Release),
     /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
     Move(SiteId, CellId, String),
     /// Something that the leader of this cell does for the move of a site with this number.
@@ -94,6 +97,7 @@ impl Cluster {
                 None => Err(owner_changed()),
             }),
             Question::Place(site, cell) => encoded(&self.inner.node.registry.place_site(&site, cell).await),
+            Question::Release(release) => encoded(&self.take_release(release).await),
             Question::Move(site, cell, reason) => encoded(&self.begin_move(&site, cell, reason).await),
             Question::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_task(&site, number, task).await,

@@ -129,7 +129,7 @@ impl Cluster {
 
     fn is_marked(&self, marked: &Marked) -> Result<bool, Refusal> {
         match marked {
-            Marked::Site(site) => Ok(self.inner.directory.site(site)?.is_some_and(|row| row.deleting)),
+            Marked::Site(site) => Ok(self.inner.directory.placed(site)?.is_some_and(|row| row.deleting)),
             Marked::TwinsOf(gateway) => self.inner.gateways.loses_twins(gateway),
         }
     }

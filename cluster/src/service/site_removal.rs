@@ -3,7 +3,7 @@
 //! An empty site goes in one entry, under its closed [gate](crate::directory::Gates). A site with twins or gateways goes in steps: its row
 //! is marked as being deleted, which no command takes back and which keeps everything new out; then its gateways lose their credentials and
 //! sessions, then its twins are deleted, each by its grain as if it were the only one, so that its home slot's floor rises with it, then
-//! its list of devices; and the row goes last.
+//! its list of devices; and the row goes last. A site of a further cell always goes in steps, as it is [released](super::site_release) first.
 //!
 //! See [`super::removals`] for who does that.
 
@@ -22,6 +22,8 @@ use twin_transports::server::Submission;
 
 use super::cluster::Cluster;
 use super::removals::{Marked, Removal};
+use crate::FIRST_CELL;
+use crate::directory::SiteChange;
 use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_HANGING_SHOWN_MAX};
 use crate::refusals::unreadable;
 
@@ -42,6 +44,11 @@ impl Cluster {
         let directory = &self.inner.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
+        let is_further = self.inner.id != FIRST_CELL;
+        if is_further && directory.site(site)?.is_none() && self.cell_of_site(site)? == Some(self.inner.id) {
+            // The request that placed the site here ended before the cell made it.
+            directory.put_site(site, SiteChange::default(), None).await?;
+        }
         let known = || directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() });
         if !known()?.deleting {
             let closed = self.inner.gates.close(site).await;
@@ -56,6 +63,9 @@ impl Cluster {
                 lead.confirmed().await?;
                 if let Some(hanging) = self.hanging_on(site).await? {
                     return Err(Refusal::SiteNotEmpty { site: site.clone(), hanging });
+                }
+                if is_further {
+                    return directory.mark_deleting(&lead, site).await.map(|()| true);
                 }
                 // Of those that were removed.
                 for (name, _) in self.inner.gateways.rows_of_site(site)? {
@@ -80,7 +90,7 @@ impl Cluster {
     pub(super) async fn delete_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
         // What was under way in a term before is applied, or never will be.
         lead.confirmed().await?;
-        if !self.inner.directory.site(site)?.is_some_and(|row| row.deleting) {
+        if !self.inner.directory.placed(site)?.is_some_and(|row| row.deleting) {
             // The leader before this one was done with it.
             return Ok(());
         }
@@ -105,6 +115,9 @@ impl Cluster {
         }
         self.erase_devices(lead, site).await?;
         self.inner.uplinks.forget(site);
+        if self.inner.id != FIRST_CELL {
+            return self.release_site(lead, site).await;
+        }
         self.inner.directory.erase_site(lead, site).await
     }
 

@@ -110,7 +110,7 @@ impl Cells {
 }
 
 /// Asks whichever node leads the cell, until one answers.
-async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Result<T, Refusal>) -> T {
+pub(super) async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Result<T, Refusal>) -> T {
     let begun = Instant::now();
     loop {
         match ask(&cells[leader(cells, |_| true).await]).await {

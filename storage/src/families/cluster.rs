@@ -109,6 +109,11 @@ pub fn device_certificate(device: &TwinId) -> Bytes {
     [&[DEVICE_CERTIFICATE], device.as_str().as_bytes()].concat().into()
 }
 
+/// Prefix of the keys of all devices' certificates.
+pub fn device_certificates() -> Bytes {
+    Bytes::from_static(&[DEVICE_CERTIFICATE])
+}
+
 /// The row of the certificate of a client of AWS's device shadows, by the SHA-256 of its public key.
 pub fn aws_certificate(sha256: &[u8; 32]) -> Bytes {
     [&[AWS_CERTIFICATE], &sha256[..]].concat().into()

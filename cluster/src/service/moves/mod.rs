@@ -107,7 +107,7 @@ impl Default for MovingSites {
 }
 
 impl MovingSites {
-    async fn lock(&self, site: &SiteId) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(in crate::service) async fn lock(&self, site: &SiteId) -> tokio::sync::MutexGuard<'_, ()> {
         use std::hash::{Hash, Hasher};
         let mut hasher = std::hash::DefaultHasher::new();
         site.hash(&mut hasher);

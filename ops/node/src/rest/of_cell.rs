@@ -137,20 +137,10 @@ async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) ->
                 },
                 None => FIRST_CELL,
             };
-            let deletes_site = *request.method() == Method::DELETE && path == "/sites/{id}";
-            if deletes_site && cell != FIRST_CELL {
-                return Err(several("deleting a site", "move it to cell first, and delete it there"));
-            }
             Ok(cell)
         }
         _ => Ok(FIRST_CELL),
     }
-}
-
-/// Something that does not cover several cells yet.
-pub(crate) fn several(what: &str, instead: &str) -> Problem {
-    let detail = format!("there are several cells, which {what} does not cover: {instead}");
-    Problem::new(StatusCode::CONFLICT, "several-cells", detail)
 }
 
 /// The cell of a name.

@@ -125,7 +125,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     // What does not cover several cells says so.
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
-        ("DELETE", "sites/store", 409, "several-cells"),
+        ("DELETE", "sites/store", 409, "site-not-empty"),
         ("GET", "events", 400, "cell-needed"),
         ("POST", "twins:batchUpdate", 400, "cell-needed"),
         ("GET", "events?cell=rome", 404, "cell-not-found"),
