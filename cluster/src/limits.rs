@@ -13,6 +13,8 @@ pub const ACTIVATORS: usize = 4;
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Longest name of a cell.
 pub const CELL_NAME_BYTES_MAX: usize = 64;
+/// Sites that are named where a cell cannot be removed: enough to begin with.
+pub const CELL_SITES_SHOWN_MAX: usize = 3;
 /// Retry time of a caller that was told of a cell by an old copy of the registry: copies lag by less.
 pub const RETRY_CELL_MS: u64 = 200;
 /// Retry time of a caller whose site is between two cells: a small site is there for less.

@@ -168,6 +168,8 @@ impl Recovery {
                     cluster::About::Cluster => {
                         let row: ClusterRow = decode("cluster", &value)?;
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
+                        // There is one cell, and no site is on its way.
+                        let row = ClusterRow { last_cell: 0, sites_given: 0, sites_arrived: 0, ..row };
                         encode(&ClusterRow { site_epoch_floor: self.site_epoch_floor, ..row })
                     }
                     cluster::About::DeviceCertificate(_) => {

@@ -410,9 +410,9 @@ impl Storage {
     }
 
     /// Makes a checkpoint now and waits for it.
-    pub async fn checkpoint(&self) -> Result<(), StorageFailure> {
+    pub fn checkpoint(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
         self.state.pace.hurry();
-        self.ask(|reply| state::Command::Now { reply }).await
+        self.ask(|reply| state::Command::Now { reply })
     }
 
     /// Resolves once earlier releases cannot open the state file any more, see [`crate::FORMAT_READ`]. Done twice it changes nothing.

@@ -15,7 +15,7 @@ use twin_storage::families::{Family, cell as cell_family, cluster as cluster_fam
 use twin_storage::{FORMAT_READ, RowChange};
 
 use super::directory::{Directory, unreadable};
-use super::rows::{CellRow, SiteRow};
+use super::rows::{CellRow, ClusterRow, SiteRow};
 use super::sites::Enrolment;
 use crate::FIRST_CELL;
 use crate::limits::{CELLS_MAX, RETRY_CELL_MS};
@@ -48,14 +48,25 @@ impl Directory {
         scan.rows.iter().map(|(_, value)| decode("cell", value).map_err(unreadable)).collect()
     }
 
-    /// Are there further cells? As [`Self::look_for_cells`] found it last: a leader looks before it serves.
+    /// Highest number that any cell ever had.
+    pub(crate) fn last_cell(&self) -> Result<CellId, Refusal> {
+        let counted = CellId::new(self.cluster()?.last_cell);
+        Ok(self.cells()?.iter().map(|row| row.cell).fold(counted.max(FIRST_CELL), CellId::max))
+    }
+
+    /// The row of a cell; `None`: it was removed, or this copy has not heard of it yet.
+    pub(crate) fn cell_row(&self, cell: CellId) -> Result<Option<CellRow>, Refusal> {
+        self.get(Family::Cell, &cell_family::key(cell), "cell")
+    }
+
+    /// Are there further cells, or were there any? As [`Self::look_for_cells`] found it last: a leader looks before it serves.
     pub(crate) fn has_further_cells(&self) -> bool {
         self.has_further_cells.load(Ordering::Acquire)
     }
 
-    /// Looks whether there are further cells. None ever goes.
+    /// Looks whether there are further cells. Claims outlive them, so the answer stays yes when all are removed.
     pub(crate) fn look_for_cells(&self) {
-        if !self.has_further_cells() && self.cells().is_ok_and(|cells| cells.len() > 1) {
+        if !self.has_further_cells() && self.last_cell().is_ok_and(|last| last != FIRST_CELL) {
             self.has_further_cells.store(true, Ordering::Release);
         }
     }
@@ -64,9 +75,24 @@ impl Directory {
     pub(crate) async fn add_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
         let writing = self.writing().await?;
         let row = newest(&writing, self.new_cell(name, voters)).await?;
-        writing.commit(vec![RowChange::put(Family::Cell, cell_family::key(row.cell), encode(&row))]).await?;
+        let cluster = ClusterRow { last_cell: row.cell.get(), ..self.cluster()? };
+        writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await?;
         self.look_for_cells();
         Ok(row)
+    }
+
+    pub(super) fn cell_change(row: &CellRow) -> RowChange {
+        RowChange::put(Family::Cell, cell_family::key(row.cell), encode(row))
+    }
+
+    /// Refuses a cell that no site may come to or leave. To be asked with the right to write the registry.
+    pub(super) fn check_takes_sites(&self, cell: CellId) -> Result<(), Refusal> {
+        match self.cell_row(cell)? {
+            Some(_) => Ok(()),
+            None => Err(Refusal::Invalid {
+                message: "the cell was removed: `twinctl cell ls` lists those there are".into(),
+            }),
+        }
     }
 
     fn new_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
@@ -85,10 +111,8 @@ impl Directory {
                 nodes.len()
             ));
         }
-        // No cell ever goes, so that this number is new.
-        let last = cells.iter().map(|cell| cell.cell).max().unwrap_or(FIRST_CELL);
         Ok(CellRow {
-            cell: last.next(),
+            cell: self.last_cell()?.next(),
             lineage: self.cell()?.lineage,
             home: false,
             name,
@@ -126,6 +150,7 @@ impl Directory {
                 Err(Refusal::Invalid { message })
             }
             None => {
+                newest(&writing, self.check_takes_sites(cell)).await?;
                 self.has_room_for_a_site(writing.lead())?;
                 let floor = self.cluster()?.site_epoch_floor;
                 let claims_from = self.next_claim(writing.lead());

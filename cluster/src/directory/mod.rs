@@ -2,6 +2,7 @@
 
 pub(crate) mod aws_certificates;
 pub(crate) mod aws_sessions;
+mod cell_removal;
 mod cells;
 pub(crate) mod certificates;
 mod console_tokens;
@@ -21,6 +22,7 @@ pub mod tokens;
 mod tokens_read;
 mod uplinks;
 
+pub use cell_removal::CellChangeError;
 pub(crate) use cells::{ClaimRow, FIRST_CELL_NAME, in_another_cell};
 pub(crate) use directory::Directory;
 pub(crate) use gates::{Closed, Gates};

@@ -49,7 +49,7 @@ impl Directory {
     ///
     /// **Invariant:** the leader writes no row that a member cannot read. Code that writes rows of a newer format than 4 asks here first.
     pub(crate) fn written_format(&self) -> Result<u32, Refusal> {
-        if self.cells()?.len() > 1 {
+        if self.last_cell()? != FIRST_CELL {
             return Ok(FORMAT_READ);
         }
         let read_by_all = self.nodes()?.iter().map(|(_, row)| row.state_format).min();

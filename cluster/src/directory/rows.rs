@@ -47,6 +47,8 @@ record! {
         pub sites_given: u64 = 0,
         /// Moves whose site only the new cell has any more.
         pub sites_arrived: u64 = 0,
+        /// Highest number that a further cell ever had; 0: there never was one.
+        pub last_cell: u32 = 0,
     }
 }
 

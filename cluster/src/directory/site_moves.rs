@@ -201,6 +201,7 @@ impl Directory {
             writing.confirm().await?;
             return Ok(MoveAsked::Stays);
         }
+        newest(&writing, self.check_takes_sites(to)).await?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
         let row = MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason);

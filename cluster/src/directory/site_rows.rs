@@ -72,6 +72,13 @@ impl Directory {
         Ok(sites)
     }
 
+    /// The sites that are in a cell, as far as this group's rows say.
+    pub(crate) fn sites_in(&self, cell: CellId) -> Result<BTreeMap<SiteId, SiteRow>, Refusal> {
+        let mut sites = BTreeMap::new();
+        self.each_site(|site, row| sites.extend((row.cell == cell).then_some((site, row))))?;
+        Ok(sites)
+    }
+
     fn each_site(&self, mut look: impl FnMut(SiteId, SiteRow)) -> Result<(), Refusal> {
         let mut after = None;
         loop {

@@ -89,6 +89,9 @@ impl Cluster {
         let further = self.inner.node.further_cells.lock().clone();
         let first = self.part_of(FIRST_CELL).map(|first| (FIRST_CELL, first));
         let name = |cell| self.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
+        // The replica of a cell that was just removed is about to stop.
+        let further =
+            further.into_iter().filter(|(cell, _)| matches!(self.inner.node.registry.cell_row(*cell), Ok(Some(_))));
         first.into_iter().chain(further).map(|(cell, part)| (name(cell), part)).collect()
     }
 

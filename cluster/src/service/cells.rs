@@ -33,7 +33,7 @@ pub struct CellView {
 }
 
 impl Cluster {
-    /// Are there further cells, as far as this node knows?
+    /// Are there further cells, or were there any, as far as this node knows?
     pub fn has_further_cells(&self) -> bool {
         self.inner.node.registry.has_further_cells()
     }
@@ -256,6 +256,14 @@ impl Cluster {
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
                 self.keep_cell(row, turn).await;
             }
+            let known: Vec<CellId> = self.inner.node.leaders.lock().keys().copied().collect();
+            for group in self.stored_groups().into_iter().chain(known) {
+                if registry.is_retired(group) == Ok(true)
+                    && let Err(refusal) = self.drop_cell(group).await
+                {
+                    tracing::warn!(%group, %refusal, "the files of a cell that is no more stay; trying again");
+                }
+            }
         }
     }
 
@@ -292,14 +300,20 @@ impl Cluster {
         let mut roles = self.roles();
         loop {
             let _now = roles.borrow_and_update().is_active();
-            let parts: Vec<Self> = self.inner.node.further_cells.lock().values().cloned().collect();
-            let leads = parts.iter().chain([&self]).any(|part| part.role().is_active());
-            self.inner.node.leads_further_cell.send_if_modified(|before| std::mem::replace(before, leads) != leads);
+            self.note_leads();
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
                 changed = roles.changed() => if changed.is_err() { return },
             }
         }
+    }
+
+    /// Tells the node whether it leads a further cell now.
+    pub(super) fn note_leads(&self) {
+        self.inner.node.leads_further_cell.send_if_modified(|before| {
+            let leads = self.inner.node.further_cells.lock().values().any(|part| part.role().is_active());
+            std::mem::replace(before, leads) != leads
+        });
     }
 
     /// Gives the leads of further cells that are here to other nodes.

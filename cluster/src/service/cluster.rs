@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 use twin_consensus::refusals::owner_changed;
 use twin_consensus::{Group, is_sole_voter};
 use twin_core::ids::SiteId;
@@ -49,6 +50,8 @@ pub(crate) struct Inner {
     pub(super) group: Mutex<Option<Group>>,
     pub(crate) route: Arc<Route>,
     pub(super) hosts: Arc<Hosts>,
+    /// Ends the cell's tasks: when the node stops, or the cell is removed.
+    pub(super) stop: CancellationToken,
 }
 
 /// The handle to a node's part of the cluster: to one of its cells, and to what they share. Cheap to clone.

@@ -5,6 +5,7 @@ mod all_cells;
 mod aws_sessions;
 mod backend;
 mod call;
+mod cell_removal;
 mod cell_voters;
 mod cells;
 mod changes;

@@ -45,7 +45,7 @@ impl Cluster {
     /// Removes a node: it is a member no longer, and can come back only by a new invitation with an empty directory.
     pub async fn remove_node(&self, name: &str) -> Result<(), NodeChangeError> {
         let view = self.overview_of_all_cells().await?;
-        if self.has_further_cells() && view.nodes.iter().any(|node| node.name == name) {
+        if self.cell_ids()?.len() > 1 && view.nodes.iter().any(|node| node.name == name) {
             if let Some(cell) = self.cells().await?.into_iter().find(|cell| cell.leader.as_deref() == Some(name)) {
                 let cell = cell.name;
                 let message = format!("{name} leads cell {cell}: `twinctl node drain {name}` moves the lead first");

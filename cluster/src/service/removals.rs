@@ -89,7 +89,7 @@ impl Cluster {
         let (cluster, lead) = (self.clone(), lead.clone());
         self.inner.node.tasks.spawn(async move {
             tokio::select! {
-                () = cluster.inner.node.stop.cancelled() => {}
+                () = cluster.inner.stop.cancelled() => {}
                 () = cluster.inner.directory.is_over(&lead) => {}
                 () = cluster.delete_all(&lead, &marked) => {
                     tracing::info!(?marked, "deleted");
@@ -143,7 +143,7 @@ impl Cluster {
             }
             // Each change wakes this task, also where a lead that ended was followed by another one at once.
             tokio::select! {
-                () = self.inner.node.stop.cancelled() => return,
+                () = self.inner.stop.cancelled() => return,
                 changed = leads.changed() => if changed.is_err() { return },
             }
         }
@@ -196,7 +196,7 @@ impl Cluster {
     /// `false`: the node is stopping.
     pub(crate) async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
-            () = self.inner.node.stop.cancelled() => false,
+            () = self.inner.stop.cancelled() => false,
             () = sleep_until(Instant::now() + pause) => true,
         }
     }

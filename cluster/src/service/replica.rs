@@ -138,6 +138,7 @@ impl Replicated {
         let cell = hosts.cell.clone();
         Arc::new(Inner {
             id,
+            stop: node.stop.child_token(),
             node,
             directory: hosts.directory.clone(),
             gateways: Gateways::new(cell.clone()),

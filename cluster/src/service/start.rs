@@ -139,16 +139,21 @@ impl Cluster {
         match peers {
             Some(peers) => {
                 let stand = node.membership.clone().stand_in_further_cell(peers, raft.clone(), voters);
-                node.tasks.spawn(stand);
+                cell.spawn_while_it_runs(stand);
             }
             None => raft.runtime_config().elect(true),
         }
         cell.serve(roster)?;
         node.further_cells.lock().insert(id, cell.clone());
-        node.tasks.spawn(cell.clone().tell_of_lead());
-        node.tasks.spawn(node.membership.clone().keep_drain(raft.clone(), cell.inner.route.clone()));
+        cell.spawn_while_it_runs(cell.clone().tell_of_lead());
+        cell.spawn_while_it_runs(node.membership.clone().keep_drain(raft.clone(), cell.inner.route.clone()));
         cell.lead_or_follow(raft);
         Ok(cell)
+    }
+
+    /// Runs a task that knows only of the node's end until the cell ends here.
+    fn spawn_while_it_runs(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.inner.node.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(task));
     }
 
     fn raft_at_start(&self) -> Result<Raft, StartError> {
@@ -158,9 +163,9 @@ impl Cluster {
     /// Keeps the cell's grains, sessions and role in order while the node runs.
     fn serve(&self, roster: Arc<Roster>) -> Result<(), StartError> {
         let (inner, node) = (&self.inner, &self.inner.node);
-        node.tasks.spawn(passivate_idle(inner.cell.clone(), node.options.grain_idle_after, node.stop.clone()));
-        node.tasks.spawn(end_old_keys(Arc::downgrade(inner), node.stop.clone()));
-        let role = inner.route.keep_role(self.raft_at_start()?, roster, inner.hosts.serves(), node.stop.clone());
+        node.tasks.spawn(passivate_idle(inner.cell.clone(), node.options.grain_idle_after, inner.stop.clone()));
+        node.tasks.spawn(end_old_keys(Arc::downgrade(inner), inner.stop.clone()));
+        let role = inner.route.keep_role(self.raft_at_start()?, roster, inner.hosts.serves(), inner.stop.clone());
         node.tasks.spawn(role);
         Ok(())
     }
@@ -240,9 +245,9 @@ impl Cluster {
 
     /// Does what each new leader of the cell has to do, and looks how old this node's copy of it is.
     fn lead_or_follow(&self, raft: Raft) {
-        let Node { tasks, stop, .. } = &*self.inner.node;
+        let (tasks, stop) = (&self.inner.node.tasks, &self.inner.stop);
         tasks.spawn(self.clone().finish_what_was_begun());
-        tasks.spawn(self.clone().go_on_with_changes());
+        self.spawn_while_it_runs(self.clone().go_on_with_changes());
         tasks.spawn(self.inner.route.clone().keep_copy_age(raft, stop.clone()));
     }
 }
@@ -296,6 +301,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         last_move: 0,
         sites_given: 0,
         sites_arrived: 0,
+        last_cell: 0,
     }
 }
 

@@ -1,10 +1,11 @@
 //! Sites of further cells are deleted, and such cells removed.
 
-use twin_cluster::Cluster;
+use twin_cluster::{CellChangeError, Cluster, FIRST_CELL};
 use twin_core::command::Command;
 use twin_core::credentials::Credentials;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_wires::Cut;
 
 use super::cells::{add_cell, ask, make, make_site, put};
 use super::moves::led;
@@ -62,5 +63,58 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
     until("all know of it", || first.iter().all(|node| node.cell_of_site(&begun).unwrap().is_some())).await;
     delete_site(&berlin, &begun).await;
     drop((first, berlin));
+    three.stop().await;
+}
+
+/// Asks whichever node leads the first cell to remove another one.
+async fn remove(first: &[Cluster], name: &str) -> Result<(), CellChangeError> {
+    led(first, async |leads| match leads.remove_cell(name).await {
+        Err(CellChangeError::Refused(refusal)) => Err(refusal),
+        answer => Ok(answer),
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_is_not_used_again() {
+    let mut three = Three::start().await;
+    let first = first_of(&three);
+    let berlin = add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;
+    let (number, site) = (berlin[0].id(), SiteId::new("store-17").unwrap());
+    make_site(&berlin, &site).await;
+    put(&berlin, |_| true, ("label", &site), 1).await;
+    let version = document(ask(&berlin, "label", || Command::Read).await).desired_version;
+    let refused = remove(&first, "berlin").await;
+    let says_how = |why: &str| why.contains("store-17") && why.contains("site move --all-from berlin");
+    assert!(matches!(&refused, Err(CellChangeError::NotEmpty(why)) if says_how(why)), "{refused:?}");
+    delete_site(&berlin, &site).await;
+    drop(berlin);
+
+    let away = (three.active(|_| true).await + 2) % 3;
+    three.wires.cut(three.nodes[away].socket, Cut::BothWays);
+    let present: Vec<Cluster> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
+    // Not found: the answer of the first time was lost.
+    assert!(matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. })));
+    let has_none = |node: &Cluster| node.stored_groups() == [FIRST_CELL] && !node.has_part_in(number);
+    until("its files are gone", || present.iter().all(has_none)).await;
+    assert!(first[away].stored_groups().contains(&number));
+    let placed = led(&present, async |leads| match leads.place_site(&site, number).await {
+        Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
+        placed => Ok(placed),
+    });
+    assert!(matches!(placed.await, Err(Refusal::Invalid { .. })));
+    drop((first, present));
+    three.restart(away).await;
+    three.wires.heal();
+    until("also on the node that was away", || has_none(&three.nodes[away].cluster)).await;
+    assert!(three.nodes[away].cluster.has_further_cells(), "claims outlive the cell");
+
+    three.whole().await;
+    let again = add_cell(&three, "berlin", away).await;
+    assert!(again[0].id() > number);
+    make_site(&again, &site).await;
+    let after = document(make(&again, "label", &site).await).desired_version;
+    assert!(after > version, "{after} follows {version}");
+    drop(again);
     three.stop().await;
 }

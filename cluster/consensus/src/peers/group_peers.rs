@@ -45,6 +45,11 @@ impl Peers {
         GroupPeers { peers: self.clone(), group, replication }
     }
 
+    /// Refuses messages for a group from now on, whose replica here ends.
+    pub fn forget_group(&self, group: CellId) {
+        self.inner.groups.write().remove(&group);
+    }
+
     /// The group's replication; `None`: this node has no part in it.
     pub(super) fn replication(&self, group: CellId) -> Option<Arc<Replication>> {
         self.inner.groups.read().get(&group).cloned()

@@ -4,17 +4,18 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::CellView;
+use twin_cluster::{CellChangeError, CellView};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::Rest;
-use super::body::{Accepts, members, read_json};
+use super::body::{Accepts, bodiless, members, read_json};
 use super::document::json;
 use super::guard::audit_detail;
 use super::once::keyless;
 use super::problem::Problem;
 use super::query::Query;
+use super::segments::cell_name;
 
 /// All cells.
 #[derive(Serialize, ToSchema)]
@@ -97,4 +98,33 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.add_cell(&name, near.as_deref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))
+}
+
+impl From<CellChangeError> for Problem {
+    fn from(error: CellChangeError) -> Self {
+        let detail = error.to_string();
+        match error {
+            CellChangeError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "cell-not-found", detail),
+            CellChangeError::NotEmpty(_) => Self::new(StatusCode::CONFLICT, "cell-not-empty", detail),
+            CellChangeError::Refused(refusal) => refusal.into(),
+        }
+    }
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/cells/{name}", tag = "nodes", operation_id = "removeCell", summary = "Removes a cell that has no sites",
+    description = "Each node deletes its files of the cell, one that is away when it is back.",
+    params(("name" = String, Path, description = "Its name")),
+    responses(
+        (status = 204, description = "It is gone"),
+        (status = 404, description = "There is none of that name"),
+        (status = 409, description = "It has sites, or one is on its way to it or from it (`cell-not-empty`)"),
+    ),
+)]
+pub(crate) async fn remove(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "removing a cell (a repeat is 404 once it is gone)")?;
+    bodiless(payload, "the removal of a cell").await?;
+    rest.cluster.remove_cell(&cell_name(&request)?).await?;
+    Ok(HttpResponse::NoContent().finish())
 }

@@ -9,10 +9,10 @@ use std::rc::Rc;
 use actix_web::HttpMessage as _;
 use actix_web::dev::{Extensions, Payload, ServiceRequest};
 use actix_web::http::uri::PathAndQuery;
-use actix_web::http::{Method, StatusCode, Uri};
+use actix_web::http::{Method, Uri};
 use actix_web::web::{Bytes, Data};
 use serde::Deserialize;
-use twin_cluster::FIRST_CELL;
+use twin_cluster::{CellChangeError, FIRST_CELL};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
@@ -111,6 +111,9 @@ async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) ->
             if let Some(cell) = named(rest, request)? {
                 return Ok(cell);
             }
+            if cluster.cell_ids()? == [FIRST_CELL] {
+                return Ok(FIRST_CELL);
+            }
             let cells = cluster.cell_ids()?.into_iter().map(|cell| cluster.name_of_cell(cell));
             let names = cells.collect::<Result<Vec<_>, _>>()?.join(", ");
             let detail = format!("there are several cells: say with ?cell= which one this is for, of {names}");
@@ -149,10 +152,7 @@ async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) ->
 /// 404: there is none.
 pub(crate) fn cell_named(rest: &Rest, name: &str) -> Result<CellId, Problem> {
     let cell = rest.cluster.cell_named(name)?;
-    cell.ok_or_else(|| {
-        let detail = format!("there is no cell {name:?}; `twinctl cell ls` lists them");
-        Problem::new(StatusCode::NOT_FOUND, "cell-not-found", detail)
-    })
+    Ok(cell.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })?)
 }
 
 fn parameter(request: &ServiceRequest, name: &str) -> Result<Option<String>, Problem> {

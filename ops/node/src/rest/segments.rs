@@ -120,6 +120,11 @@ pub(crate) fn node_name(request: &HttpRequest) -> Result<String, Problem> {
     percent_decode(segment(request, NAME_AT))
 }
 
+/// The `{name}` of `/api/v1/cells/{name}`.
+pub(crate) fn cell_name(request: &HttpRequest) -> Result<String, Problem> {
+    percent_decode(segment(request, NAME_AT))
+}
+
 /// A method's name.
 pub(crate) fn method_name(request: &HttpRequest) -> Result<String, Problem> {
     parse_method(percent_decode(segment(request, NAME_AT + 2))?)

@@ -126,6 +126,9 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
         ("DELETE", "sites/store", 409, "site-not-empty"),
+        ("DELETE", "cells/berlin", 409, "cell-not-empty"),
+        ("DELETE", "cells/first", 409, "cell-not-empty"),
+        ("DELETE", "cells/rome", 404, "cell-not-found"),
         ("GET", "events", 400, "cell-needed"),
         ("POST", "twins:batchUpdate", 400, "cell-needed"),
         ("GET", "events?cell=rome", 404, "cell-not-found"),

@@ -241,6 +241,7 @@ fn expected(operation: &str) -> &'static str {
         "listAudit",
         "listCells",
         "addCell",
+        "removeCell",
         "listNodes",
         "inviteNode",
         "removeNode",

@@ -177,6 +177,12 @@ pub(crate) enum Cell {
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
     },
+    /// Remove a cell that has no sites. Each node deletes its files of it.
+    #[command(alias = "rm")]
+    Remove {
+        /// Its name.
+        name: String,
+    },
 }
 
 /// `twinctl node ...`

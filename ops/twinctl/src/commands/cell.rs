@@ -30,6 +30,10 @@ struct CellView {
 pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), Failure> {
     match command {
         Cell::Ls => list(client, output),
+        Cell::Remove { name } => {
+            client.ask(Ask::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
+            if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
+        }
         Cell::Add { name, preview, near } => {
             let body = json!({ "name": name, "preview": preview, "near": near });
             let answer = client.ask(Ask::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;

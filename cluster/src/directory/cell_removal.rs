@@ -1,0 +1,91 @@
+//! Removing a further cell from the registry.
+//!
+//! One entry does it, and the cell is not asked: a cell without sites has nothing that others lack. Each id that it ever had was claimed by one of its
+//! sites, and the id's floor has left with the site's move, with the site's deletion, or with the claim when that passed on.
+//!
+//! **Invariant:** the number of a cell is never used again. A node that was away would take its old files for a part of the new cell.
+
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cell as cell_family};
+
+use super::cells::FIRST_CELL_NAME;
+use super::directory::Directory;
+use super::rows::{CellRow, ClusterRow};
+use crate::FIRST_CELL;
+use crate::limits::CELL_SITES_SHOWN_MAX;
+
+/// Why a change of a cell is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CellChangeError {
+    /// There is no cell of that name.
+    #[error("there is no cell {name:?}; `twinctl cell ls` lists them")]
+    NotFound {
+        /// The name.
+        name: String,
+    },
+    /// The cell has sites, or one is on its way.
+    #[error("{0}")]
+    NotEmpty(String),
+    /// The registry says no.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+impl Directory {
+    /// Removes a further cell that has no sites.
+    pub(crate) async fn remove_cell(&self, name: &str) -> Result<(), CellChangeError> {
+        let writing = self.writing().await?;
+        let row = match self.empty_cell(name) {
+            Ok(row) => row,
+            Err(refused) => return writing.confirm().await.map_err(Into::into).and(Err(refused)),
+        };
+        let cluster = ClusterRow { last_cell: self.last_cell()?.get(), ..self.cluster()? };
+        let gone = RowChange::delete(Family::Cell, cell_family::key(row.cell));
+        Ok(writing.commit(vec![gone, Self::cluster_change(&cluster)]).await?)
+    }
+
+    /// The row of the further cell of this name.
+    pub(crate) fn further_cell_named(&self, name: &str) -> Result<CellRow, CellChangeError> {
+        let row = self.cells()?.into_iter().find(|row| row.cell != FIRST_CELL && row.name == name);
+        row.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })
+    }
+
+    fn empty_cell(&self, name: &str) -> Result<CellRow, CellChangeError> {
+        let not_empty = |message| Err(CellChangeError::NotEmpty(message));
+        if name == FIRST_CELL_NAME {
+            return not_empty(format!("cell {name} has the registry and the site default, and always stays"));
+        }
+        let row = self.further_cell_named(name)?;
+        let sites = self.sites_in(row.cell)?;
+        if !sites.is_empty() {
+            let shown: Vec<&str> = sites.keys().take(CELL_SITES_SHOWN_MAX).map(SiteId::as_str).collect();
+            let more = if sites.len() > shown.len() {
+                format!(" and {} more", sites.len() - shown.len())
+            } else {
+                String::new()
+            };
+            return not_empty(format!(
+                "cell {name} has sites ({}{more}): `twinctl site move --all-from {name}` moves them to other cells, and `twinctl site rm` deletes one",
+                shown.join(", ")
+            ));
+        }
+        for site in self.moves_under_way()? {
+            if self.latest_move(&site)?.is_some_and(|moving| [moving.from, moving.to].contains(&row.cell)) {
+                return not_empty(format!(
+                    "site {site} is on its way to or from cell {name}: wait for the end of its move"
+                ));
+            }
+        }
+        Ok(row)
+    }
+
+    /// Is the group of this number over for good, as far as this copy of the registry knows? One that the copy has not heard of is not.
+    pub(crate) fn is_retired(&self, group: CellId) -> Result<bool, Refusal> {
+        // In this order: a cell that is added between the two looks has a higher number.
+        let last = self.last_cell()?;
+        Ok(group > FIRST_CELL && group <= last && self.cells()?.iter().all(|row| row.cell != group))
+    }
+}
