@@ -33,6 +33,7 @@ pub mod secrets;
 mod service;
 mod stats;
 mod twin_hash;
+pub mod zones;
 
 use twin_core::numbers::CellId;
 

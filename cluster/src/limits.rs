@@ -13,6 +13,10 @@ pub const ACTIVATORS: usize = 4;
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Longest name of a cell.
 pub const CELL_NAME_BYTES_MAX: usize = 64;
+/// Longest name of a zone: four or five parts, such as `eu/de/berlin/hall-2`.
+pub const ZONE_BYTES_MAX: usize = 128;
+/// How long a node in a cell's zone must have answered before the lead returns to it. One that fails again and again gets none.
+pub const LEAD_RETURNS_AFTER: Duration = Duration::from_secs(600);
 /// Sites that are named where a cell cannot be removed: enough to begin with.
 pub const CELL_SITES_SHOWN_MAX: usize = 3;
 /// Retry time of a caller that was told of a cell by an old copy of the registry: copies lag by less.

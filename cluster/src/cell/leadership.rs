@@ -193,14 +193,7 @@ mod tests {
         let before = cluster.inner.cell.time().unwrap().owner;
         assert_eq!(before.lineage, 1);
         // As a recovery leaves it.
-        let row = CellRow {
-            cell: FIRST_CELL,
-            lineage: 5,
-            home: true,
-            name: String::new(),
-            voters: Vec::new(),
-            has_other_voters: false,
-        };
+        let row = CellRow::first(5);
         let row = RowChange::put(Family::Cell, cell_family::key(FIRST_CELL), encode(&row));
         cluster.inner.directory.commit(vec![row]).await.unwrap();
         cluster.usurp().await;

@@ -111,13 +111,15 @@ impl Directory {
                 nodes.len()
             ));
         }
+        let founder = nodes.iter().find(|(_, node)| Some(&node.replica) == voters.first());
+        let zone = founder.map(|(_, node)| node.zone.clone()).unwrap_or_default();
         Ok(CellRow {
             cell: self.last_cell()?.next(),
-            lineage: self.cell()?.lineage,
             home: false,
             name,
             voters,
-            has_other_voters: false,
+            zone,
+            ..CellRow::first(self.cell()?.lineage)
         })
     }
 

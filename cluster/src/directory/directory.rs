@@ -116,9 +116,9 @@ impl Directory {
             quic: String::new(),
             replaces: None,
             state_format: FORMAT_READ,
+            zone: String::new(),
         };
-        let (name, voters) = (String::new(), Vec::new());
-        let cell = CellRow { cell: FIRST_CELL, lineage: 1, home: true, name, voters, has_other_voters: false };
+        let cell = CellRow::first(1);
         let site = SiteRow::new(Enrolment::Registered, 0);
         self.commit(vec![
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&new_cluster())),

@@ -6,7 +6,7 @@ use twin_consensus::FOUNDING_REPLICA;
 use twin_consensus::peers::Member;
 use twin_consensus::peers::wire::Life;
 use twin_core::refusal::Refusal;
-use twin_storage::consensus::NodeId;
+use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
 use twin_storage::{FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
 
@@ -81,6 +81,18 @@ impl Directory {
         RowChange::put(Family::Cluster, cluster_family::key(), encode(cluster))
     }
 
+    /// Notes the zone of the node that has this replica.
+    pub(crate) async fn set_zone(&self, replica: ReplicaId, zone: String) -> Result<(), Refusal> {
+        let writing = self.writing().await?;
+        match self.nodes()?.into_iter().find(|(_, row)| row.replica == replica && row.zone != zone) {
+            Some((id, row)) => {
+                let row = NodeRow { zone, ..row };
+                writing.commit(vec![RowChange::put(Family::Node, node_family::key(id), encode(&row))]).await
+            }
+            None => writing.confirm().await,
+        }
+    }
+
     /// Removes a node. The node that took its place is a node like any other from then on.
     pub(crate) async fn erase_node(&self, node: NodeId) -> Result<(), Refusal> {
         let writing = self.writing().await?;
@@ -135,6 +147,7 @@ impl Directory {
             quic: or_before(&me.quic, &own.quic),
             replaces: None,
             state_format: FORMAT_READ,
+            zone: own.zone.clone(),
         };
         if *own != row {
             changes.push(RowChange::put(Family::Node, node_family::key(id), encode(&row)));

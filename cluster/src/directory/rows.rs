@@ -106,6 +106,8 @@ record! {
         pub replaces: Option<u64> = None,
         /// Newest format of the state that it reads.
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
+        /// [Zone](crate::zones) in which it stands; empty: it has none.
+        pub zone: String = String::new(),
     }
 }
 
@@ -125,6 +127,23 @@ record! {
         pub voters: Vec<ReplicaId> = Vec::new(),
         /// The voters are others than the group began with, and so none of them founds it.
         pub has_other_voters: bool = false,
+        /// [Zone](crate::zones) that a further cell is to be led from; empty: any.
+        pub zone: String = String::new(),
+    }
+}
+
+impl CellRow {
+    /// The row of the first cell in this lineage.
+    pub(crate) fn first(lineage: u64) -> Self {
+        Self {
+            cell: crate::FIRST_CELL,
+            lineage,
+            home: true,
+            name: String::new(),
+            voters: Vec::new(),
+            has_other_voters: false,
+            zone: String::new(),
+        }
     }
 }
 

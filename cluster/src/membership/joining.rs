@@ -334,7 +334,8 @@ impl Directory {
         let replaces = replaced.map(|(id, _)| id.get());
         cluster.last_node += 1;
         let node = NodeId::new(cluster.last_node);
-        let row = NodeRow { name, role: "core".into(), replica, key, peer, http, quic, replaces, state_format };
+        let zone = String::new();
+        let row = NodeRow { name, role: "core".into(), replica, key, peer, http, quic, replaces, state_format, zone };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
         Ok((Admitted::New, vec![member, Self::cluster_change(&cluster)]))
     }

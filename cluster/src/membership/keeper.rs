@@ -292,6 +292,7 @@ mod tests {
             quic: String::new(),
             replaces,
             state_format: FORMAT_VERSION,
+            zone: String::new(),
         };
         (NodeId::new(id), row)
     }

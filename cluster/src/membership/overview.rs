@@ -89,6 +89,8 @@ pub struct NodeView {
     pub name: String,
     /// `core` or `edge`.
     pub role: String,
+    /// The zone in which it stands, if it was given one.
+    pub zone: Option<String>,
     /// Where its REST listens.
     pub http: Option<String>,
     /// Where its QUIC endpoint listens.
@@ -164,7 +166,7 @@ impl Membership {
     ) -> Result<ClusterView, Refusal> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let members = self.directory.members()?;
+        let (members, rows) = (self.directory.members()?, self.directory.nodes()?);
         let config = metrics.membership_config.membership();
         let voters: Vec<ReplicaId> = config.voter_ids().collect();
         let last_log = metrics.last_log_index.unwrap_or_default();
@@ -220,6 +222,10 @@ impl Membership {
             nodes.push(NodeView {
                 name: member.name,
                 role: "core".into(),
+                zone: rows
+                    .iter()
+                    .find(|(_, row)| row.replica == member.replica)
+                    .and_then(|(_, row)| text(row.zone.clone())),
                 http: http.or_else(|| text(me.http.clone()).filter(|_| is_here)),
                 quic: quic.or_else(|| text(me.quic.clone()).filter(|_| is_here)),
                 peer: text(member.peer),

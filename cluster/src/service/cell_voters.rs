@@ -50,11 +50,8 @@ mod tests {
     fn who_is_gone_loses_its_place_to_a_node_that_votes_in_the_fewest_cells() {
         let cell = |number, voters: &[ReplicaId]| CellRow {
             cell: CellId::new(number),
-            lineage: 1,
-            home: false,
-            name: "c".to_owned(),
             voters: voters.to_vec(),
-            has_other_voters: false,
+            ..CellRow::first(1)
         };
         let members = |replicas: &[ReplicaId]| -> Vec<Member> {
             let text = String::new;

@@ -8,6 +8,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::Storage;
 use twin_storage::consensus::{Raft, ReplicaId};
 
+use super::cell_zones::LeadsAbroad;
 use super::cluster::Cluster;
 use super::questions::Question;
 use crate::FIRST_CELL;
@@ -18,6 +19,7 @@ use crate::membership::lineages::may_stand;
 use crate::membership::overview::NodeState;
 use crate::membership::{Member, Successor};
 use crate::routing::Role;
+use crate::zones::{Candidate, fill_voters};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub struct CellView {
     pub leader: Option<String>,
     /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
     pub voters: Vec<String>,
+    /// The zone that it is to be led from, if there is one.
+    pub zone: Option<String>,
     /// How many sites it has.
     pub sites: usize,
 }
@@ -139,7 +143,7 @@ impl Cluster {
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
             let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
-            CellView { name, leader, voters, sites }
+            CellView { name, leader, voters, zone: Some(row.zone).filter(|zone| !zone.is_empty()), sites }
         };
         Ok(registry.cells()?.into_iter().map(view).collect())
     }
@@ -181,7 +185,7 @@ impl Cluster {
         added.ok_or_else(|| owner_changed().into())
     }
 
-    /// Three nodes that answer: the one that is named, or leads least, and those that have the fewest cells.
+    /// Three nodes that answer: the one that is named, or leads least, and two more by their zones.
     async fn voters_near(&self, near: Option<&str>) -> Result<Vec<ReplicaId>, NodeChangeError> {
         let view = self.proven_overview().await?;
         let cells = self.inner.node.registry.cells()?;
@@ -199,15 +203,14 @@ impl Cluster {
             let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
             return Err(NodeChangeError::Needed(message));
         }
-        let leads = |member: &Member| {
-            let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&member.replica)).count();
-            founded + usize::from(view.active.as_ref() == Some(&member.name))
-        };
-        let votes = |member: &Member| cells.iter().filter(|cell| cell.voters.contains(&member.replica)).count();
-        let mut members = members;
-        members.sort_by_key(|member| (near.is_some_and(|near| near != member.name), leads(member), votes(member)));
-        members[1..].sort_by_key(votes);
-        Ok(members.into_iter().take(VOTERS_MAX).map(|member| member.replica).collect())
+        let (names, candidates): (Vec<String>, Vec<Candidate>) = self.candidates()?.into_iter().unzip();
+        let leader = names.iter().zip(&candidates).min_by_key(|(name, candidate)| {
+            let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&candidate.replica)).count();
+            let leads = founded + usize::from(view.active.as_ref() == Some(*name));
+            (near.is_some_and(|near| near != *name), leads, candidate.votes)
+        });
+        let (_, leader) = leader.ok_or_else(owner_changed)?;
+        Ok(fill_voters(vec![leader.replica], &leader.zone, &candidates))
     }
 
     /// Has earlier releases refuse this node's files.
@@ -229,7 +232,7 @@ impl Cluster {
     pub(super) async fn keep_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_ready, mut turn) = (false, 0);
+        let (mut is_ready, mut turn, mut abroad) = (false, 0, LeadsAbroad::new());
         loop {
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
@@ -254,6 +257,7 @@ impl Cluster {
             turn += 1;
             let cells = registry.cells().unwrap_or_default();
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
+                self.return_lead(&row, &mut abroad).await;
                 self.keep_cell(row, turn).await;
             }
             let known: Vec<CellId> = self.inner.node.leaders.lock().keys().copied().collect();

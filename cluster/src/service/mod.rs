@@ -7,6 +7,7 @@ mod backend;
 mod call;
 mod cell_removal;
 mod cell_voters;
+mod cell_zones;
 mod cells;
 mod changes;
 mod claims;

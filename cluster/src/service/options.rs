@@ -13,6 +13,7 @@ use crate::events::OnSecurityEvent;
 use crate::limits::KEPT_EVENTS_BYTES_MAX;
 use crate::membership::PeersOptions;
 use crate::membership::lineages::OtherLineage;
+use crate::zones::Zone;
 
 /// Why a node's cluster part does not start.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +51,8 @@ impl StartError {
 pub struct ClusterOptions {
     /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::membership::NODE_NAME_DEFAULT).
     pub node_name: Option<String>,
+    /// The [zone](crate::zones) in which it stands.
+    pub zone: Option<Zone>,
     /// Where its REST listens, for people.
     pub http: Option<String>,
     /// Where its QUIC endpoint listens, for people.
@@ -79,6 +82,7 @@ impl Default for ClusterOptions {
     fn default() -> Self {
         Self {
             node_name: None,
+            zone: None,
             http: None,
             quic: None,
             active_grains_max: ACTIVE_GRAINS_MAX,

@@ -26,6 +26,8 @@ use crate::routing::Role;
 pub(super) enum Question {
     /// Have earlier releases refuse this node's files.
     RaiseFormat,
+    /// The node with this replica stands in this zone. To the leader of the first cell.
+    Zone(ReplicaId, String),
     /// Asks one of the cell's voters for the replica that leads it.
     Leader(CellId),
     /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
@@ -90,6 +92,7 @@ impl Cluster {
     async fn answer(&self, question: Question) -> Vec<u8> {
         match question {
             Question::RaiseFormat => encoded(&self.raise_format().await),
+            Question::Zone(replica, zone) => encoded(&self.inner.node.registry.set_zone(replica, zone).await),
             Question::Leader(cell) => encoded(&Ok::<_, Refusal>(self.leader_seen_here(cell))),
             Question::Claims(cell, wanted) => encoded(&self.grant_claims(cell, wanted).await),
             Question::Free(cell, ids) => encoded::<Freed>(&match self.part_of(cell) {

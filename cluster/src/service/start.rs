@@ -238,6 +238,7 @@ impl Cluster {
             }
         }
         tasks.spawn(membership.clone().stand(raft.clone()));
+        tasks.spawn(self.clone().keep_zone());
         tasks.spawn(self.clone().keep_cells());
         tasks.spawn(self.clone().keep_moves());
         self.lead_or_follow(raft);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use twin_node::Zone;
 use twin_node::telemetry::{FILTER_DEFAULT, TelemetryOptions};
 
 use crate::demo::DemoArgs;
@@ -122,6 +123,9 @@ pub(crate) struct ServeArgs {
     /// Name of the node: unique in its cluster [default: the one that it has, of a new node node-1]
     #[arg(long, value_name = "NAME", env = "TWIND_NODE_NAME", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) node_name: Option<String>,
+    /// Where the node stands, from the wide to the narrow, such as eu/berlin. The nodes of a new cell are chosen by it
+    #[arg(long, value_name = "ZONE", env = "TWIND_ZONE")]
+    pub(crate) zone: Option<Zone>,
     /// Where other nodes reach this one; without it the node stays by itself
     #[arg(long, value_name = "ADDR", env = "TWIND_PEER", value_parser = address)]
     pub(crate) peer: Option<SocketAddr>,

@@ -97,6 +97,7 @@ pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
     options.tls_names = args.tls_name;
     options.rest_certificate = args.tls_cert.zip(args.tls_key).map(|(chain, key)| CertificateFiles { chain, key });
     options.cluster.node_name = args.node_name;
+    options.cluster.zone = args.zone;
     let supervisor = Supervisor::from_environment();
     let outcome = serve(options, &mut stop, &supervisor).await;
     telemetry.shutdown().await;

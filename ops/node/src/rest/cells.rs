@@ -34,13 +34,16 @@ pub(crate) struct CellBody {
     leader: Option<String>,
     /// The nodes that have a copy of it.
     nodes: Vec<String>,
+    /// The zone that it is led from whenever a node there can; null: any.
+    #[schema(required)]
+    zone: Option<String>,
     /// How many sites it has.
     sites: usize,
 }
 
 impl From<CellView> for CellBody {
-    fn from(CellView { name, leader, voters, sites }: CellView) -> Self {
-        Self { name, leader, nodes: voters, sites }
+    fn from(CellView { name, leader, voters, zone, sites }: CellView) -> Self {
+        Self { name, leader, nodes: voters, zone, sites }
     }
 }
 
@@ -52,7 +55,7 @@ pub(crate) struct AddBody {
     /// Letters, digits, dots, dashes and underscores.
     #[schema(min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")]
     name: String,
-    /// The node that leads it at first; one that leads no other cell unless given.
+    /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
     near: Option<String>,
     /// Must be true: what several cells cannot do yet is refused from then on, and there is no way back.
     preview: bool,

@@ -40,6 +40,9 @@ pub(crate) struct NodeBody {
     name: String,
     /// `core` or `edge`.
     role: String,
+    /// The zone in which it stands; null: it was given none.
+    #[schema(required)]
+    zone: Option<String>,
     /// Where its REST listens.
     http: Option<String>,
     /// Where its QUIC endpoint listens.
@@ -147,6 +150,7 @@ impl From<NodeView> for NodeBody {
         Self {
             name: node.name,
             role: node.role,
+            zone: node.zone,
             http: node.http,
             quic: node.quic,
             started_at: node.started_at.and_then(time),

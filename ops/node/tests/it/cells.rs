@@ -17,29 +17,40 @@ use crate::world::client_of;
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
-async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
+pub(super) async fn start(
+    folder: &Path,
+    name: &str,
+    join: Option<JoinOptions>,
+    change: impl Fn(&mut NodeOptions),
+) -> Node {
     let peer = Some(PeerOptions { addr: LOCAL, advertise: None, join });
     let mut options = NodeOptions { peer, ..NodeOptions::local(folder.join(name)) };
     options.cluster.node_name = Some(name.to_owned());
+    change(&mut options);
     Node::start(options).await.unwrap()
 }
 
 /// Three nodes that vote, and their clients, all with the token of the first one.
 pub(super) async fn three(folder: &Path) -> (Vec<Node>, Vec<Client>) {
-    let first = start(folder, "n1", None).await;
+    three_with(folder, |_| {}).await
+}
+
+/// The same, each with options that `change` has seen.
+pub(super) async fn three_with(folder: &Path, change: impl Fn(&mut NodeOptions)) -> (Vec<Node>, Vec<Client>) {
+    let first = start(folder, "n1", None, &change).await;
     first.ready().await;
     let client = client_of(&first);
     let (mut nodes, mut clients) = (vec![first], vec![client]);
     for name in ["n2", "n3"] {
         let client = &clients[0];
-        let at = until(|| client.get("nodes").expect(200).json()["nodes"][0]["peer"].clone(), Value::is_string);
-        let token = client.post("nodes:invite", json!({})).expect(201).json()["token"].as_str().unwrap().to_owned();
-        let node = start(folder, name, Some(JoinOptions { at: at.as_str().unwrap().to_owned(), token })).await;
+        let at = until(|| answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].clone(), Value::is_string);
+        let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
+        let node = start(folder, name, Some(JoinOptions { at: at.as_str().unwrap().to_owned(), token }), &change).await;
         clients.push(Client { token: clients[0].token.clone(), ..client_of(&node) });
         nodes.push(node);
     }
     let votes = || {
-        let listed = clients[0].get("nodes").expect(200).json();
+        let listed = answered(|| clients[0].get("nodes"), &[200]);
         listed["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true).count()
     };
     until(votes, |votes| *votes == 3);

@@ -14,6 +14,7 @@ mod batch_get;
 mod batch_stream;
 mod cells;
 mod cells_moves;
+mod cells_zones;
 mod certificates;
 mod certified;
 mod changes;

@@ -173,7 +173,7 @@ pub(crate) enum Cell {
         /// Say that you want to try what is not finished.
         #[arg(long, required = true)]
         preview: bool,
-        /// The node that leads it at first; one that leads no other cell unless given.
+        /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
     },

@@ -23,6 +23,7 @@ struct CellView {
     name: String,
     leader: Option<String>,
     nodes: Vec<String>,
+    zone: Option<String>,
     sites: u64,
 }
 
@@ -55,12 +56,13 @@ fn list(client: &Client, output: Output) -> Result<(), Failure> {
     if output.json {
         return cells.iter().try_for_each(|cell| output::line(cell.get()));
     }
-    let mut table = Table::new(&["CELL", "LED BY", "NODES", "SITES"]);
+    let mut table = Table::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE"]);
     for cell in &cells {
         let cell: CellView =
             serde_json::from_str(cell.get()).map_err(|error| answer.not_understood(error.to_string()))?;
         let leader = cell.leader.unwrap_or_else(|| "-".to_owned());
-        table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string()]);
+        let zone = cell.zone.unwrap_or_else(|| "-".to_owned());
+        table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone]);
     }
     output::text(&table.render())
 }

@@ -40,6 +40,7 @@ struct Invitation {
 struct NodeView {
     name: String,
     role: String,
+    zone: Option<String>,
     http: Option<String>,
     quic: Option<String>,
     started_at: Option<String>,
@@ -226,7 +227,10 @@ fn list(client: &Client, output: Output) -> Result<(), Failure> {
     let mut groups = Table::new(&["GROUP", "NODE", "LEADS", "TERM", "LAST LOG", "APPLIED"]);
     let mut members = Table::new(&["NODE", "STATE", "VOTES", "LACKS", "FOR", "PEER"]);
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let has_zones = listed.nodes.iter().any(|node| node.zone.is_some());
+    let mut zones = Table::new(&["NODE", "ZONE"]);
     for node in listed.nodes {
+        zones.row([node.name.clone(), or_dash(node.zone)]);
         for group in node.groups {
             groups.row([
                 group.name,
@@ -256,7 +260,8 @@ fn list(client: &Client, output: Output) -> Result<(), Failure> {
         }
         nodes.row([node.name, node.role, or_dash(node.http), or_dash(node.quic), or_dash(node.started_at)]);
     }
-    let (nodes, groups) = (nodes.render(), groups.render());
+    let zones = if has_zones { format!("\n{}", zones.render()) } else { String::new() };
+    let (nodes, groups) = (nodes.render() + &zones, groups.render());
     match outlook {
         None => output::text(&format!("{nodes}\n{groups}")),
         Some(outlook) => output::text(&format!("{nodes}\n{groups}\n{}\n{outlook}\n", members.render())),

@@ -227,7 +227,7 @@ fn a_check_of_a_node_of_the_release_before_goes_by_its_vote() {
 
 #[test]
 fn a_cell_is_added_only_by_who_says_that_it_is_a_preview() {
-    let cell = r#"{"name":"berlin","leader":"n2","nodes":["n2","n1","n3"],"sites":0}"#;
+    let cell = r#"{"name":"berlin","leader":"n2","nodes":["n2","n1","n3"],"zone":"eu/berlin","sites":0}"#;
     let server = Server::start([json("201 Created", cell), json("200 OK", &format!(r#"{{"cells":[{cell}]}}"#))]);
     let operator = Operator::new();
     assert_eq!(operator.run(&server.url(), &["cell", "add", "berlin"]).code, 2);
@@ -236,5 +236,5 @@ fn a_cell_is_added_only_by_who_says_that_it_is_a_preview() {
     let asked = server.asked();
     assert!(asked.line.starts_with("POST") && asked.line.ends_with("/api/v1/cells"), "{}", asked.line);
     let ran = operator.run(&server.url(), &["cell", "ls"]);
-    assert!(ran.code == 0 && ran.stdout.contains("n2, n1, n3"), "{ran:?}");
+    assert!(ran.code == 0 && ran.stdout.contains("n2, n1, n3") && ran.stdout.contains("eu/berlin"), "{ran:?}");
 }

@@ -1,0 +1,97 @@
+//! Zones: where nodes stand, as paths from the wide to the narrow such as `eu/berlin`. Two zones are the nearer the more parts they begin with in common.
+
+use std::cmp::Reverse;
+use std::str::FromStr;
+
+use twin_storage::consensus::ReplicaId;
+
+use crate::limits::{VOTERS_MAX, ZONE_BYTES_MAX};
+
+/// The name of a zone: parts of letters, digits, dots, dashes and underscores, with slashes between them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Zone(String);
+
+/// A text that is no [`Zone`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a zone looks like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in parts with one slash between them"
+)]
+pub struct NotAZone;
+
+impl FromStr for Zone {
+    type Err = NotAZone;
+
+    fn from_str(text: &str) -> Result<Self, NotAZone> {
+        let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        let is_part = |part: &str| !part.is_empty() && part.bytes().all(is_letter);
+        (text.len() <= ZONE_BYTES_MAX && text.split('/').all(is_part)).then(|| Self(text.to_owned())).ok_or(NotAZone)
+    }
+}
+
+impl Zone {
+    /// The zone as it was written.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Number of parts that two zones begin with in common. A node without a zone is near to none.
+fn nearness(one: &str, other: &str) -> usize {
+    one.split('/').zip(other.split('/')).take_while(|(one, other)| one == other && !one.is_empty()).count()
+}
+
+/// A node that could vote in a cell.
+#[derive(Clone, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) replica: ReplicaId,
+    /// Empty: it has none.
+    pub(crate) zone: String,
+    /// Cells in which it votes already.
+    pub(crate) votes: usize,
+}
+
+/// Adds to the voters of a cell that is led from `zone` until there are three, or no candidates: a second one as near as there is, so that commits are
+/// quick, and a third as far as there is, so that a copy outlives the zone. Of equals the one with the fewest votes is taken.
+pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, zone: &str, candidates: &[Candidate]) -> Vec<ReplicaId> {
+    while voters.len() < VOTERS_MAX {
+        let free = candidates.iter().filter(|candidate| !voters.contains(&candidate.replica));
+        let next = if voters.len() < VOTERS_MAX - 1 {
+            free.min_by_key(|candidate| (Reverse(nearness(zone, &candidate.zone)), candidate.votes))
+        } else {
+            free.min_by_key(|candidate| (nearness(zone, &candidate.zone), candidate.votes))
+        };
+        let Some(next) = next else { break };
+        voters.push(next.replica);
+    }
+    voters
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_zone_is_a_path_of_names() {
+        assert!(["eu", "eu/berlin", "us-east-1/a.2"].iter().all(|text| text.parse::<Zone>().is_ok()));
+        for text in ["", "/eu", "eu/", "eu//berlin", "eu berlin", "köln", &"x".repeat(ZONE_BYTES_MAX + 1)] {
+            assert_eq!(text.parse::<Zone>(), Err(NotAZone), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_second_voter_is_near_the_leader_and_the_third_elsewhere() {
+        let filled = |nodes: &[(&str, usize)]| {
+            let candidate = |((zone, votes), replica): (&(&str, usize), ReplicaId)| Candidate {
+                replica,
+                zone: (*zone).to_owned(),
+                votes: *votes,
+            };
+            fill_voters(vec![1], nodes[0].0, &nodes.iter().zip(1..).map(candidate).collect::<Vec<_>>())
+        };
+        let berlin = "eu/berlin";
+        assert_eq!(filled(&[(berlin, 0), ("eu/paris", 0), ("asia/tokyo", 2), (berlin, 2), (berlin, 1)]), [1, 5, 3]);
+        assert_eq!(filled(&[(berlin, 0), ("us/berlin", 0), ("asia", 1), ("eu/paris", 2)]), [1, 4, 2]);
+        assert_eq!(filled(&[("", 0), ("", 2), ("", 1), ("", 0)]), [1, 4, 3], "without zones the votes are spread");
+        assert_eq!(filled(&[(berlin, 0), ("asia", 0)]), [1, 2]);
+    }
+}
