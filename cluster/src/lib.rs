@@ -32,6 +32,8 @@ mod rows;
 pub mod secrets;
 mod service;
 mod stats;
+pub mod stored_cells;
+mod stored_copy;
 mod twin_hash;
 pub mod zones;
 

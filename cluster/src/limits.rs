@@ -17,6 +17,8 @@ pub const CELL_NAME_BYTES_MAX: usize = 64;
 pub const ZONE_BYTES_MAX: usize = 128;
 /// How long a node in a cell's zone must have answered before the lead returns to it. One that fails again and again gets none.
 pub const LEAD_RETURNS_AFTER: Duration = Duration::from_secs(600);
+/// Retry time of a caller whose cell is being recovered, and of a recovery that has failed: a small cell is copied in less.
+pub const RETRY_RECOVERY_MS: u64 = 1000;
 /// Sites that are named where a cell cannot be removed: enough to begin with.
 pub const CELL_SITES_SHOWN_MAX: usize = 3;
 /// Retry time of a caller that was told of a cell by an old copy of the registry: copies lag by less.

@@ -59,9 +59,23 @@ pub enum RecoveryError {
         /// What the row says.
         found: u64,
     },
-    /// There are further cells.
-    #[error("several-cells: the cluster has further cells, and this does not cover them")]
+    /// The rows name a further cell, which those of a whole cluster never do.
+    #[error("the rows are those of one cell of several: take a backup of the whole cluster")]
     SeveralCells,
+    /// Cells that have sites are on none of the disks.
+    #[error(
+        "there is no copy of {cells}: add the data directory of one of these nodes by --also DIR. If all of them are lost, restore a backup"
+    )]
+    CellsMissing {
+        /// Each with the nodes that have copies of it.
+        cells: String,
+    },
+    /// A further disk does not belong to the first one.
+    #[error("directory number {number} of --also is not that of a node of this cluster")]
+    OtherCluster {
+        /// Its place among the further disks, from 1.
+        number: usize,
+    },
     /// A row of a twin.
     #[error("in the backup {0}")]
     Twin(#[from] TwinRowError),
@@ -169,7 +183,7 @@ impl Recovery {
                         let row: ClusterRow = decode("cluster", &value)?;
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
                         // There is one cell, and no site is on its way.
-                        let row = ClusterRow { last_cell: 0, sites_given: 0, sites_arrived: 0, ..row };
+                        let row = ClusterRow { last_cell: 0, highest_span: 0, sites_given: 0, sites_arrived: 0, ..row };
                         encode(&ClusterRow { site_epoch_floor: self.site_epoch_floor, ..row })
                     }
                     cluster::About::DeviceCertificate(_) => {

@@ -29,6 +29,12 @@ pub enum CellChangeError {
     /// The cell has sites, or one is on its way.
     #[error("{0}")]
     NotEmpty(String),
+    /// The cell has a majority, and is not recovered.
+    #[error("{0}")]
+    NotLost(String),
+    /// The node that a cell is to be recovered from does not answer, or has no copy of it.
+    #[error("{0}")]
+    NoCopy(String),
     /// The registry says no.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -59,7 +65,8 @@ impl Directory {
             return not_empty(format!("cell {name} has the registry and the site default, and always stays"));
         }
         let row = self.further_cell_named(name)?;
-        let sites = self.sites_in(row.cell)?;
+        let mut sites = self.sites_in(row.cell)?;
+        sites.extend(row.follows.map(|old| self.sites_in(old)).transpose()?.unwrap_or_default());
         if !sites.is_empty() {
             let shown: Vec<&str> = sites.keys().take(CELL_SITES_SHOWN_MAX).map(SiteId::as_str).collect();
             let more = if sites.len() > shown.len() {
@@ -86,6 +93,8 @@ impl Directory {
     pub(crate) fn is_retired(&self, group: CellId) -> Result<bool, Refusal> {
         // In this order: a cell that is added between the two looks has a higher number.
         let last = self.last_cell()?;
-        Ok(group > FIRST_CELL && group <= last && self.cells()?.iter().all(|row| row.cell != group))
+        let is_in_use =
+            |row: &CellRow| row.cell == group || row.recovery.is_some_and(|recovery| recovery.into == group);
+        Ok(group > FIRST_CELL && group <= last && !self.cells()?.iter().any(is_in_use))
     }
 }

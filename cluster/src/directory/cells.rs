@@ -86,9 +86,9 @@ impl Directory {
     }
 
     /// Refuses a cell that no site may come to or leave. To be asked with the right to write the registry.
-    pub(super) fn check_takes_sites(&self, cell: CellId) -> Result<(), Refusal> {
+    pub(crate) fn check_takes_sites(&self, cell: CellId) -> Result<(), Refusal> {
         match self.cell_row(cell)? {
-            Some(_) => Ok(()),
+            Some(_) => self.check_not_recovering(cell),
             None => Err(Refusal::Invalid {
                 message: "the cell was removed: `twinctl cell ls` lists those there are".into(),
             }),

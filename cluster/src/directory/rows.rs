@@ -49,6 +49,8 @@ record! {
         pub sites_arrived: u64 = 0,
         /// Highest number that a further cell ever had; 0: there never was one.
         pub last_cell: u32 = 0,
+        /// Highest [span](twin_core::recovery::LINEAGE_SPAN) of numbers into which the recovery of a further cell has raised any.
+        pub highest_span: u64 = 0,
     }
 }
 
@@ -129,6 +131,21 @@ record! {
         pub has_other_voters: bool = false,
         /// [Zone](crate::zones) that a further cell is to be led from; empty: any.
         pub zone: String = String::new(),
+        /// The group is given up, and one node's copy of it becomes another group.
+        pub recovery: Option<RecoveryRow> = None,
+        /// The group that this one was recovered from, while rows of sites still name that.
+        pub follows: Option<CellId> = None,
+    }
+}
+
+record! {
+    /// The recovery of a further cell.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    pub struct RecoveryRow {
+        /// The replica whose copy counts.
+        pub from: ReplicaId,
+        /// Number of the new group.
+        pub into: CellId,
     }
 }
 
@@ -143,6 +160,8 @@ impl CellRow {
             voters: Vec::new(),
             has_other_voters: false,
             zone: String::new(),
+            recovery: None,
+            follows: None,
         }
     }
 }

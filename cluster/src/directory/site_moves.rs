@@ -201,7 +201,7 @@ impl Directory {
             writing.confirm().await?;
             return Ok(MoveAsked::Stays);
         }
-        newest(&writing, self.check_takes_sites(to)).await?;
+        newest(&writing, self.check_takes_sites(to).and_then(|()| self.check_takes_sites(placed.cell))).await?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
         let row = MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason);
@@ -261,6 +261,7 @@ impl Directory {
         let Some(row) = committed.filter(|_| latest.as_ref() == Some(before)) else {
             return writing.confirm().await;
         };
+        newest(&writing, self.check_takes_sites(row.to).and_then(|()| self.check_takes_sites(row.from))).await?;
         let stub = SiteRow {
             cell: row.to,
             epoch: row.epoch,

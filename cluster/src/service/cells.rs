@@ -8,6 +8,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::Storage;
 use twin_storage::consensus::{Raft, ReplicaId};
 
+use super::cell_recovery::Recoveries;
 use super::cell_zones::LeadsAbroad;
 use super::cluster::Cluster;
 use super::questions::Question;
@@ -30,6 +31,10 @@ pub struct CellView {
     pub leader: Option<String>,
     /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
     pub voters: Vec<String>,
+    /// Those of them that do not answer the leader of the first cell.
+    pub away: Vec<String>,
+    /// The node from whose copy it is being recovered.
+    pub recovering_from: Option<String>,
     /// The zone that it is to be led from, if there is one.
     pub zone: Option<String>,
     /// How many sites it has.
@@ -130,22 +135,41 @@ impl Cluster {
         let registry = &self.inner.node.registry;
         let (members, sites) = (registry.members()?, registry.sites_by_cell()?);
         let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
+        let away = self.nodes_away()?;
         let view = |row: CellRow| {
             let leader = match self.role_in(row.cell) {
                 Role::Active => Some(self.this_node().name),
                 Role::Standby { active } => active.map(|active| active.name),
                 Role::TakingOver => None,
             };
-            let voters = if row.cell == FIRST_CELL {
+            // A replica goes on naming a leader that is lost until there is another.
+            let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
+            let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));
+            let voters: Vec<String> = if row.cell == FIRST_CELL {
                 members.iter().map(|member| member.name.clone()).collect()
             } else {
                 row.voters.iter().filter_map(|voter| name(*voter)).collect()
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
             let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
-            CellView { name, leader, voters, zone: Some(row.zone).filter(|zone| !zone.is_empty()), sites }
+            let away = voters.iter().filter(|voter| away.contains(voter)).cloned().collect();
+            CellView {
+                name,
+                leader,
+                voters,
+                away,
+                recovering_from,
+                zone: Some(row.zone).filter(|zone| !zone.is_empty()),
+                sites,
+            }
         };
         Ok(registry.cells()?.into_iter().map(view).collect())
+    }
+
+    /// Names of the nodes that do not answer this one, which leads the first cell.
+    pub(super) fn nodes_away(&self) -> Result<Vec<String>, Refusal> {
+        let nodes = self.overview()?.nodes.into_iter();
+        Ok(nodes.filter(|node| node.state == NodeState::Away).map(|node| node.name).collect())
     }
 
     /// Makes a further cell with three voters, led from the node `near`, or from one that leads none. To be asked of the leader of the first
@@ -233,6 +257,7 @@ impl Cluster {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_ready, mut turn, mut abroad) = (false, 0, LeadsAbroad::new());
+        let mut recoveries = Recoveries::default();
         loop {
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
@@ -257,12 +282,15 @@ impl Cluster {
             turn += 1;
             let cells = registry.cells().unwrap_or_default();
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
-                self.return_lead(&row, &mut abroad).await;
-                self.keep_cell(row, turn).await;
+                if !self.keep_recovery(&row, &mut recoveries).await {
+                    self.return_lead(&row, &mut abroad).await;
+                    self.keep_cell(row, turn, &mut recoveries).await;
+                }
             }
             let known: Vec<CellId> = self.inner.node.leaders.lock().keys().copied().collect();
             for group in self.stored_groups().into_iter().chain(known) {
                 if registry.is_retired(group) == Ok(true)
+                    && !recoveries.uses(group)
                     && let Err(refusal) = self.drop_cell(group).await
                 {
                     tracing::warn!(%group, %refusal, "the files of a cell that is no more stay; trying again");
@@ -271,13 +299,13 @@ impl Cluster {
         }
     }
 
-    async fn keep_cell(&self, row: CellRow, turn: usize) {
+    async fn keep_cell(&self, row: CellRow, turn: usize, recoveries: &mut Recoveries) {
         if let Err(refusal) = self.keep_voters(&row).await {
             tracing::debug!(cell = row.name, %refusal, "the voters of a cell are not as they shall be yet");
         }
         let me = self.inner.node.membership.own.replica;
         if row.voters.contains(&me) {
-            if self.further_cell(row.cell).is_none() {
+            if self.further_cell(row.cell).is_none() && self.may_start(row.cell, recoveries).await {
                 let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
                 let founders = founds.then(|| row.voters.iter().copied().collect());
                 if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {

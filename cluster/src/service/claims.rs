@@ -302,6 +302,7 @@ impl Cluster {
                 Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
             });
         }
+        let further: Vec<CellId> = held.keys().copied().filter(|holder| *holder != FIRST_CELL).collect();
         for (holder, ids) in held {
             let asked: Vec<_> = ids.iter().map(|(at, number)| (wanted[*at].0.clone(), *number)).collect();
             let freed = match self.part_of(holder).filter(|part| part.role().is_active()) {
@@ -323,6 +324,10 @@ impl Cluster {
         if new.is_empty() {
             lead.proven().await?;
         } else {
+            // A cell that is recovered may have a twin again of an id that it has freed.
+            let _no_recovery_begins =
+                if further.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
+            further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
             registry.commit_claims(&lead, &new).await?;
         }
         Ok(claimed)

@@ -5,6 +5,7 @@ mod all_cells;
 mod aws_sessions;
 mod backend;
 mod call;
+mod cell_recovery;
 mod cell_removal;
 mod cell_voters;
 mod cell_zones;

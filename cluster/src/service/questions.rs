@@ -30,6 +30,12 @@ pub(super) enum Question {
     Zone(ReplicaId, String),
     /// Asks one of the cell's voters for the replica that leads it.
     Leader(CellId),
+    /// Asks a node for its relation to the group of a further cell.
+    Standing(CellId),
+    /// Was this group removed or given up? To any node.
+    GivenUp(CellId),
+    /// The first of these groups is recovered as the second, with floors in this span. To the leader of the first cell.
+    Recovered(CellId, CellId, u64),
     /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
     Claims(CellId, Vec<(TwinId, SiteId)>),
     /// Of which ids has this cell no twin? It makes none by their claims up to these numbers any more. To its leader.
@@ -94,6 +100,11 @@ impl Cluster {
             Question::RaiseFormat => encoded(&self.raise_format().await),
             Question::Zone(replica, zone) => encoded(&self.inner.node.registry.set_zone(replica, zone).await),
             Question::Leader(cell) => encoded(&Ok::<_, Refusal>(self.leader_seen_here(cell))),
+            Question::Standing(group) => encoded(&Ok::<_, Refusal>(self.standing(group))),
+            Question::GivenUp(group) => encoded(&self.is_given_up(group)),
+            Question::Recovered(old, into, span) => {
+                encoded(&self.inner.node.registry.replace_group(old, into, span).await)
+            }
             Question::Claims(cell, wanted) => encoded(&self.grant_claims(cell, wanted).await),
             Question::Free(cell, ids) => encoded::<Freed>(&match self.part_of(cell) {
                 Some(part) => part.free_ids(ids).await,

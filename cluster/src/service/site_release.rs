@@ -108,6 +108,7 @@ impl Cluster {
         let _one_at_a_time = self.inner.moving_sites.lock(&site).await;
         let lead = registry.lead()?;
         lead.confirmed().await?;
+        registry.check_not_recovering(cell)?;
         if !registry.placed(&site)?.is_some_and(|row| row.cell == cell && row.epoch <= epoch) {
             return Ok(());
         }

@@ -303,6 +303,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         sites_given: 0,
         sites_arrived: 0,
         last_cell: 0,
+        highest_span: 0,
     }
 }
 

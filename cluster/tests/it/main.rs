@@ -4,6 +4,7 @@
 mod activation;
 mod aws_sessions;
 mod budgets;
+mod cell_recovery;
 mod cell_removal;
 mod cells;
 mod changes;

@@ -122,3 +122,5 @@ pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 
 /// How often it is asked how far a change is: the node looks as often.
 pub(crate) const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often it is looked whether a cell is recovered.
+pub(crate) const RECOVERY_LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -51,6 +51,9 @@ pub(crate) struct RecoverArgs {
     /// The survivor's data directory, which stays as it is. The node must not run
     #[arg(long, value_name = "DIR", env = "TWIND_DATA_DIR", default_value = DATA_DIR_DEFAULT)]
     pub(crate) data_dir: PathBuf,
+    /// The data directory of another node that does not run, for cells of which the survivor has no copy. May be given several times
+    #[arg(long, value_name = "DIR")]
+    pub(crate) also: Vec<PathBuf>,
     /// Where the new node is to be: an empty directory, or none [default: beside the survivor's, with -recovered behind its name]
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,

@@ -17,6 +17,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     let to = args.to.unwrap_or_else(|| beside(&args.data_dir));
     let options = RecoverOptions {
         from: args.data_dir,
+        also: args.also,
         to,
         lineage: args.lineage,
         key: args.state_key.key()?,

@@ -118,6 +118,13 @@ impl MovingSites {
 impl Cluster {
     /// Has the leader of a cell do something for a move.
     async fn have_done(&self, cell: CellId, site: &SiteId, number: u64, task: Task) -> Result<TaskDone, Refusal> {
+        if self.inner.node.registry.is_retired(cell)? {
+            // The group that it was recovered as serves the sites that the registry had there, whole, and has nothing of others.
+            return match task {
+                Task::Seal | Task::Read(_) | Task::Copy(_) => Err(outdated(site)(Outdated)),
+                Task::Open(_) | Task::Spread | Task::Leave(..) | Task::Reopen | Task::StayAway => Ok(TaskDone::Done),
+            };
+        }
         match self.part_of(cell).filter(|part| part.role().is_active()) {
             Some(part) => part.carry_out_task(site, number, task).await,
             None => self.ask_leader(cell, &Question::MoveTask(cell, site.clone(), number, task)).await,

@@ -16,7 +16,7 @@ use super::old_cell::twin_of;
 use super::{Part, Place, Task, TaskDone, outdated};
 use crate::cell::HomeSlotRow;
 use crate::directory::Directory;
-use crate::directory::moves::{Mark, MarkRow};
+use crate::directory::moves::{Mark, MarkRow, MoveStep};
 use crate::limits::{MOVE_COPY_TURN, MOVE_PART_ROWS, MOVE_RETRY_PAUSE, MOVE_SPREAD_PATIENCE};
 use crate::membership::overview::answers;
 use crate::refusals::unreadable;
@@ -56,6 +56,32 @@ impl Cluster {
                 Some(next) => part = next?,
                 None => return Ok(after.is_none()),
             }
+        }
+    }
+
+    /// All rows of a site that was given to a cell which was lost before it opened the site. `None`: the old cell has them no more.
+    pub(in crate::service) async fn rows_of_given_site(
+        &self,
+        site: &SiteId,
+        cell: CellId,
+    ) -> Result<Option<Vec<RowChange>>, Refusal> {
+        let registry = &self.inner.node.registry;
+        let given = registry.latest_move(site)?.filter(|row| row.step == MoveStep::Opening && row.to == cell);
+        let Some(given) = given else { return Ok(None) };
+        if registry.cell_row(given.from)?.is_none_or(|from| from.recovery.is_some()) {
+            return Ok(None);
+        }
+        let (mut rows, mut after) = (Vec::new(), None);
+        loop {
+            let part = match self.fetch(site, given.number, given.from, after).await {
+                Err(Refusal::Invalid { .. }) => return Ok(None),
+                part => part?,
+            };
+            rows.extend(part.rows);
+            if part.next.is_none() {
+                return Ok(Some(rows));
+            }
+            after = part.next;
         }
     }
 

@@ -26,6 +26,7 @@ pub(crate) struct CellsBody {
 
 /// A cell: a Raft group that stores the twins of its sites.
 #[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 #[schema(as = Cell)]
 pub(crate) struct CellBody {
     /// The one that every cluster has is `first`.
@@ -34,6 +35,11 @@ pub(crate) struct CellBody {
     leader: Option<String>,
     /// The nodes that have a copy of it.
     nodes: Vec<String>,
+    /// Those of them that do not answer.
+    away: Vec<String>,
+    /// The node from whose copy it is being recovered; null: it is not.
+    #[schema(required)]
+    recovering_from: Option<String>,
     /// The zone that it is led from whenever a node there can; null: any.
     #[schema(required)]
     zone: Option<String>,
@@ -42,8 +48,8 @@ pub(crate) struct CellBody {
 }
 
 impl From<CellView> for CellBody {
-    fn from(CellView { name, leader, voters, zone, sites }: CellView) -> Self {
-        Self { name, leader, nodes: voters, zone, sites }
+    fn from(CellView { name, leader, voters, away, recovering_from, zone, sites }: CellView) -> Self {
+        Self { name, leader, nodes: voters, away, recovering_from, zone, sites }
     }
 }
 
@@ -109,6 +115,8 @@ impl From<CellChangeError> for Problem {
         match error {
             CellChangeError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "cell-not-found", detail),
             CellChangeError::NotEmpty(_) => Self::new(StatusCode::CONFLICT, "cell-not-empty", detail),
+            CellChangeError::NotLost(_) => Self::new(StatusCode::CONFLICT, "cell-not-lost", detail),
+            CellChangeError::NoCopy(_) => Self::new(StatusCode::CONFLICT, "no-copy", detail),
             CellChangeError::Refused(refusal) => refusal.into(),
         }
     }
@@ -130,4 +138,38 @@ pub(crate) async fn remove(request: HttpRequest, payload: Payload, rest: Data<Re
     bodiless(payload, "the removal of a cell").await?;
     rest.cluster.remove_cell(&cell_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
+}
+
+/// The recovery of a cell.
+#[derive(ToSchema)]
+#[schema(as = CellRecovery)]
+#[allow(dead_code, reason = "describes a body that is read member by member")]
+pub(crate) struct RecoverBody {
+    /// The node whose copy of the cell counts.
+    from: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/cells/{name}/recover", tag = "nodes", operation_id = "recoverCell",
+    summary = "Recovers a cell that has lost its majority from one node's copy",
+    description = "Nothing takes it back: what the other nodes have of the cell is deleted, and writes that only they had are lost. It is over once \
+                   the cell is listed with a `leader` and without `recoveringFrom`.",
+    params(("name" = String, Path, description = "Its name")),
+    request_body(content = RecoverBody, content_type = "application/json"),
+    responses(
+        (status = 202, description = "The recovery has begun", body = CellBody),
+        (status = 404, description = "There is no cell of that name"),
+        (status = 409, description = "It has a majority (`cell-not-lost`), or that node does not answer with a copy of it (`no-copy`)"),
+    ),
+)]
+pub(crate) async fn recover(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "recovering a cell (a repeat changes nothing)")?;
+    let body = read_json(&request, payload, Accepts::Json).await?;
+    let given = members(body.value, &["from"], "a recovery")?;
+    let from = given.get("from").and_then(Value::as_str);
+    let from = from.ok_or_else(|| Problem::rule("not-a-string", "/from", "from is the name of a node"))?;
+    audit_detail(&request, format!("from node {from}"));
+    let cell = rest.cluster.recover_cell(&cell_name(&request)?, from).await?;
+    json(StatusCode::ACCEPTED, &CellBody::from(cell))
 }

@@ -185,6 +185,7 @@ pub(crate) fn api() -> Vec<Endpoint> {
             .on(Method::POST, web::to(cells::post))
             .read_by(Scope::Operate),
         Endpoint::at("/cells/{name}").on(Method::DELETE, web::to(cells::remove)),
+        Endpoint::at("/cells/{name}/recover").on(Method::POST, web::to(cells::recover)),
         Endpoint::at("/nodes").on(Method::GET, web::to(nodes::list)).read_by(Scope::Operate).with_copy(),
         Endpoint::at("/nodes:invite").on(Method::POST, web::to(nodes::invite)),
         Endpoint::at("/nodes/{name}").on(Method::DELETE, web::to(nodes::remove)),

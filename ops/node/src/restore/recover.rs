@@ -3,6 +3,8 @@
 //! **Which changes are in it.** All that the node has, committed or not: what a majority had acknowledged nobody can say any more, and of
 //! what was acknowledged the last may be missing. From then on it is as after a restore: a new lineage, which gateways tell from the old one.
 //!
+//! Further cells become a part of the first one, as in a backup. Those that the node has no copy of are read from other nodes' directories.
+//!
 //! The old directory is read and stays as it is, so that the old members can still be started where they turn out to be a majority. Their
 //! addresses are kept for the first start, which asks them whether the old cluster goes on.
 //!
@@ -14,6 +16,7 @@ use std::sync::Arc;
 use twin_backup::Frame;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::recovery::{Recovery, lineage_of};
+use twin_cluster::stored_cells::StoredCells;
 use twin_small_file::read_small_file;
 use twin_storage::{
     BackupChunk, BackupRow, DataFile, DirectoryDisk, Disk as _, FORMAT_VERSION, LogTailError, OpenError, Options,
@@ -29,11 +32,16 @@ use crate::identity::{self, CaOfNode, IDENTITY_FILE, IdentityError};
 /// Longest file of the CA that is read.
 const CA_BYTES_MAX: u64 = 64 * 1024;
 
+/// Rows of several cells that are written at a time.
+const ROWS_AT_ONCE: usize = 1000;
+
 /// Whose disk, and where to.
 #[derive(Clone, Debug)]
 pub struct RecoverOptions {
     /// The data directory of a node that does not run.
     pub from: PathBuf,
+    /// Those of further nodes that do not run, for cells of which `from` has no copy, or an older one.
+    pub also: Vec<PathBuf>,
     /// The new node's: empty, or made.
     pub to: PathBuf,
     /// The lineage of the new cluster; `None`: that which follows the old one's. Must be above every one that gateways have met.
@@ -103,38 +111,47 @@ pub enum RecoverError {
 /// Makes the new cluster. `progress` gets how many rows were read, now and then, and how many there are, about. Needs a runtime of several
 /// threads, one of which it blocks.
 pub async fn recover(options: &RecoverOptions, mut progress: impl FnMut(u64, u64)) -> Result<Recovered, RecoverError> {
-    let disk = DirectoryDisk::new(&options.from);
+    let (storage, is_sealed) = open(&options.from, options)?;
+    let others = options.also.iter().map(|path| open(path, options)).collect::<Result<Vec<_>, _>>()?;
+    let is_sealed = is_sealed || options.encrypt_state || others.iter().any(|(_, is_sealed)| *is_sealed);
+    let others: Vec<Storage> = others.into_iter().map(|(other, _)| other).collect();
+    let recovered = write(options, (&storage, &others), is_sealed, &mut progress).await;
+    others.into_iter().chain([storage]).try_for_each(Storage::shutdown)?;
+    recovered
+}
+
+/// The storage in a node's directory, and whether its values are sealed.
+fn open(directory: &Path, options: &RecoverOptions) -> Result<(Storage, bool), RecoverError> {
+    let disk = DirectoryDisk::new(directory);
     // Opening them would make them.
     if let Some(missing) =
         [DataFile::Log, DataFile::State].map(|file| disk.path(file)).into_iter().find(|file| !file.exists())
     {
         return Err(RecoverError::NoNode { missing });
     }
-    identity::check(&options.from, &disk, false)?;
-    let mut files = Options::in_directory(&options.from);
+    identity::check(directory, &disk, false)?;
+    let mut files = Options::in_directory(directory);
     let random = Arc::new(ring::rand::SystemRandom::new());
     files.seal = options.key.clone().map(|key| SealOptions { key, is_wanted: false, random });
     let opened = twin_storage::OpenedFiles::open(files)?;
-    let is_sealed = opened.are_sealed() || options.encrypt_state;
-    let storage = opened.start()?;
-    let recovered = write(options, &storage, is_sealed, &mut progress).await;
-    storage.shutdown()?;
-    recovered
+    let is_sealed = opened.are_sealed();
+    Ok((opened.start()?, is_sealed))
 }
 
 async fn write(
     options: &RecoverOptions,
-    storage: &Storage,
+    (storage, others): (&Storage, &[Storage]),
     is_sealed: bool,
     progress: &mut impl FnMut(u64, u64),
 ) -> Result<Recovered, RecoverError> {
     let path = || options.from.clone();
     let rows_failed = |cause| RecoverError::Rows { path: path(), cause };
+    let from =
+        lineage_of(storage).await.map_err(rows_failed)?.ok_or_else(|| RecoverError::NoCluster { path: path() })?;
+    let cells = StoredCells::open(storage, others).await.map_err(rows_failed)?;
     for group in storage.groups().into_iter().filter(|group| *group != FIRST_CELL) {
         storage.set_aside(group);
     }
-    let from =
-        lineage_of(storage).await.map_err(rows_failed)?.ok_or_else(|| RecoverError::NoCluster { path: path() })?;
     let lineage = options.lineage.unwrap_or_else(|| Recovery::next_lineage(from));
     let recovery = Recovery::new(from, lineage).map_err(rows_failed)?.in_place_of_the_old();
     let mut directory = Directory::claim(&options.to)?;
@@ -153,9 +170,14 @@ async fn write(
     while let Some(chunk) = backup.next_chunk().map_err(RestoreError::from)? {
         let frame = match chunk {
             BackupChunk::Group(group) => Frame::Group(group.get()),
+            // With several cells only the place at which the first one's rows end is taken from here.
+            BackupChunk::Rows { .. } if cells.is_some() => continue,
             BackupChunk::Rows { count, bytes } => Frame::Rows { count, bytes: bytes.into() },
             BackupChunk::End { group, covered } => {
-                rows += put_log(storage, &mut node).await?;
+                rows += match &cells {
+                    Some(cells) => put_cells(cells, &mut node, |rows| progress(rows, about.max(rows)))?,
+                    None => put_log(storage, &mut node).await?,
+                };
                 Frame::GroupEnd { group: group.get(), covered: covered.into() }
             }
         };
@@ -168,6 +190,22 @@ async fn write(
     directory.make_token()?;
     directory.keep()?;
     Ok(Recovered { lineage, rows, keys, sealed: is_sealed })
+}
+
+/// The rows of all cells, as those of the first one. `progress` gets how many there were so far.
+fn put_cells(cells: &StoredCells, node: &mut NewNode<'_>, mut progress: impl FnMut(u64)) -> Result<u64, RestoreError> {
+    let (mut rows, mut count) = (Vec::new(), 0);
+    cells.write(|row| {
+        rows.push(row);
+        count += 1;
+        if rows.len() < ROWS_AT_ONCE {
+            return Ok(());
+        }
+        progress(count);
+        node.put(FIRST_CELL, std::mem::take(&mut rows))
+    })?;
+    node.put(FIRST_CELL, rows)?;
+    Ok(count)
 }
 
 /// What no checkpoint has yet.

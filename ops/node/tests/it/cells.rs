@@ -146,6 +146,8 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     ] {
         assert_eq!(refused(|| n1.send(method, path, &[], None), status), code, "{method} {path}");
     }
+    assert_eq!(refused(|| n1.post("cells/berlin/recover", json!({})), 422), "document-rule");
+    assert_eq!(refused(|| n1.post("cells/first/recover", json!({"from": "n1"})), 409), "cell-not-lost");
     assert_eq!(refused(|| n1.send_bare("GET", "twins", &[], None), 401), "unauthorized", "a stranger learns nothing");
 
     let of_store = answered(|| clients[other].get("twins?site=store"), &[200]);
@@ -167,13 +169,27 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
         assert_eq!(answered(|| client.get("twins/ours/desired/at"), &[200]), "first");
     }
 
+    let version = answered(|| clients[0].get("twins/label"), &[200])["properties"]["reported"]["$version"].as_u64();
     gateway.shutdown().await;
+    let from = folder.path().join(if leads == 0 { "n2" } else { "n1" });
     for node in nodes {
         node.shutdown().await;
     }
-    // One disk has not all cells.
-    let (from, to) = (folder.path().join("n1"), folder.path().join("recovered"));
-    let options = RecoverOptions { from, to: to.clone(), lineage: None, key: None, encrypt_state: false };
-    let refused = recover(&options, |_, _| {}).await.unwrap_err().to_string();
-    assert!(refused.contains("several-cells") && !to.exists(), "{refused}");
+
+    // One disk has both cells, which become one.
+    let to = folder.path().join("recovered");
+    let options = RecoverOptions { from, also: Vec::new(), to, lineage: None, key: None, encrypt_state: false };
+    recover(&options, |_, _| {}).await.unwrap();
+    let node = start(folder.path(), "recovered", None, |_| {}).await;
+    node.ready().await;
+    let client = client_of(&node);
+    assert_eq!(answered(|| client.get("cells"), &[200])["cells"].as_array().unwrap().len(), 1);
+    assert_eq!(answered(|| client.get("twins"), &[200])["twins"].as_array().unwrap().len(), 3);
+    assert_eq!(answered(|| client.get("twins/ours/desired/at"), &[200]), "first");
+    let reported = answered(|| client.get("twins/label"), &[200])["properties"]["reported"].clone();
+    assert!(reported["price"] == 3 && reported["$version"].as_u64() > version, "{reported}");
+    let site = answered(|| client.get("sites/store"), &[200]);
+    assert_eq!((&site["enrolment"], &site["gateways"][0]["name"]), (&json!("open"), &json!("g1")), "{site}");
+    answered(|| client.patch("twins/new", json!({"desired": {"price": 2}})), &[200]);
+    node.shutdown().await;
 }

@@ -54,6 +54,7 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
     until(|| leader(n1, "berlin"), |leader| leader != "n2");
     answered(|| n1.send("POST", "nodes/n2/resume", &[], None), &[204]);
     let later = || {
+        std::thread::sleep(Duration::from_millis(100));
         clock.by_s.fetch_add(60, Ordering::Relaxed);
         leader(n1, "berlin")
     };

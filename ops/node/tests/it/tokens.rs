@@ -242,6 +242,7 @@ fn expected(operation: &str) -> &'static str {
         "listCells",
         "addCell",
         "removeCell",
+        "recoverCell",
         "listNodes",
         "inviteNode",
         "removeNode",

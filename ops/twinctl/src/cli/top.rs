@@ -177,6 +177,14 @@ pub(crate) enum Cell {
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
     },
+    /// Recover a cell that has lost its majority for good, from one node's copy. Writes that only the lost nodes had are lost.
+    Recover {
+        /// Its name.
+        name: String,
+        /// The node whose copy counts.
+        #[arg(long, value_name = "NODE")]
+        from: String,
+    },
     /// Remove a cell that has no sites. Each node deletes its files of it.
     #[command(alias = "rm")]
     Remove {

@@ -9,6 +9,7 @@ use crate::api_path::ApiPath;
 use crate::cli::Cell;
 use crate::client::{Ask, Client};
 use crate::failure::Failure;
+use crate::limits::RECOVERY_LOOK_INTERVAL;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
 
@@ -19,10 +20,14 @@ struct Cells {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct CellView {
     name: String,
     leader: Option<String>,
     nodes: Vec<String>,
+    #[serde(default)]
+    away: Vec<String>,
+    recovering_from: Option<String>,
     zone: Option<String>,
     sites: u64,
 }
@@ -31,6 +36,7 @@ struct CellView {
 pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), Failure> {
     match command {
         Cell::Ls => list(client, output),
+        Cell::Recover { name, from } => recover(client, output, &name, &from),
         Cell::Remove { name } => {
             client.ask(Ask::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
@@ -50,6 +56,31 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
     }
 }
 
+/// Begins the recovery, and waits for its end.
+fn recover(client: &Client, output: Output, name: &str, from: &str) -> Result<(), Failure> {
+    let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
+    client.ask(Ask::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
+    eprintln!("cell {name} is being recovered from {from}; this goes on also if you stop waiting");
+    loop {
+        let answer = client.get(ApiPath::new("cells"))?;
+        let Cells { cells } = answer.read()?;
+        let read = cells.iter().filter_map(|sent| Some((sent, serde_json::from_str::<CellView>(sent.get()).ok()?)));
+        let Some((sent, cell)) = read.into_iter().find(|(_, cell)| cell.name == name) else {
+            return Err(Failure::Usage(format!("cell {name} was removed meanwhile")));
+        };
+        if let (Some(leader), None) = (&cell.leader, &cell.recovering_from) {
+            let line = format!("cell {name}: recovered, and led by {}; take a backup now", printable(leader));
+            return output::line(if output.json { sent.get() } else { &line });
+        }
+        if cell.away.iter().any(|node| node == from) {
+            return Err(Failure::Usage(format!(
+                "node {from} does not answer any more: the recovery goes on when it is back"
+            )));
+        }
+        std::thread::sleep(RECOVERY_LOOK_INTERVAL);
+    }
+}
+
 fn list(client: &Client, output: Output) -> Result<(), Failure> {
     let answer = client.get(ApiPath::new("cells"))?;
     let Cells { cells } = answer.read()?;
@@ -60,7 +91,8 @@ fn list(client: &Client, output: Output) -> Result<(), Failure> {
     for cell in &cells {
         let cell: CellView =
             serde_json::from_str(cell.get()).map_err(|error| answer.not_understood(error.to_string()))?;
-        let leader = cell.leader.unwrap_or_else(|| "-".to_owned());
+        let recovering = cell.recovering_from.map(|from| format!("(being recovered from {from})"));
+        let leader = recovering.or(cell.leader).unwrap_or_else(|| "-".to_owned());
         let zone = cell.zone.unwrap_or_else(|| "-".to_owned());
         table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone]);
     }

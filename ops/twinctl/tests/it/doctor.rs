@@ -265,6 +265,27 @@ fn a_cluster_with_a_node_away_is_told_so() {
 }
 
 #[test]
+fn a_further_cell_without_a_majority_is_told_how_to_recover() {
+    let cells = r#"{"cells":[{"name":"first","leader":"n1","nodes":["n1","n2","n3","n4","n5"],"away":["n4","n5"],"sites":1},
+        {"name":"berlin","leader":null,"nodes":["n4","n3","n5"],"away":["n4","n5"],"sites":2},
+        {"name":"paris","leader":null,"nodes":["n4","n2","n3"],"away":["n4"],"sites":2}]}"#;
+    let server = Server::start([
+        json("200 OK", "{}"),
+        json("200 OK", r#"{"info":{"version":"99.0.0"}}"#),
+        answer("200 OK", "", METRICS),
+        json("200 OK", "{}"),
+        json("200 OK", r#"{"nodes":[]}"#),
+        json("200 OK", r#"{"sites":[]}"#),
+        json("200 OK", r#"{"tokens":[]}"#),
+        json("200 OK", cells),
+    ]);
+    let ran = Operator::new().run(&server.url(), &["doctor"]);
+    says(&ran, "WRONG", "cells", &["n4, n5 do not answer", "`twinctl cell recover berlin --from n3`"]);
+    says(&ran, "warn", "cells", &["no node leads cell paris"]);
+    assert!(!ran.stdout.contains("twind recover") && !ran.stdout.contains("recover paris"), "{}", ran.stdout);
+}
+
+#[test]
 fn gateways_of_all_pages_of_sites_are_looked_at() {
     let page = |site: &str, next: &str| {
         let gateway = r#"{"name":"g","connected":false}"#;

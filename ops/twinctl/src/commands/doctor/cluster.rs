@@ -63,7 +63,7 @@ pub(super) fn look_at_copies(findings: &mut Findings, copies: &[Copy]) -> Result
     let found =
         format!("no node leads: {} do not answer those that are left, whose newest copy is {age}", away.join(", "));
     let remedy = "start them again with their disks; if those are lost for good, make a cluster of one of a disk that is left, by \
-                  `twind recover`";
+                  `twind recover`. That takes in further cells, and names those for which it needs another disk";
     findings.add(Level::Wrong, "cluster", &found, remedy)
 }
 

@@ -1,6 +1,7 @@
 //! `twinctl doctor`: what is wrong with a node, and what to do about it. Reads only, and asks the node a handful of questions.
 
 mod address_conflict;
+mod cells;
 mod certificate;
 mod cluster;
 mod finding;
@@ -79,6 +80,7 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
     if let Some((speaker, known)) = token(&mut findings, client)? {
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
+        cells::look(&mut findings, &speaker)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known)?;
     }
     findings.end(false)

@@ -1,0 +1,94 @@
+//! The registry's steps in the recovery of a further cell: it gives up the old group, puts the new one in its place, and has the sites follow.
+//!
+//! **Invariant:** from the first step to the last no site comes to the cell or leaves it, and no claim of its sites passes on. So the node that copies
+//! the rows knows by its copy of the registry which of them count.
+
+use twin_core::numbers::CellId;
+use twin_core::recovery::LINEAGE_SPAN;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::consensus::ReplicaId;
+use twin_storage::families::{Family, cell as cell_family, site as site_family};
+
+use super::directory::Directory;
+use super::rows::{CellRow, ClusterRow, RecoveryRow, SiteRow};
+use crate::limits::{MOVE_PART_ROWS, RETRY_RECOVERY_MS};
+use crate::refusals::newest;
+use crate::rows::encode;
+
+fn recovering(row: &CellRow) -> Refusal {
+    Refusal::Unavailable { message: format!("cell {} is being recovered", row.name), retry_after_ms: RETRY_RECOVERY_MS }
+}
+
+fn superseded() -> Refusal {
+    Refusal::Invalid { message: "the cell was removed meanwhile, or is recovered from another node".to_owned() }
+}
+
+impl SiteRow {
+    /// The row once its cell is recovered as this group: the site's owners there are above all that it had.
+    pub(crate) fn recovered(self, into: CellId) -> Self {
+        Self { cell: into, epoch: self.epoch.saturating_add(LINEAGE_SPAN), ..self }
+    }
+}
+
+impl Directory {
+    /// Refuses for a while where the cell is being recovered.
+    pub(crate) fn check_not_recovering(&self, cell: CellId) -> Result<(), Refusal> {
+        let row = self.cell_row(cell)?.filter(|row| row.recovery.is_some() || row.follows.is_some());
+        row.map_or(Ok(()), |row| Err(recovering(&row)))
+    }
+
+    /// Gives up a cell's group for good, and has this replica make a new one of its copy. Done twice it changes nothing; with another replica it begins anew.
+    pub(crate) async fn begin_recovery(&self, cell: CellId, from: ReplicaId) -> Result<(), Refusal> {
+        let writing = self.writing().await?;
+        let row = newest(&writing, self.cell_row(cell).and_then(|row| row.ok_or_else(superseded))).await?;
+        if row.follows.is_some() {
+            return Err(recovering(&row));
+        }
+        if row.recovery.is_some_and(|recovery| recovery.from == from) {
+            return writing.confirm().await;
+        }
+        let into = self.last_cell()?.next();
+        let cluster = ClusterRow { last_cell: into.get(), ..self.cluster()? };
+        let row = CellRow { recovery: Some(RecoveryRow { from, into }), ..row };
+        writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await
+    }
+
+    /// Puts the new group, which has all rows and floors in this span, in the old one's place. Done twice it changes nothing.
+    pub(crate) async fn replace_group(&self, old: CellId, into: CellId, span: u64) -> Result<(), Refusal> {
+        let writing = self.writing().await?;
+        if self.cell_row(into)?.is_some() {
+            return writing.confirm().await;
+        }
+        let row =
+            self.cell_row(old)?.and_then(|row| Some((row.recovery.filter(|recovery| recovery.into == into)?, row)));
+        let (recovery, row) = newest(&writing, row.ok_or_else(superseded)).await?;
+        let row = CellRow {
+            cell: into,
+            lineage: row.lineage + 1,
+            voters: vec![recovery.from],
+            has_other_voters: true,
+            recovery: None,
+            follows: Some(old),
+            ..row
+        };
+        let cluster = self.cluster()?;
+        let cluster = ClusterRow { highest_span: cluster.highest_span.max(span), ..cluster };
+        let gone = RowChange::delete(Family::Cell, cell_family::key(old));
+        writing.commit(vec![gone, Self::cell_change(&row), Self::cluster_change(&cluster)]).await
+    }
+
+    /// Gives a recovered cell the sites of its old group. Goes on where an earlier call ended.
+    pub(crate) async fn have_sites_follow(&self, cell: CellId) -> Result<(), Refusal> {
+        let writing = self.writing().await?;
+        let Some((old, row)) = self.cell_row(cell)?.and_then(|row| Some((row.follows?, row))) else { return Ok(()) };
+        let put = |(site, stub): (_, SiteRow)| {
+            RowChange::put(Family::Site, site_family::key(&site), encode(&stub.recovered(cell)))
+        };
+        let stubs: Vec<RowChange> = self.sites_in(old)?.into_iter().map(put).collect();
+        for stubs in stubs.chunks(MOVE_PART_ROWS) {
+            writing.commit(stubs.to_vec()).await?;
+        }
+        writing.commit(vec![Self::cell_change(&CellRow { follows: None, ..row })]).await
+    }
+}

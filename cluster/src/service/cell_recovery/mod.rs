@@ -1,0 +1,192 @@
+//! A further cell that has lost its majority is recovered from one node's copy, as a new group of the same name.
+//!
+//! 1. The registry gives up the old group. Each node that hears of it stops its replica.
+//! 2. The surviving node founds the new group alone, and commits the rows that count into it, with all numbers raised (`survivor`, `rows`).
+//! 3. The registry puts the new group in the old one's place, and gives it the sites at higher epochs. The old group's files go on all nodes.
+//! 4. The new group gets three voters again.
+//!
+//! **Invariant:** the old group commits nothing once its nodes reach any other. A node that starts asks all others whether a group was given up before
+//! it runs its replica. Gateways that have met the new group refuse the old one, whose epochs are lower.
+
+mod rows;
+mod survivor;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::ReplicaId;
+
+use super::cells::CellView;
+use super::cluster::Cluster;
+use super::questions::Question;
+use crate::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
+use crate::limits::{CELL_HEALTH_TIMEOUT, VOTERS_MAX};
+use crate::zones::fill_voters;
+
+/// A node's relation to the group of a further cell.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Standing {
+    /// The node has no rows of it.
+    NoCopy,
+    /// The node has rows, and no vote.
+    Copy,
+    /// The node has rows and a vote.
+    Votes,
+    /// The node leads it, with a majority.
+    Leads,
+}
+
+/// Recoveries as the task that keeps a node's cells knows them.
+#[derive(Default)]
+pub(super) struct Recoveries {
+    /// Tasks that copy a group on this node, by the old group and the new one.
+    copying: BTreeMap<[CellId; 2], JoinHandle<()>>,
+    /// Groups that another node has called given up.
+    given_up: BTreeSet<CellId>,
+}
+
+impl Recoveries {
+    /// Does a task work on the files of this group?
+    pub(super) fn uses(&mut self, group: CellId) -> bool {
+        self.copying.retain(|_, task| !task.is_finished());
+        self.copying.keys().any(|groups| groups.contains(&group))
+    }
+}
+
+impl Cluster {
+    /// Begins to recover a further cell from the copy of the node `from`. To be asked of the leader of the first cell. It goes on whichever nodes restart.
+    ///
+    /// # Errors
+    /// [`CellChangeError::NotLost`]: a majority of the cell's voters answers. [`CellChangeError::NoCopy`]: that node does not, or has no rows of the cell.
+    pub async fn recover_cell(&self, name: &str, from: &str) -> Result<CellView, CellChangeError> {
+        self.committed_before().await?;
+        if name == FIRST_CELL_NAME {
+            let message = format!(
+                "cell {name} has a majority, or nobody could answer this. Without one it is recovered by `twind recover`"
+            );
+            return Err(CellChangeError::NotLost(message));
+        }
+        let registry = &self.inner.node.registry;
+        let row = registry.further_cell_named(name)?;
+        let members: Vec<_> =
+            registry.members()?.into_iter().filter(|member| row.voters.contains(&member.replica)).collect();
+        let standings = join_all(members.iter().map(|member| self.standing_of(member.replica, row.cell))).await;
+        let with = |is_wanted: fn(Standing) -> bool| -> Vec<&str> {
+            let found = members.iter().zip(&standings).filter(|(_, standing)| standing.is_some_and(is_wanted));
+            found.map(|(member, _)| &*member.name).collect()
+        };
+        let voting = with(|standing| matches!(standing, Standing::Votes | Standing::Leads));
+        let is_led = !with(|standing| matches!(standing, Standing::Leads)).is_empty();
+        if row.recovery.is_none() && (is_led || voting.len() > row.voters.len() / 2) {
+            return Err(CellChangeError::NotLost(format!(
+                "cell {name} has not lost its majority: {} answer. If none of them leads, look at the network between them, and at their disks",
+                voting.join(", ")
+            )));
+        }
+        let copies = with(|standing| !matches!(standing, Standing::NoCopy));
+        let Some(survivor) = members.iter().find(|member| member.name == from && copies.contains(&from)) else {
+            let instead = if copies.is_empty() {
+                "no node does. Start one of the cell's nodes with its disk, or restore a backup".to_owned()
+            } else {
+                format!("take {}", copies.join(" or "))
+            };
+            return Err(CellChangeError::NoCopy(format!(
+                "no node {from:?} answers with a copy of cell {name}: {instead}"
+            )));
+        };
+        registry.begin_recovery(row.cell, survivor.replica).await?;
+        tracing::warn!(cell = name, from, "a cell's group is given up, and recovered from one node's copy");
+        Ok(self.cells().await?.into_iter().find(|cell| cell.name == name).ok_or_else(owner_changed)?)
+    }
+
+    /// Asks a node, this one or another, for its relation to a group; `None`: it does not answer.
+    async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<Standing> {
+        if node == self.inner.node.membership.own.replica {
+            return Some(self.standing(group));
+        }
+        timeout(CELL_HEALTH_TIMEOUT, self.ask_node(node, &Question::Standing(group))).await.ok()?.ok()
+    }
+
+    /// This node's relation to a group.
+    pub(super) fn standing(&self, group: CellId) -> Standing {
+        let reader = self.inner.node.storage.lock().as_ref().and_then(|storage| storage.reader().group(group).ok());
+        match self.further_cell(group) {
+            Some(part) if part.is_ready() => Standing::Leads,
+            _ if reader.is_none_or(|reader| reader.applied().is_none()) => Standing::NoCopy,
+            Some(part) if !part.votes() => Standing::Copy,
+            // A replica that has not started yet may have a vote.
+            _ => Standing::Votes,
+        }
+    }
+
+    /// Was a group removed or given up, as this node's copy of the registry has it?
+    pub(super) fn is_given_up(&self, group: CellId) -> Result<bool, Refusal> {
+        let registry = &self.inner.node.registry;
+        Ok(registry.cell_row(group)?.is_some_and(|row| row.recovery.is_some()) || registry.is_retired(group)?)
+    }
+
+    /// May this node start its replica of a group? While its copy of the registry is from before its start, the others are asked.
+    pub(super) async fn may_start(&self, group: CellId, recoveries: &mut Recoveries) -> bool {
+        if self.staleness().is_none() && !recoveries.given_up.contains(&group) {
+            let (others, question) = (self.other_nodes(), Question::GivenUp(group));
+            let asked = others
+                .iter()
+                .map(|other| timeout(CELL_HEALTH_TIMEOUT, self.ask_node::<bool>(other.replica, &question)));
+            if join_all(asked).await.iter().any(|answer| matches!(answer, Ok(Ok(true)))) {
+                recoveries.given_up.insert(group);
+            }
+        }
+        !recoveries.given_up.contains(&group) && self.is_given_up(group) == Ok(false)
+    }
+
+    /// Does this node's part in the recovery of a cell. `true`: nothing else is to be done for the cell now.
+    pub(super) async fn keep_recovery(&self, row: &CellRow, recoveries: &mut Recoveries) -> bool {
+        if recoveries.uses(row.cell) {
+            return true;
+        }
+        if let Some(recovery) = row.recovery {
+            self.stop_cell(row.cell).await;
+            if recovery.from == self.inner.node.membership.own.replica {
+                let task = self.inner.node.tasks.spawn(self.clone().recover_here(row.clone(), recovery.into));
+                recoveries.copying.insert([row.cell, recovery.into], task);
+            }
+            return true;
+        }
+        // The new group began with one voter, whose reads needed no proof.
+        if let Some(part) = self.further_cell(row.cell).filter(|_| row.voters.len() > 1) {
+            let _where_it_leads = part.inner.directory.others_may_lead();
+        }
+        if !self.is_ready() {
+            return false;
+        }
+        self.complete(row).await.unwrap_or_else(|refusal| {
+            tracing::debug!(cell = row.name, %refusal, "a recovered cell does not have all its sites and nodes yet");
+            false
+        })
+    }
+
+    /// Gives a recovered cell its sites, and voters among the nodes that answer, as the leader of the registry. `true`: its row has changed.
+    async fn complete(&self, row: &CellRow) -> Result<bool, Refusal> {
+        let registry = &self.inner.node.registry;
+        if row.follows.is_some() {
+            return registry.have_sites_follow(row.cell).await.map(|()| true);
+        }
+        if row.voters.len() >= VOTERS_MAX {
+            return Ok(false);
+        }
+        let away = self.nodes_away()?;
+        let present = self.candidates()?.into_iter().filter(|(name, _)| !away.contains(name));
+        let present: Vec<_> = present.map(|(_, candidate)| candidate).collect();
+        let voters = fill_voters(row.voters.clone(), &row.zone, &present);
+        if voters == row.voters {
+            return Ok(false);
+        }
+        registry.set_voters_of_cell(row.cell, voters).await.map(|()| true)
+    }
+}

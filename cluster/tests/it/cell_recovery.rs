@@ -1,0 +1,197 @@
+//! A further cell loses two of its three nodes, and is recovered from the third.
+
+use std::time::{Duration, Instant};
+
+use twin_cluster::membership::Joined;
+use twin_cluster::peers::PeersOptions;
+use twin_cluster::recovery::RecoveryError;
+use twin_cluster::stored_cells::StoredCells;
+use twin_cluster::{CellChangeError, Cluster, Enrolment, MovePoint};
+use twin_core::command::{Command, Precondition};
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_storage::families::Family;
+use twin_storage::{FORMAT_READ, Options, Storage};
+use twin_wires::Cut;
+
+use super::cells::{ask, make, make_site, put};
+use super::moves::led;
+use super::nodes::{Member, PATIENCE, Three, free, peers, until, value};
+use super::world::{document, twin};
+
+fn handles(nodes: &[Member]) -> Vec<Cluster> {
+    nodes.iter().map(|node| node.cluster.clone()).collect()
+}
+
+fn again(why: impl std::fmt::Debug) -> Refusal {
+    Refusal::Unavailable { message: format!("{why:?}"), retry_after_ms: 1 }
+}
+
+/// A fourth node, which has no vote in the first cell.
+async fn fourth(three: &Three) -> (Member, Joined) {
+    let (directory, socket) = (tempfile::tempdir().unwrap(), free());
+    let wire = three.wires.to(socket).unwrap();
+    let ca = std::fs::read_to_string(three.nodes[0].directory.path().join("ca.pem")).unwrap();
+    let (token, _) =
+        led(&handles(&three.nodes), async |leads| leads.invite_node(ca.clone(), None).await.map_err(again)).await;
+    let (joined, files) = three.nodes[0].admit(&token, "n4", directory.path(), wire, FORMAT_READ).await.unwrap();
+    for (name, content) in files {
+        std::fs::write(directory.path().join(name), content).unwrap();
+    }
+    let options = PeersOptions { joined: Some(joined.clone()), ..peers(directory.path(), socket, wire) };
+    (Member::start(directory, "n4", options).await, joined)
+}
+
+/// The parts of `berlin` on these nodes, once so many of them vote in it.
+async fn berlin(nodes: &[Cluster], voters: usize) -> Vec<Cluster> {
+    let part = |node: &Cluster| node.further_cell(node.cell_named("berlin").ok()??);
+    let parts = || nodes.iter().filter_map(part).filter(Cluster::votes).collect::<Vec<_>>();
+    until("the cell has its voters", || parts().len() == voters).await;
+    parts()
+}
+
+/// Asks for the recovery of `berlin` until there is an answer.
+async fn recover(first: &[Cluster], from: &str) -> Result<(), CellChangeError> {
+    led(first, async |leads| match leads.recover_cell("berlin", from).await {
+        Err(CellChangeError::Refused(refusal)) => Err(refusal),
+        answer => Ok(answer.map(drop)),
+    })
+    .await
+}
+
+/// Waits until a node's own copy has a twin with this value.
+async fn has(part: &Cluster, id: &str, number: i64) {
+    let (begun, id) = (Instant::now(), twin(id));
+    while part.read_copy(&id, Command::Read).await.ok().and_then(|answer| value(Ok(answer))) != Some(number.into()) {
+        assert!(begun.elapsed() < PATIENCE, "the copy never has {id}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Has a site given to the cell of `to`, and holds its move before the old cell forgets it.
+async fn give(first: &[Cluster], site: &SiteId, to: &Cluster) {
+    for node in first {
+        node.hold_moves(Some(MovePoint::Opened));
+    }
+    let begun = Instant::now();
+    while !first.iter().any(Cluster::holds_move) {
+        // Again where a machine that does much else had it cancelled.
+        let asked = first[0].move_site(site, to.id(), String::new()).await;
+        assert!(begun.elapsed() < PATIENCE, "{asked:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// A disk without a cell names it, and another disk makes up for it.
+async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
+    let open = |directory: &tempfile::TempDir| Storage::open(Options::in_directory(directory.path())).unwrap();
+    let (own, empty) = (open(lacking), tempfile::tempdir().unwrap());
+    let refused = StoredCells::open(&own, &[]).await.err().unwrap();
+    assert!(
+        matches!(&refused, RecoveryError::CellsMissing { cells } if cells.starts_with("cell berlin (on n1")),
+        "{refused}"
+    );
+    assert!(matches!(StoredCells::open(&own, &[open(&empty)]).await, Err(RecoveryError::OtherCluster { number: 1 })));
+    let (others, mut families) = ([open(having)], Vec::new());
+    let cells = StoredCells::open(&own, &others).await.unwrap().unwrap();
+    let written = cells.write(|row| {
+        families.push(row.family);
+        Ok::<_, RecoveryError>(())
+    });
+    written.unwrap();
+    let count = |family| families.iter().filter(|of| **of == family).count();
+    assert_eq!((count(Family::Home), count(Family::Site), count(Family::Cell)), (4, 3, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group_never_runs_again() {
+    let three = Three::start().await;
+    let (n4, joined) = fourth(&three).await;
+    let Three { mut nodes, joined: told, wires } = three;
+    nodes.push(n4);
+    let first = handles(&nodes);
+    let voters = led(&first, async |leads| {
+        let added = leads.add_cell("berlin", Some("n4")).await;
+        leads.cells().await?.into_iter().nth(1).map(|cell| cell.voters).ok_or_else(|| again(added))
+    });
+    assert_eq!(voters.await, ["n4", "n1", "n2"]);
+    let old = berlin(&first, 3).await;
+    let (default, [site, coming]) = (SiteId::default_site(), ["store", "coming"].map(|id| SiteId::new(id).unwrap()));
+    make_site(&old, &site).await;
+    put(&old, |_| true, ("passes", &site), 1).await;
+    put(&old, |_| true, ("label", &site), 1).await;
+    led(&first, async |leads| leads.put_site(&coming, Enrolment::List).await).await;
+    put(&first, |_| true, ("moved", &coming), 7).await;
+    let epoch = led(&old, async |leads| leads.site(&site).await).await.epoch;
+    // A starved node may not answer in time, and then the copy is missed.
+    let refused = recover(&first, "n3").await;
+    assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
+
+    // n1 misses a change, a new twin, a deletion after which the id passes on, and a site that comes.
+    has(&old[0], "label", 1).await;
+    wires.cut(nodes[0].socket, Cut::BothWays);
+    let (ahead, present) = (&old[1..], &first[1..]);
+    put(ahead, |_| true, ("label", &site), 2).await;
+    put(ahead, |_| true, ("late", &site), 1).await;
+    let version = async |cells: &[Cluster], id| document(ask(cells, id, || Command::Read).await).desired_version;
+    let (of_label, of_late) = (version(ahead, "label").await, version(ahead, "late").await);
+    let deleted = ask(ahead, "passes", || Command::Delete { precondition: Precondition::None }).await;
+    assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+    make(present, "passes", &default).await.unwrap();
+    give(present, &coming, &old[0]).await;
+    let (number, mut lost) = (old[0].id(), Vec::new());
+    drop((first, old));
+    for (at, name, joined) in [(3, "n4", Some(joined)), (1, "n2", told[1].clone())] {
+        let node = nodes.remove(at);
+        node.cluster.shutdown().await;
+        lost.push((
+            name,
+            PeersOptions { joined, ..peers(node.directory.path(), node.socket, node.wire) },
+            node.directory,
+        ));
+    }
+    wires.heal();
+    let first = handles(&nodes);
+    first[1].hold_moves(None);
+
+    let refused = recover(&first, "n3").await;
+    assert!(matches!(refused, Err(CellChangeError::NoCopy(_))), "{refused:?}");
+    let (begun, is_old) = (Instant::now(), || first[0].cell_named("berlin").unwrap() == Some(number));
+    // Refused until n1 answers in time, and after an answer that was lost.
+    while let Err(refusal) = recover(&first, "n1").await
+        && is_old()
+    {
+        assert!(begun.elapsed() < PATIENCE, "{refusal}");
+    }
+    until("the cell is a new group", || !is_old() && first[0].cell_of_site(&site).unwrap() != Some(number)).await;
+    let new = berlin(&first, 1).await;
+    assert_eq!(value(ask(&new, "label", || Command::Read).await), Some(Value::from(1)));
+    assert!(version(&new, "label").await > of_label);
+    assert!(document(make(&new, "late", &site).await).desired_version > of_late);
+    assert_eq!(make(&new, "passes", &site).await, Err(Refusal::OtherSite { site: default }));
+    assert!(led(&new, async |leads| leads.site(&site).await).await.epoch > epoch);
+    assert_eq!(value(ask(&new, "moved", || Command::Read).await), Some(Value::from(7)));
+    until("the move is over", || first.iter().all(|node| node.placement().unwrap().is_some())).await;
+    drop((first, new));
+
+    // The lost nodes are back, and would be a majority of the old group.
+    for (name, options, directory) in lost {
+        nodes.push(Member::start(directory, name, options).await);
+    }
+    let first = handles(&nodes);
+    until("no node has the old group", || first.iter().all(|node| !node.stored_groups().contains(&number))).await;
+    let new = berlin(&first, 3).await;
+    put(&new, |_| true, ("label", &site), 3).await;
+    has(&new[0], "label", 3).await;
+    has(&new[2], "label", 3).await;
+    let lacking = first.iter().position(|node| !node.has_part_in(new[0].id())).unwrap();
+    until("it has caught up", || first[lacking].cell_of_site(&site).unwrap() == Some(new[0].id())).await;
+    drop((first, new));
+    let mut disks = Vec::new();
+    for node in nodes {
+        node.cluster.shutdown().await;
+        disks.push(node.directory);
+    }
+    check_disks(&disks[lacking], &disks[0]).await;
+}

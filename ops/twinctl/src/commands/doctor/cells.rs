@@ -1,0 +1,62 @@
+//! Further cells that nobody leads. The first one has a leader, or nobody would list them.
+
+use serde::Deserialize;
+use ureq::http::StatusCode;
+
+use super::finding::{Findings, Level};
+use crate::api_path::ApiPath;
+use crate::client::Client;
+use crate::failure::Failure;
+
+#[derive(Deserialize)]
+struct Cells {
+    cells: Vec<Cell>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Cell {
+    name: String,
+    leader: Option<String>,
+    nodes: Vec<String>,
+    away: Vec<String>,
+    recovering_from: Option<String>,
+    sites: u64,
+}
+
+/// Looks at the list of cells. An earlier release has none.
+///
+/// **Invariant:** recovery is advised only where no majority of a cell's nodes answers.
+pub(super) fn look(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
+    let seen = client.look(ApiPath::new("cells")).ok().filter(|seen| seen.status == StatusCode::OK);
+    let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else { return Ok(()) };
+    for Cell { name, leader, nodes, away, recovering_from, sites } in cells.into_iter().skip(1) {
+        let present: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
+        let lost = format!("cell {name} has lost its majority: {} do not answer", away.join(", "));
+        let (level, found, remedy) = match (recovering_from, present.first()) {
+            (Some(from), _) => (
+                Level::Warning,
+                format!("cell {name} is being recovered from {from}"),
+                format!("its sites wait until that is over; the log of {from} says what it waits for"),
+            ),
+            (None, _) if present.len() > nodes.len() / 2 && leader.is_some() => continue,
+            (None, _) if present.len() > nodes.len() / 2 => (
+                Level::Warning,
+                format!("no node leads cell {name}"),
+                "its nodes are choosing one: run it again in some seconds. If it stays so, look at the network between them, and at their disks"
+                    .to_owned(),
+            ),
+            (None, _) if sites == 0 => {
+                (Level::Wrong, lost, format!("start them again with their disks, or `twinctl cell remove {name}`, as it has no sites"))
+            }
+            (None, Some(left)) => (
+                Level::Wrong,
+                lost,
+                format!("start them again with their disks; if those are lost for good, `twinctl cell recover {name} --from {left}`"),
+            ),
+            (None, None) => (Level::Wrong, lost, "start one of them again with its disk; if all are lost for good, restore a backup".to_owned()),
+        };
+        findings.add(level, "cells", &found, &remedy)?;
+    }
+    Ok(())
+}
