@@ -63,8 +63,8 @@ pub(crate) struct AddBody {
     name: String,
     /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
     near: Option<String>,
-    /// Must be true: what several cells cannot do yet is refused from then on, and there is no way back.
-    preview: bool,
+    /// Has no effect.
+    preview: Option<bool>,
 }
 
 #[utoipa::path(
@@ -78,9 +78,8 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
 }
 
 #[utoipa::path(
-    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell on three nodes (a preview)",
-    description = "A preview that cannot be undone. From then on no earlier release opens the files of any node, and deleting sites of further \
-                   cells is refused (`several-cells`). Try it on a cluster that you can do without.",
+    post, path = "/api/v1/cells", tag = "nodes", operation_id = "addCell", summary = "Adds a cell on three nodes",
+    description = "From then on no earlier release opens the files of any node, also after the cell is removed.",
     request_body(content = AddBody, content_type = "application/json"),
     responses(
         (status = 201, description = "Added", body = CellBody),
@@ -100,9 +99,8 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     };
     let (name, near) = (text("name")?, text("near")?);
     let name = name.ok_or_else(|| Problem::rule("not-a-string", "/name", "a cell has a name"))?;
-    if given.get("preview") != Some(&Value::Bool(true)) {
-        let detail = "several cells are a preview that cannot be undone: say so with \"preview\": true";
-        return Err(Problem::rule("not-a-preview", "/preview", detail));
+    if !matches!(given.get("preview"), None | Some(Value::Null | Value::Bool(_))) {
+        return Err(Problem::rule("not-a-boolean", "/preview", "preview is true or false, and has no effect"));
     }
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.add_cell(&name, near.as_deref()).await?;

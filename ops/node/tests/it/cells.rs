@@ -98,8 +98,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     let n1 = Client { addr: clients[0].addr, token: clients[0].token.clone() };
     put(&n1, "twins/ours", &json!({"desired": {"at": "first"}}));
 
-    assert_eq!(refused(|| n1.post("cells", json!({"name": "berlin"})), 422), "document-rule", "it is a preview");
-    let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
+    let berlin = json!({"name": "berlin", "near": "n2"});
     // 400: it was added, and the answer was lost.
     answered(|| clients[2].post("cells", berlin.clone()), &[201, 400]);
     let leads = leader(&n1, "berlin");

@@ -46,7 +46,7 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
         listed["nodes"].as_array().unwrap().iter().map(|node| node["zone"].clone()).collect()
     };
     until(zones, |zones| *zones == json!([null, "eu/berlin", "eu/paris"]));
-    answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2", "preview": true})), &[201, 400]);
+    answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     let berlin = answered(|| n1.get("cells"), &[200])["cells"][1].clone();
     assert_eq!((&berlin["zone"], &berlin["nodes"]), (&json!("eu/berlin"), &json!(["n2", "n3", "n1"])));
 

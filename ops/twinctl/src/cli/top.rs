@@ -72,7 +72,7 @@ pub(crate) enum Command {
     /// Nodes of the cluster.
     #[command(subcommand)]
     Node(Node),
-    /// Cells: the groups of nodes that store the twins of sites (a preview).
+    /// Cells: the groups of nodes that store the twins of sites.
     #[command(subcommand)]
     Cell(Cell),
     /// Admin tokens: who may ask what.
@@ -165,13 +165,12 @@ pub(crate) struct ExportArgs {
 pub(crate) enum Cell {
     /// List the cells, and which node leads each.
     Ls,
-    /// Add a cell on three nodes. Cannot be undone: from then on no earlier release opens the files of any node, and deleting sites of further
-    /// cells is refused.
+    /// Add a cell on three nodes. From then on no earlier release opens the files of any node.
     Add {
         /// Its name.
         name: String,
-        /// Say that you want to try what is not finished.
-        #[arg(long, required = true)]
+        /// Has no effect.
+        #[arg(long)]
         preview: bool,
         /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
         #[arg(long, value_name = "NODE")]

@@ -41,8 +41,8 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
             client.ask(Ask::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
-        Cell::Add { name, preview, near } => {
-            let body = json!({ "name": name, "preview": preview, "near": near });
+        Cell::Add { name, near, .. } => {
+            let body = json!({ "name": name, "near": near });
             let answer = client.ask(Ask::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
             let added: CellView = answer.read()?;
             if output.json {

@@ -276,7 +276,7 @@ fn a_further_cell_without_a_majority_is_told_how_to_recover() {
         json("200 OK", "{}"),
         json("200 OK", r#"{"nodes":[]}"#),
         json("200 OK", r#"{"sites":[]}"#),
-        json("200 OK", r#"{"tokens":[]}"#),
+        json("200 OK", r#"{"entries":[]}"#),
         json("200 OK", cells),
     ]);
     let ran = Operator::new().run(&server.url(), &["doctor"]);

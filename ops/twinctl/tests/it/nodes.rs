@@ -226,15 +226,28 @@ fn a_check_of_a_node_of_the_release_before_goes_by_its_vote() {
 }
 
 #[test]
-fn a_cell_is_added_only_by_who_says_that_it_is_a_preview() {
+fn cells_are_added_listed_recovered_and_removed() {
     let cell = r#"{"name":"berlin","leader":"n2","nodes":["n2","n1","n3"],"zone":"eu/berlin","sites":0}"#;
-    let server = Server::start([json("201 Created", cell), json("200 OK", &format!(r#"{{"cells":[{cell}]}}"#))]);
+    let recovering = cell.replace(r#""leader":"n2""#, r#""leader":null,"recoveringFrom":"n2""#);
+    let listed = |cell: &str| json("200 OK", &format!(r#"{{"cells":[{cell}]}}"#));
+    let server = Server::start([
+        json("201 Created", cell),
+        listed(cell),
+        json("202 Accepted", &recovering),
+        listed(&recovering),
+        listed(cell),
+        json("204 No Content", ""),
+    ]);
     let operator = Operator::new();
-    assert_eq!(operator.run(&server.url(), &["cell", "add", "berlin"]).code, 2);
     let ran = operator.run(&server.url(), &["cell", "add", "berlin", "--preview", "--near", "n2"]);
     assert!(ran.code == 0 && ran.stdout.contains("led by n2"), "{ran:?}");
     let asked = server.asked();
     assert!(asked.line.starts_with("POST") && asked.line.ends_with("/api/v1/cells"), "{}", asked.line);
     let ran = operator.run(&server.url(), &["cell", "ls"]);
     assert!(ran.code == 0 && ran.stdout.contains("n2, n1, n3") && ran.stdout.contains("eu/berlin"), "{ran:?}");
+    let ran = operator.run(&server.url(), &["cell", "recover", "berlin", "--from", "n2"]);
+    assert!(ran.code == 0 && ran.stdout.contains("recovered, and led by n2"), "{ran:?}");
+    assert_eq!(operator.run(&server.url(), &["cell", "remove", "berlin"]).code, 0);
+    let asked: Vec<String> = (0..5).map(|_| server.asked().line).collect();
+    assert_eq!([&*asked[1], &*asked[4]], ["POST /api/v1/cells/berlin/recover", "DELETE /api/v1/cells/berlin"]);
 }
