@@ -34,7 +34,10 @@ mod rows;
 pub mod secrets;
 mod service;
 mod stats;
+pub mod stored_cells;
+mod stored_copy;
 mod twin_hash;
+pub mod zones;
 
 use twin_core::numbers::CellId;
 
@@ -42,6 +45,7 @@ pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
 pub use changes::{ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
+pub use directory::CellChangeError;
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::moves::PlacedBy;

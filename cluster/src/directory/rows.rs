@@ -47,6 +47,10 @@ record! {
         pub sites_given: u64 = 0,
         /// Moves whose site only the new cell has any more.
         pub sites_arrived: u64 = 0,
+        /// Highest number that a further cell ever had; 0: there never was one.
+        pub last_cell: u32 = 0,
+        /// Highest [span](twin_core::recovery::LINEAGE_SPAN) of numbers into which the recovery of a further cell has raised any.
+        pub highest_span: u64 = 0,
     }
 }
 
@@ -104,6 +108,8 @@ record! {
         pub replaces: Option<u64> = None,
         /// Newest format of the state that it reads.
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
+        /// [Zone](crate::zones) in which it stands; empty: it has none.
+        pub zone: String = String::new(),
     }
 }
 
@@ -123,6 +129,40 @@ record! {
         pub voters: Vec<ReplicaId> = Vec::new(),
         /// The voters are others than the group began with, and so none of them founds it.
         pub has_other_voters: bool = false,
+        /// [Zone](crate::zones) that a further cell is to be led from; empty: any.
+        pub zone: String = String::new(),
+        /// The group is given up, and one node's copy of it becomes another group.
+        pub recovery: Option<RecoveryRow> = None,
+        /// The group that this one was recovered from, while rows of sites still name that.
+        pub follows: Option<CellId> = None,
+    }
+}
+
+record! {
+    /// The recovery of a further cell.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    pub struct RecoveryRow {
+        /// The replica whose copy counts.
+        pub from: ReplicaId,
+        /// Number of the new group.
+        pub into: CellId,
+    }
+}
+
+impl CellRow {
+    /// The row of the first cell in this lineage.
+    pub(crate) fn first(lineage: u64) -> Self {
+        Self {
+            cell: crate::FIRST_CELL,
+            lineage,
+            home: true,
+            name: String::new(),
+            voters: Vec::new(),
+            has_other_voters: false,
+            zone: String::new(),
+            recovery: None,
+            follows: None,
+        }
     }
 }
 

@@ -152,6 +152,11 @@ impl Directory {
             Ok(claim) => claim?,
             Err(refusal) => return Some(refusal),
         };
+        // The ids of a deleted site are the first cell's, wherever a later site of that id is.
+        let is_void = |row: SiteRow| claim.number < row.claims_from;
+        if self.registry.is_none() && self.placed(&claim.site).is_ok_and(|row| row.is_some_and(is_void)) {
+            return None;
+        }
         self.sealed.check(&claim.site).and_then(|()| self.site(&claim.site)).err()
     }
 }
@@ -207,6 +212,7 @@ impl Directory {
             writing.commit(vec![move_change(site, &MoveRow { reason, by, ..row })]).await?;
             return Ok(MoveAsked::Stays);
         }
+        newest(&writing, self.check_takes_sites(to).and_then(|()| self.check_takes_sites(placed.cell))).await?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
         let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
@@ -266,6 +272,7 @@ impl Directory {
         let Some(row) = committed.filter(|_| latest.as_ref() == Some(before)) else {
             return writing.confirm().await;
         };
+        newest(&writing, self.check_takes_sites(row.to).and_then(|()| self.check_takes_sites(row.from))).await?;
         let stub = SiteRow {
             cell: row.to,
             epoch: row.epoch,
@@ -302,6 +309,13 @@ impl Directory {
         writing.commit(rows).await?;
         self.sealed.remove(site);
         Ok(())
+    }
+
+    /// Deletes a further cell's row of a site that the registry has no more. The mark keeps an old copy of the registry from making it again.
+    pub(crate) async fn erase_released_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+        let Some(row) = self.placed(site)? else { return Ok(()) };
+        let number = self.mark(site)?.map_or(0, |mark| mark.number);
+        self.forget_site(lead, site, &MarkRow { number, mark: Mark::Gone, gone_epoch: row.epoch }).await
     }
 
     /// Forgets a site whose other rows are deleted. The first cell keeps its row, which says where the site is.

@@ -8,6 +8,8 @@ use twin_core::refusal::Refusal;
 use twin_storage::Storage;
 use twin_storage::consensus::{Raft, ReplicaId};
 
+use super::cell_recovery::Recoveries;
+use super::cell_zones::LeadsAbroad;
 use super::cluster::Cluster;
 use super::questions::Question;
 use crate::FIRST_CELL;
@@ -18,6 +20,7 @@ use crate::membership::lineages::may_stand;
 use crate::membership::overview::NodeState;
 use crate::membership::{Member, Successor};
 use crate::routing::Role;
+use crate::zones::{Candidate, fill_voters};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,12 +31,18 @@ pub struct CellView {
     pub leader: Option<String>,
     /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
     pub voters: Vec<String>,
+    /// Those of them that do not answer the leader of the first cell.
+    pub away: Vec<String>,
+    /// The node from whose copy it is being recovered.
+    pub recovering_from: Option<String>,
+    /// The zone that it is to be led from, if there is one.
+    pub zone: Option<String>,
     /// How many sites it has.
     pub sites: usize,
 }
 
 impl Cluster {
-    /// Are there further cells, as far as this node knows?
+    /// Are there further cells, or were there any, as far as this node knows?
     pub fn has_further_cells(&self) -> bool {
         self.inner.node.registry.has_further_cells()
     }
@@ -126,22 +135,41 @@ impl Cluster {
         let registry = &self.inner.node.registry;
         let (members, sites) = (registry.members()?, registry.sites_by_cell()?);
         let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
+        let away = self.nodes_away()?;
         let view = |row: CellRow| {
             let leader = match self.role_in(row.cell) {
                 Role::Active => Some(self.this_node().name),
                 Role::Standby { active } => active.map(|active| active.name),
                 Role::TakingOver => None,
             };
-            let voters = if row.cell == FIRST_CELL {
+            // A replica goes on naming a leader that is lost until there is another.
+            let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
+            let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));
+            let voters: Vec<String> = if row.cell == FIRST_CELL {
                 members.iter().map(|member| member.name.clone()).collect()
             } else {
                 row.voters.iter().filter_map(|voter| name(*voter)).collect()
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
             let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
-            CellView { name, leader, voters, sites }
+            let away = voters.iter().filter(|voter| away.contains(voter)).cloned().collect();
+            CellView {
+                name,
+                leader,
+                voters,
+                away,
+                recovering_from,
+                zone: Some(row.zone).filter(|zone| !zone.is_empty()),
+                sites,
+            }
         };
         Ok(registry.cells()?.into_iter().map(view).collect())
+    }
+
+    /// Names of the nodes that do not answer this one, which leads the first cell.
+    pub(super) fn nodes_away(&self) -> Result<Vec<String>, Refusal> {
+        let nodes = self.overview()?.nodes.into_iter();
+        Ok(nodes.filter(|node| node.state == NodeState::Away).map(|node| node.name).collect())
     }
 
     /// Makes a further cell with three voters, led from the node `near`, or from one that leads none. To be asked of the leader of the first
@@ -181,7 +209,7 @@ impl Cluster {
         added.ok_or_else(|| owner_changed().into())
     }
 
-    /// Three nodes that answer: the one that is named, or leads least, and those that have the fewest cells.
+    /// Three nodes that answer: the one that is named, or leads least, and two more by their zones.
     async fn voters_near(&self, near: Option<&str>) -> Result<Vec<ReplicaId>, NodeChangeError> {
         let view = self.proven_overview().await?;
         let cells = self.inner.node.registry.cells()?;
@@ -199,15 +227,14 @@ impl Cluster {
             let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
             return Err(NodeChangeError::Needed(message));
         }
-        let leads = |member: &Member| {
-            let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&member.replica)).count();
-            founded + usize::from(view.active.as_ref() == Some(&member.name))
-        };
-        let votes = |member: &Member| cells.iter().filter(|cell| cell.voters.contains(&member.replica)).count();
-        let mut members = members;
-        members.sort_by_key(|member| (near.is_some_and(|near| near != member.name), leads(member), votes(member)));
-        members[1..].sort_by_key(votes);
-        Ok(members.into_iter().take(VOTERS_MAX).map(|member| member.replica).collect())
+        let (names, candidates): (Vec<String>, Vec<Candidate>) = self.candidates()?.into_iter().unzip();
+        let leader = names.iter().zip(&candidates).min_by_key(|(name, candidate)| {
+            let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&candidate.replica)).count();
+            let leads = founded + usize::from(view.active.as_ref() == Some(*name));
+            (near.is_some_and(|near| near != *name), leads, candidate.votes)
+        });
+        let (_, leader) = leader.ok_or_else(owner_changed)?;
+        Ok(fill_voters(vec![leader.replica], &leader.zone, &candidates))
     }
 
     /// Has earlier releases refuse this node's files.
@@ -229,7 +256,8 @@ impl Cluster {
     pub(super) async fn keep_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_ready, mut turn) = (false, 0);
+        let (mut is_ready, mut turn, mut abroad) = (false, 0, LeadsAbroad::new());
+        let mut recoveries = Recoveries::default();
         loop {
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
@@ -254,18 +282,30 @@ impl Cluster {
             turn += 1;
             let cells = registry.cells().unwrap_or_default();
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
-                self.keep_cell(row, turn).await;
+                if !self.keep_recovery(&row, &mut recoveries).await {
+                    self.return_lead(&row, &mut abroad).await;
+                    self.keep_cell(row, turn, &mut recoveries).await;
+                }
+            }
+            let known: Vec<CellId> = self.inner.node.leaders.lock().keys().copied().collect();
+            for group in self.stored_groups().into_iter().chain(known) {
+                if registry.is_retired(group) == Ok(true)
+                    && !recoveries.uses(group)
+                    && let Err(refusal) = self.drop_cell(group).await
+                {
+                    tracing::warn!(%group, %refusal, "the files of a cell that is no more stay; trying again");
+                }
             }
         }
     }
 
-    async fn keep_cell(&self, row: CellRow, turn: usize) {
+    async fn keep_cell(&self, row: CellRow, turn: usize, recoveries: &mut Recoveries) {
         if let Err(refusal) = self.keep_voters(&row).await {
             tracing::debug!(cell = row.name, %refusal, "the voters of a cell are not as they shall be yet");
         }
         let me = self.inner.node.membership.own.replica;
         if row.voters.contains(&me) {
-            if self.further_cell(row.cell).is_none() {
+            if self.further_cell(row.cell).is_none() && self.may_start(row.cell, recoveries).await {
                 let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
                 let founders = founds.then(|| row.voters.iter().copied().collect());
                 if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {
@@ -292,14 +332,20 @@ impl Cluster {
         let mut roles = self.roles();
         loop {
             let _now = roles.borrow_and_update().is_active();
-            let parts: Vec<Self> = self.inner.node.further_cells.lock().values().cloned().collect();
-            let leads = parts.iter().chain([&self]).any(|part| part.role().is_active());
-            self.inner.node.leads_further_cell.send_if_modified(|before| std::mem::replace(before, leads) != leads);
+            self.note_leads();
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
                 changed = roles.changed() => if changed.is_err() { return },
             }
         }
+    }
+
+    /// Tells the node whether it leads a further cell now.
+    pub(super) fn note_leads(&self) {
+        self.inner.node.leads_further_cell.send_if_modified(|before| {
+            let leads = self.inner.node.further_cells.lock().values().any(|part| part.role().is_active());
+            std::mem::replace(before, leads) != leads
+        });
     }
 
     /// Gives the leads of further cells that are here to other nodes.

@@ -102,14 +102,14 @@ impl Cluster {
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };
         match registry.placed(&claim.site)? {
-            // The site was deleted, and the id is free.
-            None => Ok(()),
+            // The site was deleted, and the id is free. Only the first cell knows whether it still is.
+            None if self.inner.id == FIRST_CELL => Ok(()),
             Some(row) if row.cell == self.inner.id => {
                 name_site(command, &claim.site);
                 Ok(())
             }
-            Some(_) if may_make(command) && command.names_site().is_some() => Ok(()),
-            Some(_) => Err(in_another_cell(format_args!("twin {twin}"))),
+            _ if may_make(command) && command.names_site().is_some() => Ok(()),
+            _ => Err(in_another_cell(format_args!("twin {twin}"))),
         }
     }
 
@@ -292,14 +292,17 @@ impl Cluster {
             } else if !granted.ids.contains(twin) {
                 Err(is_being_granted(twin))
             } else {
-                if before.as_ref().is_none_or(|claim| claim.site != *site) {
-                    let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
+                // The ids of an earlier site of the holder's id have passed to the first cell.
+                let holder = holder.filter(|row| before.as_ref().is_some_and(|claim| claim.number >= row.claims_from));
+                if holder.is_none() || before.as_ref().is_some_and(|claim| claim.site != *site) {
                     let holder = holder.map_or(FIRST_CELL, |row| row.cell);
                     held.entry(holder).or_default().push((at, before.map(|claim| claim.number)));
                 }
                 Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
             });
         }
+        let further: Vec<CellId> = held.keys().copied().filter(|holder| *holder != FIRST_CELL).collect();
         for (holder, ids) in held {
             let asked: Vec<_> = ids.iter().map(|(at, number)| (wanted[*at].0.clone(), *number)).collect();
             let freed = match self.part_of(holder).filter(|part| part.role().is_active()) {
@@ -321,6 +324,10 @@ impl Cluster {
         if new.is_empty() {
             lead.proven().await?;
         } else {
+            // A cell that is recovered may have a twin again of an id that it has freed.
+            let _no_recovery_begins =
+                if further.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
+            further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
             registry.commit_claims(&lead, &new).await?;
         }
         Ok(claimed)

@@ -15,6 +15,7 @@ use super::claims::Freed;
 use super::cluster::{Cluster, Inner};
 use super::moves::Task;
 use super::nearness::NearerMove;
+use super::site_release::Release;
 use crate::FIRST_CELL;
 use crate::directory::ClaimRow;
 use crate::directory::moves::PlacedBy;
@@ -27,14 +28,24 @@ use crate::routing::Role;
 pub(super) enum Question {
     /// Have earlier releases refuse this node's files.
     RaiseFormat,
+    /// The node with this replica stands in this zone. To the leader of the first cell.
+    Zone(ReplicaId, String),
     /// Asks one of the cell's voters for the replica that leads it.
     Leader(CellId),
+    /// Asks a node for its relation to the group of a further cell.
+    Standing(CellId),
+    /// Was this group removed or given up? To any node.
+    GivenUp(CellId),
+    /// The first of these groups is recovered as the second, with floors in this span. To the leader of the first cell.
+    Recovered(CellId, CellId, u64),
     /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
     Claims(CellId, Vec<(TwinId, SiteId)>),
     /// Of which ids has this cell no twin? It makes none by their claims up to these numbers any more. To its leader.
     Free(CellId, Vec<(TwinId, Option<u64>)>),
     /// Begin the site in this cell. To the leader of the first cell.
     Place(SiteId, CellId),
+    /// A further cell has deleted all of a site. To the leader of the first cell.
+    Release(Release),
     /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
     Move(SiteId, CellId, String, PlacedBy),
     /// Asks the leader of a cell where gateways reach it, and how far its nearest other voter is.
@@ -93,7 +104,13 @@ impl Cluster {
     async fn answer(&self, question: Question) -> Vec<u8> {
         match question {
             Question::RaiseFormat => encoded(&self.raise_format().await),
+            Question::Zone(replica, zone) => encoded(&self.inner.node.registry.set_zone(replica, zone).await),
             Question::Leader(cell) => encoded(&Ok::<_, Refusal>(self.leader_seen_here(cell))),
+            Question::Standing(group) => encoded(&Ok::<_, Refusal>(self.standing(group))),
+            Question::GivenUp(group) => encoded(&self.is_given_up(group)),
+            Question::Recovered(old, into, span) => {
+                encoded(&self.inner.node.registry.replace_group(old, into, span).await)
+            }
             Question::Claims(cell, wanted) => encoded(&self.grant_claims(cell, wanted).await),
             Question::Free(cell, ids) => encoded::<Freed>(&match self.part_of(cell) {
                 Some(part) => part.free_ids(ids).await,
@@ -103,6 +120,7 @@ impl Cluster {
             Question::Move(site, cell, reason, by) => encoded(&self.begin_move(&site, cell, reason, by).await),
             Question::Reach(cell) => encoded(&self.reach_of(cell)),
             Question::MoveNearer(wanted) => encoded(&self.grant_nearer_move(wanted).await),
+            Question::Release(release) => encoded(&self.take_release(release).await),
             Question::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_task(&site, number, task).await,
                 None => Err(owner_changed()),

@@ -17,29 +17,40 @@ use crate::world::client_of;
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 
-async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
+pub(super) async fn start(
+    folder: &Path,
+    name: &str,
+    join: Option<JoinOptions>,
+    change: impl Fn(&mut NodeOptions),
+) -> Node {
     let peer = Some(PeerOptions { addr: LOCAL, advertise: None, join });
     let mut options = NodeOptions { peer, ..NodeOptions::local(folder.join(name)) };
     options.cluster.node_name = Some(name.to_owned());
+    change(&mut options);
     Node::start(options).await.unwrap()
 }
 
 /// Three nodes that vote, and their clients, all with the token of the first one.
 pub(super) async fn three(folder: &Path) -> (Vec<Node>, Vec<Client>) {
-    let first = start(folder, "n1", None).await;
+    three_with(folder, |_| {}).await
+}
+
+/// The same, each with options that `change` has seen.
+pub(super) async fn three_with(folder: &Path, change: impl Fn(&mut NodeOptions)) -> (Vec<Node>, Vec<Client>) {
+    let first = start(folder, "n1", None, &change).await;
     first.ready().await;
     let client = client_of(&first);
     let (mut nodes, mut clients) = (vec![first], vec![client]);
     for name in ["n2", "n3"] {
         let client = &clients[0];
-        let at = until(|| client.get("nodes").expect(200).json()["nodes"][0]["peer"].clone(), Value::is_string);
-        let token = client.post("nodes:invite", json!({})).expect(201).json()["token"].as_str().unwrap().to_owned();
-        let node = start(folder, name, Some(JoinOptions { at: at.as_str().unwrap().to_owned(), token })).await;
+        let at = until(|| answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].clone(), Value::is_string);
+        let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
+        let node = start(folder, name, Some(JoinOptions { at: at.as_str().unwrap().to_owned(), token }), &change).await;
         clients.push(Client { token: clients[0].token.clone(), ..client_of(&node) });
         nodes.push(node);
     }
     let votes = || {
-        let listed = clients[0].get("nodes").expect(200).json();
+        let listed = answered(|| clients[0].get("nodes"), &[200]);
         listed["nodes"].as_array().unwrap().iter().filter(|node| node["voter"] == true).count()
     };
     until(votes, |votes| *votes == 3);
@@ -87,8 +98,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     let n1 = Client { addr: clients[0].addr, token: clients[0].token.clone() };
     put(&n1, "twins/ours", &json!({"desired": {"at": "first"}}));
 
-    assert_eq!(refused(|| n1.post("cells", json!({"name": "berlin"})), 422), "document-rule", "it is a preview");
-    let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
+    let berlin = json!({"name": "berlin", "near": "n2"});
     // 400: it was added, and the answer was lost.
     answered(|| clients[2].post("cells", berlin.clone()), &[201, 400]);
     let leads = leader(&n1, "berlin");
@@ -125,13 +135,18 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     // What does not cover several cells says so.
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
-        ("DELETE", "sites/store", 409, "several-cells"),
+        ("DELETE", "sites/store", 409, "site-not-empty"),
+        ("DELETE", "cells/berlin", 409, "cell-not-empty"),
+        ("DELETE", "cells/first", 409, "cell-not-empty"),
+        ("DELETE", "cells/rome", 404, "cell-not-found"),
         ("GET", "events", 400, "cell-needed"),
         ("POST", "twins:batchUpdate", 400, "cell-needed"),
         ("GET", "events?cell=rome", 404, "cell-not-found"),
     ] {
         assert_eq!(refused(|| n1.send(method, path, &[], None), status), code, "{method} {path}");
     }
+    assert_eq!(refused(|| n1.post("cells/berlin/recover", json!({})), 422), "document-rule");
+    assert_eq!(refused(|| n1.post("cells/first/recover", json!({"from": "n1"})), 409), "cell-not-lost");
     assert_eq!(refused(|| n1.send_bare("GET", "twins", &[], None), 401), "unauthorized", "a stranger learns nothing");
 
     let of_store = answered(|| clients[other].get("twins?site=store"), &[200]);
@@ -153,13 +168,27 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
         assert_eq!(answered(|| client.get("twins/ours/desired/at"), &[200]), "first");
     }
 
+    let version = answered(|| clients[0].get("twins/label"), &[200])["properties"]["reported"]["$version"].as_u64();
     gateway.shutdown().await;
+    let from = folder.path().join(if leads == 0 { "n2" } else { "n1" });
     for node in nodes {
         node.shutdown().await;
     }
-    // One disk has not all cells.
-    let (from, to) = (folder.path().join("n1"), folder.path().join("recovered"));
-    let options = RecoverOptions { from, to: to.clone(), lineage: None, key: None, encrypt_state: false };
-    let refused = recover(&options, |_, _| {}).await.unwrap_err().to_string();
-    assert!(refused.contains("several-cells") && !to.exists(), "{refused}");
+
+    // One disk has both cells, which become one.
+    let to = folder.path().join("recovered");
+    let options = RecoverOptions { from, also: Vec::new(), to, lineage: None, key: None, encrypt_state: false };
+    recover(&options, |_, _| {}).await.unwrap();
+    let node = start(folder.path(), "recovered", None, |_| {}).await;
+    node.ready().await;
+    let client = client_of(&node);
+    assert_eq!(answered(|| client.get("cells"), &[200])["cells"].as_array().unwrap().len(), 1);
+    assert_eq!(answered(|| client.get("twins"), &[200])["twins"].as_array().unwrap().len(), 3);
+    assert_eq!(answered(|| client.get("twins/ours/desired/at"), &[200]), "first");
+    let reported = answered(|| client.get("twins/label"), &[200])["properties"]["reported"].clone();
+    assert!(reported["price"] == 3 && reported["$version"].as_u64() > version, "{reported}");
+    let site = answered(|| client.get("sites/store"), &[200]);
+    assert_eq!((&site["enrolment"], &site["gateways"][0]["name"]), (&json!("open"), &json!("g1")), "{site}");
+    answered(|| client.patch("twins/new", json!({"desired": {"price": 2}})), &[200]);
+    node.shutdown().await;
 }

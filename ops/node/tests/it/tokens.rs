@@ -241,6 +241,8 @@ fn expected(operation: &str) -> &'static str {
         "listAudit",
         "listCells",
         "addCell",
+        "removeCell",
+        "recoverCell",
         "listNodes",
         "inviteNode",
         "removeNode",

@@ -72,7 +72,7 @@ pub(crate) enum Command {
     /// Nodes of the cluster.
     #[command(subcommand)]
     Node(Node),
-    /// Cells: the groups of nodes that store the twins of sites (a preview).
+    /// Cells: the groups of nodes that store the twins of sites.
     #[command(subcommand)]
     Cell(Cell),
     /// Admin tokens: who may ask what.
@@ -165,17 +165,30 @@ pub(crate) struct ExportArgs {
 pub(crate) enum Cell {
     /// List the cells, and which node leads each.
     Ls,
-    /// Add a cell on three nodes. Cannot be undone: from then on no earlier release opens the files of any node, and deleting sites of further
-    /// cells is refused.
+    /// Add a cell on three nodes. From then on no earlier release opens the files of any node.
     Add {
         /// Its name.
         name: String,
-        /// Say that you want to try what is not finished.
-        #[arg(long, required = true)]
+        /// Has no effect.
+        #[arg(long)]
         preview: bool,
-        /// The node that leads it at first; one that leads no other cell unless given.
+        /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,
+    },
+    /// Recover a cell that has lost its majority for good, from one node's copy. Writes that only the lost nodes had are lost.
+    Recover {
+        /// Its name.
+        name: String,
+        /// The node whose copy counts.
+        #[arg(long, value_name = "NODE")]
+        from: String,
+    },
+    /// Remove a cell that has no sites. Each node deletes its files of it.
+    #[command(alias = "rm")]
+    Remove {
+        /// Its name.
+        name: String,
     },
 }
 
