@@ -200,6 +200,14 @@ pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
 pub const CHANGE_GATHERED_TWINS: usize = 4096;
 /// Twins of a change that are under way at a time: as many as a busy disk takes in some rounds.
 pub const CHANGE_TWINS_AT_ONCE_MAX: usize = 256;
+/// Pages of twins that are changed already which one step passes over: a new leader finds its place in a large site within a few steps.
+pub const CHANGE_PAGES_PASSED_MAX: usize = 16;
+/// How long the leader of another cell may take for a task of a change: counting ten million twins takes minutes on a small machine.
+pub const CHANGE_TASK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Bytes of a list's values, as JSON, after which none are added to a task: well below the bound of a message between nodes.
+pub const CHANGE_TASK_BYTES: usize = 1024 * 1024;
+/// How long a part of a list waits for a site that moves: longer than a move that makes no progress takes to be cancelled.
+pub const CHANGE_LIST_PATIENCE: Duration = Duration::from_secs(20);
 /// How often it is looked how far a change is.
 pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Counting the twins of a change pauses so many times as long as it takes.

@@ -56,12 +56,15 @@ impl IntoOneCell {
                 (row.cell == from).then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
-                cluster::About::Cluster => is_first.then_some(value),
                 cluster::About::DeviceCertificate(device) => self.has(from, &device).then_some(value),
                 cluster::About::AwsCertificate(_) => self.certificate(from, value)?,
-                // Changes of many twins are of the first cell, where there were no others.
-                cluster::About::Change(_) | cluster::About::ChangeSite(..) | cluster::About::ChangeTwin(..) => {
+                // A change and its waves are in the first cell, the rows of its twins with their sites.
+                cluster::About::Cluster | cluster::About::Change(_) | cluster::About::ChangeSite(..) => {
                     is_first.then_some(value)
+                }
+                cluster::About::ChangeTwin(_, site, _) => {
+                    let cell = self.cluster.cell_of_site(&site).ok().flatten();
+                    cell.is_none_or(|cell| cell == from).then_some(value)
                 }
                 cluster::About::Claim(_)
                 | cluster::About::Event(..)

@@ -294,7 +294,7 @@ mod tests {
             let row = recovery.row(Family::Cluster, &cluster::change(&id), encode(row)).expect("a row of ours");
             decode::<ChangeRow>("change", &row).expect("a row of ours")
         };
-        assert_eq!(restored(&row), ChangeRow { hold: Some(Hold::Restored), ..row.clone() });
+        assert_eq!(restored(&row), ChangeRow { hold: Some(Hold::Restored), is_restored: true, ..row.clone() });
         let over = ChangeRow { stage: Stage::Completed, ..row };
         assert_eq!(restored(&over), over);
         let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));

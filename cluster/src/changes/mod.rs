@@ -11,7 +11,7 @@ mod tally;
 mod waves;
 
 pub use plan::{ChangePlan, Rule, Targets, Wave};
-pub(crate) use rows::{ChangeRow, ChangeTwinRow, Stage};
+pub(crate) use rows::{ChangeRow, ChangeTwinRow, GatherCursor, Stage};
 pub use rows::{Hold, Share};
 pub(crate) use rule::{Moment, Verdict, judge};
 pub use tally::Tally;

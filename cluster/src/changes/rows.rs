@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use twin_core::fleet_change::{FleetStepDone, FleetWork, Touched};
 use twin_core::ids::TwinId;
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 use twin_core::recovery::Raise;
 use twin_storage::RowChange;
@@ -43,6 +43,8 @@ record! {
         pub(crate) ended_at: WallTime,
         /// Only the counts of its sites are left.
         pub(crate) is_put_away: bool = false,
+        /// Twins of earlier waves may wait again: a backup has the rows of further cells from an earlier moment than this one.
+        pub(crate) is_restored: bool = false,
     }
 }
 
@@ -51,8 +53,8 @@ record! {
 pub(crate) enum Stage {
     /// The list is awaited.
     Listing,
-    /// Twins are being looked for, behind this place.
-    Gathering(Option<String>),
+    /// Twins are being looked for, from this cursor on.
+    Gathering(Option<GatherCursor>),
     /// The present wave's twins are being changed.
     Changing,
     /// The present wave's devices have time to answer.
@@ -61,6 +63,19 @@ pub(crate) enum Stage {
     Completed,
     /// The change was ended before.
     Cancelled,
+}
+
+record! {
+    /// Position of a pass over all cells that looks for the twins of a change.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct GatherCursor {
+        /// Number of moves of sites when the pass began.
+        pub(crate) placement: u64,
+        /// The cell that is looking.
+        pub(crate) cell: CellId,
+        /// Cursor in that cell; `None`: its beginning.
+        pub(crate) after: Option<String>,
+    }
 }
 
 /// Reason for which a change does not go on.
@@ -98,6 +113,8 @@ pub(crate) enum ChangeTwinRow {
     Gone,
     /// The twin could not take the change.
     Refused(String),
+    /// Never to be changed: the change was reverted first.
+    Withdrawn,
 }
 
 impl ChangeRow {
@@ -120,6 +137,7 @@ impl ChangeRow {
             begun_at: WallTime::new(2),
             ended_at: WallTime::default(),
             is_put_away: false,
+            is_restored: false,
         }
     }
 
@@ -130,7 +148,13 @@ impl ChangeRow {
 
     /// The same in a restored cluster, where somebody has to look first.
     pub(crate) fn restored(self) -> Self {
-        if self.is_over() { self } else { Self { hold: Some(Hold::Restored), ..self } }
+        let stage = match self.stage {
+            Stage::Completed | Stage::Cancelled => return self,
+            Stage::Listing => Stage::Listing,
+            Stage::Gathering(_) => Stage::Gathering(None),
+            Stage::Changing | Stage::Settling => Stage::Changing,
+        };
+        Self { stage, hold: Some(Hold::Restored), is_restored: true, ..self }
     }
 }
 

@@ -102,6 +102,11 @@ impl Tally {
         self.away += other.away;
     }
 
+    /// Number of all twins that were counted.
+    pub(crate) fn twins(&self) -> u64 {
+        self.concerned() + self.superseded + self.gone
+    }
+
     /// Twins that the change is still about.
     pub(crate) fn concerned(&self) -> u64 {
         self.waiting + self.open() + self.answered()

@@ -156,11 +156,6 @@ impl Cluster {
             );
             return Err(Refusal::Invalid { message }.into());
         }
-        if let Some((id, _)) = self.change_rows()?.into_iter().find(|(_, change)| !change.is_over()) {
-            let message =
-                format!("change {id} is under way, which reaches the cell first alone: wait for its end, or cancel it");
-            return Err(NodeChangeError::Needed(message));
-        }
         let voters = self.voters_near(near).await?;
         let others = self.other_nodes();
         self.raise_format().await?;

@@ -11,6 +11,7 @@ use twin_core::numbers::{CellId, OwnerOrder};
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::ReplicaId;
 
+use super::changes::ChangeTask;
 use super::claims::Freed;
 use super::cluster::{Cluster, Inner};
 use super::moves::Task;
@@ -37,6 +38,8 @@ pub(super) enum Question {
     Move(SiteId, CellId, String),
     /// Something that the leader of this cell does for the move of a site with this number.
     MoveTask(CellId, SiteId, u64, Task),
+    /// Something that the leader of this cell does for a change of many twins.
+    ChangeTask(CellId, ChangeTask),
     /// Asks the leader of the site's cell for the credential that a gateway must prove.
     Credential(GatewayId),
     /// Asks the owner of the site's twins for its position among all owners.
@@ -97,6 +100,10 @@ impl Cluster {
             Question::Move(site, cell, reason) => encoded(&self.begin_move(&site, cell, reason).await),
             Question::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_task(&site, number, task).await,
+                None => Err(owner_changed()),
+            }),
+            Question::ChangeTask(cell, task) => encoded(&match self.part_of(cell) {
+                Some(part) => part.carry_out_change_task(task).await,
                 None => Err(owner_changed()),
             }),
             Question::Credential(gateway) => encoded::<Option<GatewayRow>>(&match self.leads_site(&gateway.site) {

@@ -17,15 +17,15 @@ use crate::world::{World, document, twin};
 /// How long something may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-fn json(text: &str) -> Value {
+pub(super) fn json(text: &str) -> Value {
     parse(text.as_bytes(), "test").unwrap()
 }
 
-fn id(text: &str) -> ChangeId {
+pub(super) fn id(text: &str) -> ChangeId {
     ChangeId::new(text).unwrap()
 }
 
-fn plan(condition: &str, desired: &str) -> ChangePlan {
+pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
     ChangePlan {
         targets: Targets::Where(condition.to_owned()),
         tags: None,

@@ -6,6 +6,7 @@ mod aws_sessions;
 mod budgets;
 mod cells;
 mod changes;
+mod changes_in_cells;
 mod cost;
 mod durability;
 mod faulty_disk;

@@ -14,13 +14,13 @@ use super::nodes::{PATIENCE, Three, until};
 use super::world::{document, twin};
 
 /// Each node's parts of both cells.
-struct Cells {
-    first: Vec<Cluster>,
-    berlin: Vec<Cluster>,
+pub(super) struct Cells {
+    pub(super) first: Vec<Cluster>,
+    pub(super) berlin: Vec<Cluster>,
 }
 
 impl Cells {
-    async fn of(three: &Three) -> Self {
+    pub(super) async fn of(three: &Three) -> Self {
         let first = three.nodes.iter().map(|node| node.cluster.clone()).collect();
         Self { first, berlin: parts(three, "berlin").await }
     }
@@ -62,7 +62,7 @@ impl Cells {
         }
     }
 
-    async fn move_to(&self, site: &SiteId, to: &str) {
+    pub(super) async fn move_to(&self, site: &SiteId, to: &str) {
         let begun = Instant::now();
         loop {
             self.begin(site, to, "a test").await;
@@ -78,7 +78,7 @@ impl Cells {
     }
 
     /// Sends a command to the cell that has the site, wherever it is by then.
-    async fn ask(&self, site: &SiteId, id: &str, command: impl Fn() -> Command) -> Result<Answer, Refusal> {
+    pub(super) async fn ask(&self, site: &SiteId, id: &str, command: impl Fn() -> Command) -> Result<Answer, Refusal> {
         let begun = Instant::now();
         loop {
             let cells = self.of_site(site).await;

@@ -1,145 +1,123 @@
-//! Changes the twins of a wave, site by site.
+//! A cell changes some twins of a site.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use twin_consensus::Lead;
-use twin_consensus::refusals::owner_changed;
 use twin_core::command::{Answer, Command};
 use twin_core::fleet_change::{FleetStep, FleetWork};
 use twin_core::grain::{Answers, Reply};
-use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
-use twin_storage::families::{Family, cluster as cluster_family};
+use twin_storage::families::{Family, cluster as cluster_family, site_twin};
 use twin_transports::server::Submission;
 
 use super::super::cluster::Cluster;
-use super::driver::Onward;
-use super::stored::{about, commit_in_parts};
-use crate::changes::{ChangeRow, ChangeTwinRow, Moment, Stage, Verdict, judge};
-use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_TWINS_AT_ONCE_MAX, RETRY_BUSY_MS};
+use super::stored::{about, commit_in_parts, twin_row};
+use crate::changes::{ChangeRow, ChangeTwinRow};
+use crate::limits::{CHANGE_PAGES_PASSED_MAX, CHANGE_TWINS_AT_ONCE_MAX};
 use crate::refusals::unreadable;
-use crate::rows::{decode, encode};
+use crate::rows::encode;
 
-/// Twins that wait, each with its work.
-type Waiting = Vec<(TwinId, FleetWork)>;
+/// An order to change the next twins of a site that wait.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::service) struct SiteStep {
+    pub(super) change: ChangeRow,
+    pub(super) site: SiteId,
+    /// Key up to which no twin of the site waits; `None`: any may.
+    pub(super) after: Option<Bytes>,
+}
+
+/// Twins that wait, each with its own work; `None`: as the plan says.
+type Waiting = Vec<(TwinId, Option<FleetWork>)>;
 
 impl Cluster {
-    /// Changes all twins of the present wave that are not changed yet.
-    pub(super) async fn change_wave(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow) -> Result<Onward, Refusal> {
-        let clock = &self.inner.node.clock;
-        let (cluster, number) = (self.clone(), row.number);
-        let shares = tokio::task::spawn_blocking(move || cluster.change_shares(number)).await;
-        let shares = shares.unwrap_or_else(|_| Err(owner_changed()))?;
-        let is_same = |now: &ChangeRow| now.hold.is_none() && now.stage == Stage::Changing && now.wave == row.wave;
-        let mut looks_at = clock.monotonic() + CHANGE_LOOK_INTERVAL;
-        for (site, _) in shares.into_iter().filter(|(_, share)| share.wave == row.wave) {
-            let mut after = None;
-            loop {
-                let (cluster, plan, of, from) = (self.clone(), row.clone(), site.clone(), after);
-                let read = move || cluster.waiting_twins(&plan, &of, from);
-                let (waiting, next) =
-                    tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))?;
-                if !waiting.is_empty() {
-                    if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
-                        return Ok(Onward::Next);
-                    }
-                    self.change_twins(lead, number, &site, waiting).await?;
-                }
-                if row.plan.rule.halt_rejected.is_some() && !row.is_overruled && clock.monotonic() >= looks_at {
-                    let counting = clock.monotonic();
-                    let counts = self.count_change(id, row, Some(row.wave)).await?;
-                    if let Verdict::Pause(why) = judge(&row.plan.rule, &counts.total, Moment::BeingChanged) {
-                        return self.stop_by_rule(lead, id, why, is_same).await;
-                    }
-                    let took = clock.monotonic().saturating_sub(counting);
-                    looks_at = clock.monotonic() + (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
-                }
-                after = next;
-                if after.is_none() {
-                    break;
-                }
-            }
+    /// Changes some twins of a site. Gives the key behind which others may wait; `None`: none does.
+    pub(super) async fn step_site(&self, lead: &Lead, step: SiteStep) -> Result<Option<Bytes>, Refusal> {
+        let _writing = self.write_twin_rows(lead).await?;
+        self.check_site_rows(&step.site)?;
+        let prefix = cluster_family::change_twins_of(step.change.number, &step.site);
+        let after = step.after.clone();
+        let read = move |cell: &Self| cell.waiting_twins(&prefix, after, CHANGE_TWINS_AT_ONCE_MAX);
+        let (waiting, next) = self.read_blocking(read).await?;
+        if !waiting.is_empty() {
+            self.change_twins(lead, &step, waiting).await?;
         }
-        let settles = |row: &mut ChangeRow| {
-            let goes = is_same(row);
-            (row.stage, row.settled_ms) = (Stage::Settling, 0);
-            goes
-        };
-        self.update_change(lead, id, Vec::new(), settles).await?;
-        Ok(Onward::Next)
+        Ok(next)
     }
 
-    /// Some twins of a site that wait, and the key behind which the others come. Blocks.
+    /// At most `limit` twins of a site that wait, and the key behind which the others come. Blocks.
     fn waiting_twins(
         &self,
-        row: &ChangeRow,
-        site: &SiteId,
-        after: Option<Bytes>,
+        prefix: &[u8],
+        mut after: Option<Bytes>,
+        limit: usize,
     ) -> Result<(Waiting, Option<Bytes>), Refusal> {
-        let prefix = cluster_family::change_twins_of(row.number, site);
-        let scan = self.scan_change_rows(&prefix, after.as_deref(), CHANGE_TWINS_AT_ONCE_MAX)?;
         let mut waiting = Vec::new();
-        for (key, value) in &scan.rows {
-            let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
-            let of_twin = decode("change's twin", value).map_err(|error| unreadable(&twin, error))?;
-            if let ChangeTwinRow::Waiting(own) = of_twin {
-                let of_plan = || FleetWork::Merge { tags: row.plan.tags.clone(), desired: row.plan.desired.clone() };
-                waiting.push((twin, own.unwrap_or_else(of_plan)));
+        for _ in 0..CHANGE_PAGES_PASSED_MAX {
+            let scan = self.scan_change_rows(prefix, after.as_deref(), limit)?;
+            for (key, value) in &scan.rows {
+                let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                if let ChangeTwinRow::Waiting(own) = twin_row(&twin, value)? {
+                    waiting.push((twin, own));
+                }
+            }
+            after = scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more);
+            if after.is_none() || !waiting.is_empty() {
+                break;
             }
         }
-        Ok((waiting, scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more)))
+        Ok((waiting, after))
     }
 
-    /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency.
-    async fn change_twins(&self, lead: &Lead, change: u64, site: &SiteId, mut waiting: Waiting) -> Result<(), Refusal> {
-        loop {
-            let (sender, mut answers) = mpsc::unbounded_channel();
-            let sender: Arc<dyn Answers> = Arc::new(Numbered(sender));
-            let batch = waiting.iter().zip(0..).map(|((twin, work), index)| {
-                let step = FleetStep { change, site: site.clone(), work: work.clone() };
-                Submission {
-                    twin: twin.clone(),
-                    bytes: work.size_bytes(),
-                    command: Command::FleetStep(Box::new(step)),
-                    reply: Reply::shared(Arc::clone(&sender), index),
+    /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency. Refused where some still
+    /// wait afterwards.
+    async fn change_twins(&self, lead: &Lead, step: &SiteStep, waiting: Waiting) -> Result<(), Refusal> {
+        let SiteStep { change, site, .. } = step;
+        let (sender, mut answers) = mpsc::unbounded_channel();
+        let sender: Arc<dyn Answers> = Arc::new(Numbered(sender));
+        let of_plan = || FleetWork::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
+        let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
+            let work = own.clone().unwrap_or_else(of_plan);
+            let bytes = work.size_bytes();
+            let step = FleetStep { change: change.number, site: site.clone(), work };
+            Submission {
+                twin: twin.clone(),
+                bytes,
+                command: Command::FleetStep(Box::new(step)),
+                reply: Reply::shared(Arc::clone(&sender), index),
+            }
+        });
+        self.inner.cell.submit_all_under(lead, batch.collect());
+        drop(sender);
+        let (mut marked, mut refused) = (Vec::new(), None);
+        while let Some((index, answer)) = answers.recv().await {
+            let Some((twin, _)) = waiting.get(index as usize) else { continue };
+            let row = match answer {
+                Ok(_) => continue,
+                Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => ChangeTwinRow::Gone,
+                // A cell never says "not found" of an id that a site of another cell has taken over.
+                Err(Refusal::Unavailable { .. }) if self.has_left(site, twin) == Ok(true) => ChangeTwinRow::Gone,
+                Err(refusal) if refusal.retry_after().is_some() => {
+                    refused = Some(refusal);
+                    continue;
                 }
-            });
-            self.inner.cell.submit_all_under(lead, batch.collect());
-            drop(sender);
-            let (mut busy, mut marked, mut refused) = (Vec::new(), Vec::new(), None);
-            while let Some((index, answer)) = answers.recv().await {
-                let Some((twin, work)) = waiting.get(index as usize) else { continue };
-                let row = match answer {
-                    Ok(_) => continue,
-                    Err(Refusal::Busy { .. }) => {
-                        busy.push((twin.clone(), work.clone()));
-                        continue;
-                    }
-                    Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => ChangeTwinRow::Gone,
-                    Err(refusal) if refusal.retry_after().is_some() => {
-                        refused = Some(refusal);
-                        continue;
-                    }
-                    Err(refusal) => ChangeTwinRow::Refused(refusal.to_string()),
-                };
-                let key = cluster_family::change_twin(change, site, twin);
-                marked.push(RowChange::put(Family::Cluster, key, encode(&row)));
-            }
-            commit_in_parts(lead, marked).await?;
-            if let Some(refusal) = refused {
-                return Err(refusal);
-            }
-            if busy.is_empty() {
-                return Ok(());
-            }
-            // Nothing was done of these.
-            waiting = busy;
-            self.pause(Duration::from_millis(RETRY_BUSY_MS)).await;
+                Err(refusal) => ChangeTwinRow::Refused(refusal.to_string()),
+            };
+            let key = cluster_family::change_twin(change.number, site, twin);
+            marked.push(RowChange::put(Family::Cluster, key, encode(&row)));
         }
+        commit_in_parts(lead, marked).await?;
+        refused.map_or(Ok(()), Err)
+    }
+
+    /// Does the site no longer list the twin?
+    fn has_left(&self, site: &SiteId, twin: &TwinId) -> Result<bool, Refusal> {
+        let listed = self.inner.cell.reader().get(Family::SiteTwin, &site_twin::key(site, twin));
+        Ok(listed.map_err(|error| unreadable(twin, error))?.is_none())
     }
 }
 
@@ -147,7 +125,7 @@ struct Numbered(mpsc::UnboundedSender<(u32, Result<Answer, Refusal>)>);
 
 impl Answers for Numbered {
     fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
-        // The asker waits for all of them, unless its lead is over.
+        // The asker waits for all of them, unless its node stops.
         let _ = self.0.send((index, answer));
     }
 }

@@ -12,8 +12,10 @@ use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{FORMAT_READ, RowChange};
 
 use super::super::cluster::Cluster;
-use super::gather::question;
+use super::find::question;
+use super::stored::next_number;
 use super::view::{ChangeError, ChangeView};
+use crate::FIRST_CELL;
 use crate::changes::{ChangePlan, ChangeRow, Hold, Rule, Stage, Targets, Wave};
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::rows::encode;
@@ -57,11 +59,13 @@ impl Cluster {
         for wave in &plan.waves {
             let Wave::Sites(sites) = wave else { continue };
             for site in sites {
-                self.inner.directory.open_site(site)?;
+                if self.cell_with_rows_of(site)? == FIRST_CELL {
+                    self.inner.directory.open_site(site)?;
+                }
             }
         }
         let row = ChangeRow {
-            number: rows.iter().map(|(_, row)| row.number).max().unwrap_or(0) + 1,
+            number: next_number(&rows),
             stage: if plan.targets == Targets::List { Stage::Listing } else { Stage::Gathering(None) },
             plan,
             by: by.to_owned(),
@@ -74,6 +78,7 @@ impl Cluster {
             begun_at: WallTime::default(),
             ended_at: WallTime::default(),
             is_put_away: false,
+            is_restored: false,
         };
         writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))]).await?;
         drop(writing);
@@ -196,9 +201,6 @@ impl Cluster {
     }
 
     fn may_change_many(&self) -> Result<(), ChangeError> {
-        if self.has_further_cells() {
-            return Err(ChangeError::SeveralCells);
-        }
         let nodes = self.inner.node.registry.nodes()?;
         let old = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_READ);
         old.map_or(Ok(()), |(_, node)| Err(ChangeError::NodesTooOld(node.name.clone())))

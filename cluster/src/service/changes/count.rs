@@ -1,27 +1,31 @@
 //! How far the devices have followed a change: read from the twins as they are, so that a report costs no more while there is one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use tokio::time::timeout;
+use twin_consensus::Lead;
 use twin_consensus::refusals::owner_changed;
 use twin_core::convergence::Convergence;
 use twin_core::fleet_change::Touched;
 use twin_core::ids::{ChangeId, GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, ViewError};
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::super::cluster::Cluster;
-use super::stored::{Counted, about};
+use super::stored::{Counted, about, twin_row};
+use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeCounts, ChangeError, LateTwin};
-use crate::changes::{ChangeRow, ChangeTwinRow, Tally, TwinState};
+use crate::changes::{ChangeRow, ChangeTwinRow, Share, Tally, TwinState};
 use crate::limits::{
     CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, QUESTION_PAGE_TWINS, QUESTION_WAIT,
     RETRY_BUSY_MS, SCANS_MAX,
 };
 use crate::refusals::unreadable;
-use crate::rows::decode;
 
 /// A twin whose rows are still to be read.
 struct Changed {
@@ -53,44 +57,82 @@ impl Cluster {
         Ok(counts)
     }
 
-    /// Counts the twins of a wave, or all.
+    /// Counts the twins of a wave, or all, each site in its cell.
     pub(super) async fn count_change(
         &self,
         id: &ChangeId,
         row: &ChangeRow,
         wave: Option<u32>,
     ) -> Result<ChangeCounts, Refusal> {
+        let number = row.number;
+        let read = move |cluster: &Self| {
+            let (mut counted, mut by_cell) = (Vec::new(), BTreeMap::<CellId, Vec<(SiteId, Share)>>::new());
+            for (site, share) in cluster.change_shares(number)? {
+                match share.last {
+                    _ if wave.is_some_and(|wave| wave != share.wave) => {}
+                    Some(last) => counted.push((site, share, last)),
+                    None => by_cell.entry(cluster.cell_with_rows_of(&site)?).or_default().push((site, share)),
+                }
+            }
+            Ok((counted, by_cell))
+        };
+        let (sites, by_cell) = self.read_blocking(read).await?;
+        let mut counts = ChangeCounts { sites, ..ChangeCounts::default() };
+        let asked = by_cell.iter().map(|(cell, shares)| {
+            let sites = shares.iter().map(|(site, _)| site.clone()).collect();
+            self.order_task(*cell, ChangeTask::Count { number, sites })
+        });
+        let answers = try_join_all(asked.collect::<Vec<_>>()).await;
+        let answers =
+            answers.inspect_err(|refusal| tracing::debug!(change = %id, %refusal, "a change is not counted"))?;
+        for (shares, answer) in by_cell.into_values().zip(answers) {
+            let ChangeTaskDone::Counted(tallies, late) = answer else { return Err(owner_changed()) };
+            counts.late.extend(late);
+            for ((site, share), mut tally) in shares.into_iter().zip(tallies) {
+                // A site that was deleted and made anew in another cell has no rows there.
+                tally.gone += share.twins.saturating_sub(tally.twins());
+                counts.sites.push((site, share, tally));
+            }
+        }
+        for (_, _, tally) in &counts.sites {
+            counts.total.add_all(tally);
+        }
+        counts.sites.sort_by(|one, other| one.0.cmp(&other.0));
+        counts.late.sort_by(|one, other| (&one.site, &one.twin).cmp(&(&other.site, &other.twin)));
+        counts.late.truncate(CHANGE_LATE_SHOWN_MAX);
+        Ok(counts)
+    }
+
+    /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.
+    pub(super) async fn count_sites(
+        &self,
+        lead: &Lead,
+        number: u64,
+        sites: Vec<SiteId>,
+    ) -> Result<ChangeTaskDone, Refusal> {
         let place = timeout(QUESTION_WAIT, self.inner.node.scans.clone().acquire_owned()).await;
         let place = place.ok().and_then(Result::ok).ok_or_else(|| Refusal::Busy {
             what: format!("the room for questions that look at all twins ({SCANS_MAX} at a time)"),
             retry_after_ms: RETRY_BUSY_MS,
         })?;
-        let (cluster, row, id) = (self.clone(), row.clone(), id.clone());
-        let count = move || {
-            let counts = cluster.count(&row, wave);
+        lead.confirmed_committed().await?;
+        let count = move |cell: &Self| {
+            let (mut tallies, mut late) = (Vec::with_capacity(sites.len()), Vec::new());
+            for site in &sites {
+                let epoch = cell.check_site_rows(site)?;
+                tallies.push(cell.count_site(number, site, &mut late)?);
+                // The rows of a site that left meanwhile were being deleted.
+                if cell.check_site_rows(site)? != epoch {
+                    return Err(owner_changed());
+                }
+            }
             drop(place);
-            counts.inspect_err(|refusal| tracing::debug!(change = %id, %refusal, "a change is not counted"))
+            Ok(ChangeTaskDone::Counted(tallies, late))
         };
-        tokio::task::spawn_blocking(count).await.unwrap_or_else(|_| Err(owner_changed()))
+        self.read_blocking(count).await
     }
 
     /// Blocks.
-    pub(super) fn count(&self, row: &ChangeRow, wave: Option<u32>) -> Result<ChangeCounts, Refusal> {
-        let mut counts = ChangeCounts::default();
-        for (site, share) in self.change_shares(row.number)? {
-            if wave.is_some_and(|wave| wave != share.wave) {
-                continue;
-            }
-            let tally = match share.last {
-                Some(last) => last,
-                None => self.count_site(row.number, &site, &mut counts.late)?,
-            };
-            counts.total.add_all(&tally);
-            counts.sites.push((site, share, tally));
-        }
-        Ok(counts)
-    }
-
     fn count_site(&self, number: u64, site: &SiteId, late: &mut Vec<LateTwin>) -> Result<Tally, Refusal> {
         let (mut tally, mut after): (Tally, Option<Bytes>) = Default::default();
         let prefix = cluster_family::change_twins_of(number, site);
@@ -99,9 +141,8 @@ impl Cluster {
             let mut changed = Vec::new();
             for (key, value) in &scan.rows {
                 let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
-                let row = decode("change's twin", value).map_err(|error| unreadable(&twin, error))?;
-                match row {
-                    ChangeTwinRow::Waiting(_) => tally.add(TwinState::Waiting, false),
+                match twin_row(&twin, value)? {
+                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => tally.add(TwinState::Waiting, false),
                     ChangeTwinRow::Gone => tally.add(TwinState::Gone, false),
                     ChangeTwinRow::Changed(touched) => changed.push(Changed { twin, touched }),
                     ChangeTwinRow::Refused(reason) => {
@@ -110,8 +151,8 @@ impl Cluster {
                             twin,
                             site: site.clone(),
                             gateway: None,
-                            state: TwinState::Rejected.name(),
-                            reason: reason.into(),
+                            state: TwinState::Rejected.name().to_owned(),
+                            reason,
                         });
                     }
                 }
@@ -165,8 +206,8 @@ impl Cluster {
                     twin,
                     site: site.clone(),
                     gateway,
-                    state: state.name(),
-                    reason: reason.unwrap_or_default().into(),
+                    state: state.name().to_owned(),
+                    reason: reason.unwrap_or_default(),
                 });
             }
         }

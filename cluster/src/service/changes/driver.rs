@@ -59,13 +59,13 @@ impl Cluster {
             return Ok(Onward::Over);
         }
         match &row.stage {
-            Stage::Gathering(after) => {
+            Stage::Gathering(cursor) => {
                 let now = self.inner.node.clock.wall();
                 if let Some(start) = row.plan.start_at.filter(|start| now < *start) {
                     let left = Duration::from_millis(start.get().abs_diff(now.get()));
                     return Ok(Onward::After(left.min(CHANGE_LOOK_INTERVAL)));
                 }
-                self.gather_twins(lead, id, &row, after.clone()).await
+                self.gather_twins(lead, id, &row, cursor.clone()).await
             }
             Stage::Changing => self.change_wave(lead, id, &row).await,
             Stage::Settling => self.settle_wave(lead, id, &row).await,

@@ -1,4 +1,4 @@
-//! Each leader of the cell goes on with the changes that there are.
+//! Each leader of the first cell goes on with the changes that there are.
 
 use std::collections::HashMap;
 use std::time::Duration;

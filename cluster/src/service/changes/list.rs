@@ -1,15 +1,20 @@
 //! The list of a change: twins that are named one by one, each with values of its own.
 //!
 //! A list comes in parts. Nothing of it counts before it has come to its end; a new one takes its place.
+//!
+//! **Invariant:** each list gives its change a new number, so that a part of an earlier list that reaches a cell late is no part of the change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use twin_consensus::Lead;
 use twin_consensus::refusals::owner_changed;
 use twin_core::fleet_change::FleetWork;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::json::compact_len;
+use twin_core::numbers::CellId;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::{SectionKind, Unstamped, Versioned};
@@ -20,15 +25,17 @@ use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::super::cluster::Cluster;
 use super::control::check;
-use super::stored::commit_in_parts;
+use super::stored::{commit_in_parts, next_number};
+use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeError, ChangeView};
+use crate::FIRST_CELL;
 use crate::changes::{ChangeTwinRow, Stage};
-use crate::limits::{CHANGE_TWINS_MAX, RETRY_BUSY_MS};
+use crate::limits::{CHANGE_LIST_PATIENCE, CHANGE_TASK_BYTES, CHANGE_TWINS_MAX, MOVE_RETRY_PAUSE, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
 use crate::rows::encode;
 
 /// A twin of a list.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ListedTwin {
     /// The twin.
     pub twin: TwinId,
@@ -39,7 +46,7 @@ pub struct ListedTwin {
 }
 
 /// Why a twin of a list is not changed.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, thiserror::Error)]
 pub enum ListFault {
     /// There is none.
     #[error("there is no such twin")]
@@ -54,6 +61,9 @@ pub enum ListFault {
     #[error(transparent)]
     Refused(Refusal),
 }
+
+/// Outcome in a cell for a twin of a list; `None`: its site is on its way between cells, and nothing was done.
+pub(super) type ListedTwinOutcome = Option<Result<(), ListFault>>;
 
 /// A list that is coming. Held until its end: there is one at a time for each change.
 pub struct ChangeList {
@@ -83,15 +93,20 @@ impl Cluster {
         }
         let mut list = ChangeList { cluster: self.clone(), id: id.clone(), number: 0, lead: lead.clone(), twins: 0 };
         lead.confirmed().await?;
-        list.number = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?.number;
-        let emptied = |row: &mut crate::changes::ChangeRow| {
-            row.twins = 0;
-            row.stage == Stage::Listing
+        self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        let mut unread = None;
+        let renumbered = |row: &mut crate::changes::ChangeRow| {
+            match self.change_rows() {
+                Ok(rows) => (row.number, row.twins) = (next_number(&rows), 0),
+                Err(refusal) => unread = Some(refusal),
+            }
+            row.stage == Stage::Listing && unread.is_none()
         };
-        if self.update_change(&lead, id, Vec::new(), emptied).await?.is_none() {
-            return Err(ChangeError::Begun(id.clone()));
-        }
-        self.delete_change_rows(&lead, cluster_family::change_twins(list.number).to_vec()).await?;
+        let Some(row) = self.update_change(&lead, id, Vec::new(), renumbered).await? else {
+            return Err(unread.map_or_else(|| ChangeError::Begun(id.clone()), ChangeError::from));
+        };
+        list.number = row.number;
+        self.sweep_cells(&lead).await?;
         Ok(list)
     }
 }
@@ -106,19 +121,53 @@ impl ChangeList {
             let message = format!("a change is about at most {CHANGE_TWINS_MAX} twins: make several of it");
             return Err(Refusal::Invalid { message }.into());
         }
-        let (cluster, number) = (self.cluster.clone(), self.number);
-        let judged = tokio::task::spawn_blocking(move || cluster.judge_list(number, part)).await;
-        let (rows, faults) = judged.unwrap_or_else(|_| Err(owner_changed()))?;
-        let count = rows.len() as u64;
-        // Rows that are written twice are the same.
-        while let Err(refusal) = commit_in_parts(&self.lead, rows.iter().cloned()).await {
-            if !matches!(refusal, Refusal::Busy { .. }) {
-                return Err(refusal.into());
+        let mut outcomes: Vec<ListedTwinOutcome> = vec![None; part.len()];
+        let clock = self.cluster.inner.node.clock.clone();
+        let begun = clock.monotonic();
+        loop {
+            for (cell, places) in self.by_cell(&part, &outcomes)? {
+                let twins = places.iter().map(|at| part[*at].clone()).collect();
+                let task = ChangeTask::List { number: self.number, twins };
+                let ChangeTaskDone::Listed(of_cell) = self.cluster.order_task(cell, task).await? else {
+                    return Err(owner_changed().into());
+                };
+                for (at, outcome) in places.into_iter().zip(of_cell) {
+                    outcomes[at] = outcome;
+                }
             }
-            self.cluster.pause(Duration::from_millis(RETRY_BUSY_MS)).await;
+            if outcomes.iter().all(Option::is_some) {
+                break;
+            }
+            let is_late = clock.monotonic().saturating_sub(begun) > CHANGE_LIST_PATIENCE;
+            if is_late || !self.cluster.pause(MOVE_RETRY_PAUSE).await {
+                let message = "a site of the list is on its way to another cell: send the list again".to_owned();
+                return Err(Refusal::Unavailable { message, retry_after_ms: 1000 }.into());
+            }
         }
-        self.twins += count;
-        Ok(faults)
+        let outcomes: Vec<_> = outcomes.into_iter().flatten().collect();
+        self.twins += outcomes.iter().filter(|outcome| outcome.is_ok()).count() as u64;
+        Ok(outcomes)
+    }
+
+    /// Places in `part` of the twins without an outcome: by cell, and in groups that fit into a message between nodes.
+    fn by_cell(
+        &self,
+        part: &[ListedTwin],
+        outcomes: &[ListedTwinOutcome],
+    ) -> Result<Vec<(CellId, Vec<usize>)>, Refusal> {
+        let (mut full, mut open) = (Vec::new(), BTreeMap::<CellId, (usize, Vec<usize>)>::new());
+        let is_one_cell = !self.cluster.has_further_cells();
+        for (at, listed) in part.iter().enumerate().filter(|(at, _)| outcomes[*at].is_none()) {
+            let cell = if is_one_cell { FIRST_CELL } else { self.cluster.cell_of_twin(&listed.twin)? };
+            let (bytes, places) = open.entry(cell).or_default();
+            *bytes += listed.tags.iter().chain(&listed.desired).map(compact_len).sum::<usize>();
+            places.push(at);
+            if *bytes >= CHANGE_TASK_BYTES {
+                full.extend(open.remove(&cell).map(|(_, places)| (cell, places)));
+            }
+        }
+        full.extend(open.into_iter().map(|(cell, (_, places))| (cell, places)));
+        Ok(full)
     }
 
     /// Ends the list. The change begins, unless somebody is to look at faults first: then [`Cluster::resume_change`] has it begin without them.
@@ -142,9 +191,28 @@ impl ChangeList {
     }
 }
 
-type Judged = (Vec<RowChange>, Vec<Result<(), ListFault>>);
+type Judged = (Vec<RowChange>, Vec<ListedTwinOutcome>);
 
 impl Cluster {
+    /// Keeps rows of those twins of a list that this cell can change.
+    pub(super) async fn keep_listed(
+        &self,
+        lead: &Lead,
+        number: u64,
+        twins: Vec<ListedTwin>,
+    ) -> Result<Vec<ListedTwinOutcome>, Refusal> {
+        let _writing = self.write_twin_rows(lead).await?;
+        let (rows, outcomes) = self.read_blocking(move |cell| cell.judge_list(number, twins)).await?;
+        // Rows that are written twice are the same.
+        while let Err(refusal) = commit_in_parts(lead, rows.clone()).await {
+            if !matches!(refusal, Refusal::Busy { .. }) {
+                return Err(refusal);
+            }
+            self.pause(Duration::from_millis(RETRY_BUSY_MS)).await;
+        }
+        Ok(outcomes)
+    }
+
     /// Blocks.
     fn judge_list(&self, number: u64, part: Vec<ListedTwin>) -> Result<Judged, Refusal> {
         let reader = self.inner.cell.reader();
@@ -156,21 +224,25 @@ impl Cluster {
         let now = self.inner.node.clock.wall();
         for (ListedTwin { twin, tags, desired }, stored) in part.into_iter().zip(&stored) {
             let Some(head) = stored.value(0) else {
-                faults.push(Err(ListFault::NoTwin));
+                faults.push(self.inner.directory.closed_to(&twin, None).is_none().then_some(Err(ListFault::NoTwin)));
                 continue;
             };
             let stored = StoredTwin { head: Some(head), hot: stored.value(1), desired: stored.value(2) };
             let wrong = |error: &dyn std::fmt::Display| unreadable(&twin, error);
             let site = SiteId::new(stored.site().map_err(|error| wrong(&error))?).map_err(|error| wrong(&error))?;
+            if self.has_further_cells() && self.holds_site(&site) != Ok(true) {
+                faults.push(None);
+                continue;
+            }
             let key = cluster_family::change_twin(number, &site, &twin);
             if !seen.insert(twin.clone()) || reader.get(Family::Cluster, &key).map_err(failed)?.is_some() {
-                faults.push(Err(ListFault::Twice));
+                faults.push(Some(Err(ListFault::Twice)));
                 continue;
             }
             if let Err(refusal) =
                 check::<Unstamped>(tags.as_ref(), now).and_then(|()| check::<Versioned>(desired.as_ref(), now))
             {
-                faults.push(Err(ListFault::Refused(refusal)));
+                faults.push(Some(Err(ListFault::Refused(refusal))));
                 continue;
             }
             let text = match &desired {
@@ -178,12 +250,12 @@ impl Cluster {
                 None => None,
             };
             if let Some(path) = text {
-                faults.push(Err(ListFault::TextForNumber(path.to_string())));
+                faults.push(Some(Err(ListFault::TextForNumber(path.to_string()))));
                 continue;
             }
             let row = ChangeTwinRow::Waiting(Some(FleetWork::Merge { tags, desired }));
             rows.push(RowChange::put(Family::Cluster, key, encode(&row)));
-            faults.push(Ok(()));
+            faults.push(Some(Ok(())));
         }
         Ok((rows, faults))
     }

@@ -13,7 +13,9 @@ use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
 use super::driver::Onward;
-use super::stored::commit_in_parts;
+use super::site_rows::next_change_number;
+use super::stored::{commit_in_parts, next_number};
+use super::tasks::ChangeTask;
 use crate::changes::{ChangeRow, Share, Targets};
 use crate::limits::{CHANGES_ENDED_MAX, CHANGES_WHOLE_MAX, CHANGES_WHOLE_TWINS_MAX};
 use crate::rows::encode;
@@ -58,7 +60,7 @@ impl Cluster {
             };
             self.update_change(lead, id, shares.collect(), put_away).await?;
         }
-        self.delete_change_rows(lead, cluster_family::change_twins(number).to_vec()).await?;
+        self.sweep_cells(lead).await?;
         let ended = rows.iter().filter(|(_, other)| other.is_over() && other.number > number).count();
         if ended >= CHANGES_ENDED_MAX {
             self.delete_change_rows(lead, cluster_family::change_sites(number).to_vec()).await?;
@@ -69,7 +71,32 @@ impl Cluster {
         Ok(Onward::Over)
     }
 
-    pub(super) async fn delete_change_rows(&self, lead: &Lead, prefix: Vec<u8>) -> Result<(), Refusal> {
+    /// Has all cells delete the twins' rows of changes that were put away, and of lists that were replaced.
+    pub(super) async fn sweep_cells(&self, lead: &Lead) -> Result<(), Refusal> {
+        lead.confirmed().await?;
+        let rows = self.read_blocking(Self::change_rows).await?;
+        let kept = rows.iter().filter(|(_, row)| !row.is_put_away).map(|(_, row)| row.number).collect();
+        let sweep = ChangeTask::Sweep { up_to: next_number(&rows) - 1, kept };
+        for cell in self.cell_ids()? {
+            self.order_task(cell, sweep.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes this cell's rows of twins of all changes up to a number, but for the `kept` ones. No number is used twice, so it may be done late.
+    pub(super) async fn sweep(&self, lead: &Lead, up_to: u64, kept: &BTreeSet<u64>) -> Result<(), Refusal> {
+        let mut from = 0;
+        loop {
+            let next = self.read_blocking(move |cell| next_change_number(cell.inner.cell.reader(), from)).await?;
+            let Some(number) = next.filter(|number| *number <= up_to) else { return Ok(()) };
+            if !kept.contains(&number) {
+                self.delete_change_rows(lead, cluster_family::change_twins(number).to_vec()).await?;
+            }
+            from = number + 1;
+        }
+    }
+
+    async fn delete_change_rows(&self, lead: &Lead, prefix: Vec<u8>) -> Result<(), Refusal> {
         loop {
             let (cluster, prefix) = (self.clone(), prefix.clone());
             let scan = tokio::task::spawn_blocking(move || cluster.scan_change_rows(&prefix, None, usize::MAX)).await;

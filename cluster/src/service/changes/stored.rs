@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_consensus::limits::{ENTRY_FILL_BYTES, ENTRY_ROWS_MAX};
 use twin_consensus::{Lead, Writing};
-use twin_core::ids::{ChangeId, SiteId};
+use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{RowChange, Scan};
 
 use super::super::cluster::Cluster;
 use super::view::ChangeCounts;
-use crate::changes::{ChangeRow, Share};
+use crate::changes::{ChangeRow, ChangeTwinRow, Share};
 use crate::events::security::SecurityEvent;
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
@@ -26,6 +26,8 @@ use crate::rows::{decode, encode};
 pub(crate) struct Changes {
     /// Held while rows of changes are read, changed and written.
     pub(super) writing: tokio::sync::Mutex<()>,
+    /// Held while the rows of changes' twins are read, changed and written.
+    pub(super) writing_twins: tokio::sync::Mutex<()>,
     /// There may be something to go on with.
     pub(super) woken: Notify,
     /// Changes that this node goes on with at the moment.
@@ -54,7 +56,7 @@ impl Cluster {
     }
 
     /// All changes, as applied here.
-    pub(in crate::service) fn change_rows(&self) -> Result<Vec<(ChangeId, ChangeRow)>, Refusal> {
+    pub(super) fn change_rows(&self) -> Result<Vec<(ChangeId, ChangeRow)>, Refusal> {
         let mut changes = Vec::new();
         self.each_change_row(&cluster_family::changes(), |about, value| {
             if let cluster_family::About::Change(id) = about {
@@ -154,4 +156,14 @@ pub(super) async fn commit_in_parts(lead: &Lead, rows: impl IntoIterator<Item = 
 /// Subject of a row.
 pub(super) fn about(key: &[u8]) -> Result<cluster_family::About, Refusal> {
     cluster_family::decode(key).map_err(|error| unreadable("a change", error))
+}
+
+/// Decodes the row of a change's twin.
+pub(super) fn twin_row(twin: &TwinId, value: &[u8]) -> Result<ChangeTwinRow, Refusal> {
+    decode("change's twin", value).map_err(|error| unreadable(twin, error))
+}
+
+/// A number that no change has or had: the row with the highest one is never deleted.
+pub(super) fn next_number(rows: &[(ChangeId, ChangeRow)]) -> u64 {
+    rows.iter().map(|(_, row)| row.number).max().unwrap_or(0) + 1
 }

@@ -1,7 +1,6 @@
 //! Views of changes for callers.
 
-use std::sync::Arc;
-
+use serde::{Deserialize, Serialize};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -115,7 +114,7 @@ pub struct ChangeCounts {
 }
 
 /// A twin whose device has not applied a change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LateTwin {
     /// The twin.
     pub twin: TwinId,
@@ -124,9 +123,9 @@ pub struct LateTwin {
     /// Name of the gateway that serves the device; `None`: none does.
     pub gateway: Option<String>,
     /// `pending`, `delivered` or `rejected`.
-    pub state: &'static str,
+    pub state: String,
     /// Why it was refused; empty: it was not, or nobody said.
-    pub reason: Arc<str>,
+    pub reason: String,
 }
 
 /// Why something was not done with a change.
@@ -153,9 +152,6 @@ pub enum ChangeError {
     /// As many changes are under way as may be.
     #[error("{CHANGES_OPEN_MAX} changes have not ended, which is the limit: wait for one, or cancel it")]
     TooMany,
-    /// There are several cells.
-    #[error("there are several cells, which changes of many twins do not cover yet: use `twinctl apply`")]
-    SeveralCells,
     /// A node would not go on with it.
     #[error(
         "node {0} has a release that knows no changes of many twins, and would not go on with one: upgrade it first"

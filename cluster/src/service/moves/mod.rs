@@ -77,6 +77,8 @@ pub(super) enum Kind {
     Gateways,
     Devices,
     Twins,
+    /// Rows that changes of many twins have of the site's twins.
+    Changes,
 }
 
 record! {

@@ -18,6 +18,7 @@ use crate::directory::moves::{Mark, MarkRow};
 use crate::limits::{LOAD_TWINS_MAX, MOVE_PART_BYTES, MOVE_PART_ROWS};
 use crate::refusals::unreadable;
 use crate::routing::Role;
+use crate::service::changes::change_rows_of_site;
 use crate::service::cluster::Cluster;
 
 impl Cluster {
@@ -59,6 +60,7 @@ impl Cluster {
     async fn settle_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
         self.inner.gateways.settled().await;
         drop(self.inner.listing_devices.lock().await);
+        self.changes_settled().await;
         let mut after = None;
         loop {
             let (twins, next) = self.twins_behind(site, after).await?;
@@ -145,6 +147,14 @@ impl Cluster {
                     .await?;
             }
         }
+        loop {
+            let scan = change_rows_of_site(self.inner.cell.reader(), site, None, MOVE_PART_ROWS)?;
+            if scan.rows.is_empty() {
+                break;
+            }
+            let rows = scan.rows.into_iter().map(|(key, _)| RowChange::delete(Family::Cluster, key));
+            lead.commit_rows(rows.collect()).await?;
+        }
         directory.forget_site(&lead, site, &gone).await
     }
 
@@ -195,15 +205,18 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
     let mut rows: Vec<RowChange> = Vec::new();
     let mut bytes = 0;
     loop {
-        let (family, prefix) = match kind {
-            Kind::Gateways => (Family::Gateway, gateway::prefix(site)),
-            Kind::Devices => (Family::SiteDevice, site_device::prefix(site)),
-            Kind::Twins => (Family::SiteTwin, site_twin::prefix(site)),
+        let scan_of = |family, prefix: &[u8]| {
+            reader.scan(family, prefix, after.as_deref(), LOAD_TWINS_MAX).map(|scan| (family, scan)).map_err(broken)
         };
-        let scan = reader.scan(family, &prefix, after.as_deref(), LOAD_TWINS_MAX).map_err(broken)?;
+        let (family, scan) = match kind {
+            Kind::Gateways => scan_of(Family::Gateway, &gateway::prefix(site))?,
+            Kind::Devices => scan_of(Family::SiteDevice, &site_device::prefix(site))?,
+            Kind::Twins => scan_of(Family::SiteTwin, &site_twin::prefix(site))?,
+            Kind::Changes => (Family::Cluster, change_rows_of_site(reader, site, after.as_ref(), MOVE_PART_ROWS)?),
+        };
         let twins: Vec<TwinId> = match kind {
             Kind::Twins => scan.rows.iter().map(|(key, _)| twin_of(key)).collect::<Result<_, Refusal>>()?,
-            Kind::Gateways | Kind::Devices => Vec::new(),
+            Kind::Gateways | Kind::Devices | Kind::Changes => Vec::new(),
         };
         let keys: Vec<(Family, Bytes)> = twins.iter().flat_map(|twin| keys_of_twin(site, twin)).collect();
         let mut values = reader.get_many(&keys).map_err(broken)?.into_iter().zip(keys);
@@ -227,7 +240,8 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
         (kind, after) = match kind {
             Kind::Gateways => (Kind::Devices, None),
             Kind::Devices => (Kind::Twins, None),
-            Kind::Twins => return Ok(Part { rows, next: None, slots: Vec::new() }),
+            Kind::Twins => (Kind::Changes, None),
+            Kind::Changes => return Ok(Part { rows, next: None, slots: Vec::new() }),
         };
     }
 }

@@ -13,7 +13,7 @@ use crate::world::client_of;
 const STORES: [(&str, &str); 4] = [("a", "first"), ("b", "berlin"), ("c", "first"), ("d", "berlin")];
 
 /// Each store has four devices, whose ids go round the stores as well.
-fn furnish(client: &Client) {
+pub(super) fn furnish(client: &Client) {
     let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
     // 400: it was added, and the answer was lost.
     answered(|| client.post("cells", berlin.clone()), &[201, 400]);

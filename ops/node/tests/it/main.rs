@@ -17,6 +17,7 @@ mod cells_moves;
 mod certificates;
 mod certified;
 mod changes;
+mod changes_in_cells;
 mod conditional;
 mod console;
 mod credentials;

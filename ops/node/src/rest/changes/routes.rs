@@ -28,7 +28,6 @@ impl From<ChangeError> for Problem {
             ChangeError::Begun(_) => conflict("change-begun"),
             ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
             ChangeError::TooMany => conflict("too-many-changes"),
-            ChangeError::SeveralCells => conflict("several-cells"),
             ChangeError::NodesTooOld(_) => conflict("nodes-too-old"),
         }
     }
@@ -52,7 +51,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     responses(
         (status = 200, description = "It was begun before", body = ChangeBody),
         (status = 201, description = "Begun", body = ChangeBody),
-        (status = 409, description = "There is another change of this id, or as many are under way as may be; or there are several cells, or a \
+        (status = 409, description = "There is another change of this id, or as many are under way as may be; or a \
                                       node has a release that knows no changes"),
     ),
 )]

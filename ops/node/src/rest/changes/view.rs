@@ -1,7 +1,5 @@
 //! Changes as REST shows them.
 
-use std::sync::Arc;
-
 use serde::Serialize;
 use twin_cluster::{ChangeCounts, ChangeState, ChangeView, Hold, Share, Tally, Targets, Wave};
 use twin_core::ids::SiteId;
@@ -171,11 +169,11 @@ pub(crate) struct LateBody {
     /// Gateway that serves the device; null: none does.
     gateway: Option<String>,
     /// `pending`, `delivered` or `rejected`.
-    state: &'static str,
+    state: String,
     /// Why it was rejected.
-    #[serde(skip_serializing_if = "str::is_empty")]
-    #[schema(value_type = String, required = false)]
-    reason: Arc<str>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[schema(required = false)]
+    reason: String,
 }
 
 impl From<&Tally> for TallyBody {
@@ -246,7 +244,7 @@ impl ChangeBody {
             device_id: late.twin.to_string(),
             site: late.site.to_string(),
             gateway: late.gateway.clone(),
-            state: late.state,
+            state: late.state.clone(),
             reason: late.reason.clone(),
         });
         Self {

@@ -1,0 +1,136 @@
+//! Work that the leader of the first cell asks of each cell's leader for a change.
+//!
+//! **Invariant:** a task may come twice, or late and from an earlier leader. Each looks at the twins' rows first, and none makes a twin wait again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::super::cluster::Cluster;
+use super::super::questions::Question;
+use super::carry_out::SiteStep;
+use super::list::{ListedTwin, ListedTwinOutcome};
+use super::view::LateTwin;
+use crate::FIRST_CELL;
+use crate::changes::Tally;
+use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_TASK_TIMEOUT};
+use crate::routing::Role;
+
+/// Work of a cell's leader. `number` is that of the change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(in crate::service) enum ChangeTask {
+    /// Keep rows of some more twins for which a condition holds.
+    Find { number: u64, condition: String, after: Option<String> },
+    /// Keep rows of some more twins that the change `reverted` has changed.
+    FindChanged { number: u64, reverted: u64, after: Option<String> },
+    /// Keep rows of these twins of a list.
+    List { number: u64, twins: Vec<ListedTwin> },
+    /// Say how many twins of each site have a row.
+    Sites { number: u64 },
+    /// Change some twins of a site.
+    Step(Box<SiteStep>),
+    /// Count the twins of these sites.
+    Count { number: u64, sites: Vec<SiteId> },
+    /// Delete the twins' rows of all changes up to a number, but for the `kept` ones.
+    Sweep { up_to: u64, kept: BTreeSet<u64> },
+}
+
+/// Outcome of a [`ChangeTask`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::service) enum ChangeTaskDone {
+    /// So many rows are new. `next` is the cursor of the following twins; `None`: the cell has no more.
+    Found { added: u64, next: Option<String> },
+    /// Outcome for each twin of a list, in its order.
+    Listed(Vec<ListedTwinOutcome>),
+    /// Number of twins of each site.
+    Sites(BTreeMap<SiteId, u64>),
+    /// Key behind which twins of the site may still wait; `None`: none does.
+    Stepped(Option<Bytes>),
+    /// Tally of each site that was asked for, and the first late twins.
+    Counted(Vec<Tally>, Vec<LateTwin>),
+    /// The rows are deleted.
+    Swept,
+}
+
+impl Cluster {
+    /// The cell that has a site's rows. Of a deleted site that is the first one, where sites are deleted.
+    pub(super) fn cell_with_rows_of(&self, site: &SiteId) -> Result<CellId, Refusal> {
+        Ok(self.cell_of_site(site)?.unwrap_or(FIRST_CELL))
+    }
+
+    /// Has the leader of a cell carry out a task. Where there are several cells, a refusal names the cell.
+    pub(super) async fn order_task(&self, cell: CellId, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
+        let done = match self.part_of(cell).filter(Self::is_ready) {
+            Some(part) => part.carry_out_change_task(task).await,
+            None => self.send_task(cell, task).await,
+        };
+        done.map_err(|refusal| match (refusal, self.name_of_cell(cell)) {
+            (Refusal::Unavailable { message, retry_after_ms }, Ok(name)) if self.has_further_cells() => {
+                Refusal::Unavailable { message: format!("cell {name}: {message}"), retry_after_ms }
+            }
+            (refusal, _) => refusal,
+        })
+    }
+
+    /// Waits for another node as long as it leads the cell: a task may read millions of rows.
+    async fn send_task(&self, cell: CellId, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
+        let leader = || match self.role_in(cell) {
+            Role::Standby { active } => active.map(|active| active.replica),
+            Role::Active | Role::TakingOver => None,
+        };
+        let (Some(node), Some(peers)) = (leader(), &self.inner.node.peers) else { return Err(owner_changed()) };
+        let question = Question::ChangeTask(cell, task);
+        let replaced = async { while self.pause(CHANGE_LOOK_INTERVAL).await && leader() == Some(node) {} };
+        tokio::select! {
+            answer = timeout(CHANGE_TASK_TIMEOUT, peers.ask(node, &question)) => {
+                answer.ok().and_then(Result::ok).unwrap_or_else(|| Err(owner_changed()))
+            }
+            () = replaced => Err(owner_changed()),
+        }
+    }
+
+    /// Carries out a task as the leader of this cell.
+    ///
+    /// **Invariant:** a task runs to its end also where its caller goes. Otherwise the next one could read rows whose steps are still under way.
+    pub(in crate::service) async fn carry_out_change_task(&self, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
+        let cell = self.clone();
+        let running = self
+            .inner
+            .node
+            .tasks
+            .spawn(async move { cell.inner.node.stop.run_until_cancelled(cell.run_task(task)).await });
+        running.await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))
+    }
+
+    async fn run_task(&self, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
+        let lead = &self.inner.directory.lead()?;
+        match task {
+            ChangeTask::Find { number, condition, after } => self.find_twins(lead, number, &condition, after).await,
+            ChangeTask::FindChanged { number, reverted, after } => {
+                self.find_changed(lead, number, reverted, after).await
+            }
+            ChangeTask::List { number, twins } => {
+                self.keep_listed(lead, number, twins).await.map(ChangeTaskDone::Listed)
+            }
+            ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
+            ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
+            ChangeTask::Count { number, sites } => self.count_sites(lead, number, sites).await,
+            ChangeTask::Sweep { up_to, kept } => self.sweep(lead, up_to, &kept).await.map(|()| ChangeTaskDone::Swept),
+        }
+    }
+
+    /// Runs a read that blocks on a thread for such work.
+    pub(super) async fn read_blocking<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let cell = self.clone();
+        tokio::task::spawn_blocking(move || read(&cell)).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+}

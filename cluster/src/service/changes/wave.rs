@@ -1,0 +1,116 @@
+//! The present wave of a change goes out: in all cells at once, and in each of them site by site.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use twin_consensus::Lead;
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{ChangeId, SiteId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::super::cluster::Cluster;
+use super::carry_out::SiteStep;
+use super::driver::Onward;
+use super::tasks::{ChangeTask, ChangeTaskDone};
+use crate::FIRST_CELL;
+use crate::changes::{ChangeRow, Moment, Stage, Verdict, judge};
+use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
+
+/// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
+#[derive(Default)]
+struct SiteQueue {
+    sites: VecDeque<SiteId>,
+    /// Key behind which twins of the first site may still wait.
+    after: Option<Bytes>,
+    /// The log says already that the first site waits.
+    has_warned: bool,
+}
+
+impl Cluster {
+    /// Changes all twins of the present wave that are not changed yet.
+    pub(super) async fn change_wave(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow) -> Result<Onward, Refusal> {
+        let clock = &self.inner.node.clock;
+        let is_same = |now: &ChangeRow| now.hold.is_none() && now.stage == Stage::Changing && now.wave == row.wave;
+        let queues = self.site_queues(row).await?;
+        let advance = |queue| self.advance(lead, id, row, queue);
+        let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
+        loop {
+            if row.plan.rule.halt_rejected.is_some() && !row.is_overruled && clock.monotonic() >= looks_at {
+                let counting = clock.monotonic();
+                // No cell goes on without the rule while another one cannot be counted.
+                let counts = self.count_change(id, row, Some(row.wave)).await?;
+                if let Verdict::Pause(why) = judge(&row.plan.rule, &counts.total, Moment::BeingChanged) {
+                    return self.stop_by_rule(lead, id, why, is_same).await;
+                }
+                let took = clock.monotonic().saturating_sub(counting);
+                looks_at = clock.monotonic() + (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
+            }
+            if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
+                return Ok(Onward::Next);
+            }
+            steps.extend(idle.drain(..).filter(|queue| !queue.sites.is_empty()).map(advance));
+            let Some(queue) = steps.next().await else { break };
+            idle.push(queue);
+        }
+        let settles = |row: &mut ChangeRow| {
+            let goes = is_same(row);
+            (row.stage, row.settled_ms, row.is_restored) = (Stage::Settling, 0, false);
+            goes
+        };
+        self.update_change(lead, id, Vec::new(), settles).await?;
+        Ok(Onward::Next)
+    }
+
+    /// The sites of the present wave, by their cells.
+    async fn site_queues(&self, row: &ChangeRow) -> Result<Vec<SiteQueue>, Refusal> {
+        let (number, present) = (row.number, row.wave);
+        let first = if row.is_restored { 0 } else { present };
+        let read = move |cluster: &Self| {
+            let mut queues: BTreeMap<CellId, SiteQueue> = BTreeMap::new();
+            for (site, share) in cluster.change_shares(number)? {
+                if (first..=present).contains(&share.wave) {
+                    queues.entry(cluster.cell_with_rows_of(&site)?).or_default().sites.push_back(site);
+                }
+            }
+            Ok(queues.into_values().collect())
+        };
+        self.read_blocking(read).await
+    }
+
+    /// Has some twins of the queue's first site changed, in whichever cell it is by now. After a refusal the queue stays as it was.
+    async fn advance(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow, mut queue: SiteQueue) -> SiteQueue {
+        let Some(site) = queue.sites.front().cloned() else { return queue };
+        let stepped = async {
+            let cell = self.cell_with_rows_of(&site)?;
+            if cell != FIRST_CELL {
+                // Another leader may have paused the change.
+                lead.proven().await?;
+            }
+            let step = SiteStep { change: row.clone(), site: site.clone(), after: queue.after.clone() };
+            match self.order_task(cell, ChangeTask::Step(Box::new(step))).await? {
+                ChangeTaskDone::Stepped(next) => Ok(next),
+                _ => Err(owner_changed()),
+            }
+        };
+        match stepped.await {
+            Ok(next) => {
+                if next.is_none() {
+                    queue.sites.pop_front();
+                }
+                (queue.after, queue.has_warned) = (next, false);
+            }
+            Err(refusal) => {
+                if !matches!(refusal, Refusal::Busy { .. }) && !std::mem::replace(&mut queue.has_warned, true) {
+                    tracing::warn!(change = %id, %site, %refusal, "a site's part of a change waits; trying again");
+                }
+                self.pause(refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))).await;
+            }
+        }
+        queue
+    }
+}

@@ -1,0 +1,73 @@
+//! Changes of many twins over several cells, at any node.
+
+use serde_json::{Value, json};
+use twin_node::restore::{RestoreOptions, restore};
+use twin_node::{Node, NodeOptions};
+
+use crate::all_cells::furnish;
+use crate::cells::{answered, three};
+use crate::http::Client;
+use crate::looks::until;
+use crate::world::client_of;
+
+/// A change with the counts of its sites, once no twin of it waits.
+fn completed(client: &Client, id: &str) -> Value {
+    let change = || answered(|| client.get(&format!("changes/{id}?by=site")), &[200]);
+    until(change, |change| {
+        change["state"] == "completed" && change["counts"]["waiting"] == 0 && change["sites"] != json!([])
+    })
+}
+
+fn steer(client: &Client, what: &str, statuses: &[u16]) {
+    answered(|| client.send("POST", &format!("changes/{what}"), &[("Content-Length", "0")], None), statuses);
+}
+
+/// The price of a label of each store.
+fn prices(client: &Client) -> Value {
+    let twin = |at| answered(|| client.get(&format!("twins/1-{at}")), &[200]);
+    (0..4).map(|at| twin(at)["properties"]["desired"]["price"].clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    furnish(&clients[0]);
+    let change = json!({"id": "list", "list": true, "settle": "PT0S"});
+    answered(|| clients[1].post("changes", change.clone()), &[200, 201]);
+    let list = |lines: &[(&str, u32)]| {
+        let line = |(id, price): &(&str, u32)| format!("{}\n", json!({"id": id, "desired": {"price": price}}));
+        let (body, kind) = (lines.iter().map(line).collect::<Vec<_>>().concat(), "application/x-ndjson");
+        let put = || {
+            clients[2].send("PUT", "changes/list/twins?begin=false", &[("Content-Type", kind)], Some(body.as_bytes()))
+        };
+        answered(put, &[200])
+    };
+    let wrong = list(&[("1-3", 9), ("1-0", 9), ("none", 9), ("1-3", 8)]);
+    let faults: Value = wrong["faults"].as_array().unwrap().iter().map(|fault| fault["code"].clone()).collect();
+    assert_eq!((faults, &wrong["change"]["twins"]), (json!(["twin-not-found", "listed-twice"]), &json!(2)));
+    assert_eq!(list(&[("1-0", 1), ("1-1", 2), ("1-2", 3)])["refused"], 0);
+    steer(&clients[0], "list/resume", &[200, 409]);
+    for client in &clients {
+        let change = completed(client, "list");
+        let late: Value = change["late"].as_array().unwrap().iter().map(|late| late["site"].clone()).collect();
+        assert_eq!((&change["counts"]["pending"], late), (&json!(3), json!(["a", "b", "c"])), "{change}");
+    }
+    assert_eq!(prices(&clients[1]), json!([1, 2, 3, null]));
+
+    let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
+    let backup = until(|| clients[2].send("POST", "backup", &[], None), |answer| answer.status == 200).body;
+    std::fs::write(&from, backup).unwrap();
+    for node in nodes {
+        node.shutdown().await;
+    }
+    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
+    let alone = Node::start(NodeOptions::local(data_dir)).await.unwrap();
+    alone.ready().await;
+    let client = client_of(&alone);
+    steer(&client, "list/revert", &[200, 201]);
+    assert_eq!(completed(&client, "list-revert")["twins"], 3);
+    assert_eq!(prices(&client), json!([null, null, null, null]));
+    alone.shutdown().await;
+}
