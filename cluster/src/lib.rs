@@ -39,7 +39,7 @@ use twin_core::numbers::CellId;
 pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
-pub use changes::{ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
+pub use changes::{ChangeMethod, ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};

@@ -208,6 +208,12 @@ pub const CHANGE_TASK_TIMEOUT: Duration = Duration::from_secs(600);
 pub const CHANGE_TASK_BYTES: usize = 1024 * 1024;
 /// How long a part of a list waits for a site that moves: longer than a move that makes no progress takes to be cancelled.
 pub const CHANGE_LIST_PATIENCE: Duration = Duration::from_secs(20);
+/// Method calls of one change that are under way at a time, in all cells together: a reboot of all devices takes down few at once.
+pub const CHANGE_CALLS_MAX: usize = 1000;
+/// Method calls of all changes that are under way in a cell: single calls keep the other half of [`METHOD_CALLS_MAX`].
+pub const CHANGE_CALLS_OF_CELL_MAX: usize = METHOD_CALLS_MAX / 2;
+/// Method calls of all changes that are under way through one gateway: half of the handlers that the SDK runs at once.
+pub const CHANGE_CALLS_OF_GATEWAY_MAX: usize = 128;
 /// How often it is looked how far a change is.
 pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Counting the twins of a change pauses so many times as long as it takes.

@@ -295,6 +295,9 @@ mod tests {
             decode::<ChangeRow>("change", &row).expect("a row of ours")
         };
         assert_eq!(restored(&row), ChangeRow { hold: Some(Hold::Restored), is_restored: true, ..row.clone() });
+        let mut calls = row.clone();
+        calls.plan.method = Some(crate::ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1 });
+        assert_eq!(restored(&calls).stage, Stage::Cancelled);
         let over = ChangeRow { stage: Stage::Completed, ..row };
         assert_eq!(restored(&over), over);
         let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));

@@ -22,6 +22,21 @@ record! {
         pub waves: Vec<Wave>,
         /// When it goes on, and when it stops.
         pub rule: Rule,
+        /// Method that is called of each device, in place of the patches.
+        pub method: Option<ChangeMethod> = None,
+    }
+}
+
+record! {
+    /// The method that a change calls of each of its devices.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct ChangeMethod {
+        /// Name of the method.
+        pub name: String,
+        /// Payload for the device's handler; `None`: none was given.
+        pub payload: Option<Value>,
+        /// Time that each device has to answer, in milliseconds.
+        pub timeout_ms: u64,
     }
 }
 

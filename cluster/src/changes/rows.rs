@@ -6,6 +6,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 use twin_core::recovery::Raise;
+use twin_core::value::Value;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
@@ -115,6 +116,14 @@ pub(crate) enum ChangeTwinRow {
     Refused(String),
     /// Never to be changed: the change was reverted first.
     Withdrawn,
+    /// The device's method is being called, or was by a node that has not committed the outcome.
+    Calling,
+    /// The device answered the call. A payload that is too large to be kept is null.
+    Answered { status: i32, payload: Value },
+    /// The call reached no handler, for this reason.
+    Failed(String),
+    /// The call was sent and not answered, for this reason.
+    Unknown(String),
 }
 
 impl ChangeRow {
@@ -125,7 +134,7 @@ impl ChangeRow {
         let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
         Self {
             number: 1,
-            plan: ChangePlan { targets, tags, desired, start_at, waves, rule },
+            plan: ChangePlan { targets, tags, desired, start_at, waves, rule, method: None },
             by: "admin".to_owned(),
             made_at: WallTime::new(1),
             stage,
@@ -150,6 +159,11 @@ impl ChangeRow {
     pub(crate) fn restored(self) -> Self {
         let stage = match self.stage {
             Stage::Completed | Stage::Cancelled => return self,
+            // Devices may have been called since the backup, and none is called twice.
+            _ if self.plan.method.is_some() => {
+                let ended_at = self.made_at.max(self.begun_at);
+                return Self { stage: Stage::Cancelled, hold: None, ended_at, ..self };
+            }
             Stage::Listing => Stage::Listing,
             Stage::Gathering(_) => Stage::Gathering(None),
             Stage::Changing | Stage::Settling => Stage::Changing,

@@ -112,6 +112,12 @@ mod tests {
     }
 
     #[test]
+    fn a_wave_of_calls_that_reached_nobody_does_not_pass() {
+        let unreached = Tally { failed: 2, unknown: 1, ..Tally::default() };
+        assert!(is_pause(&judge(&RULE, &unreached, Moment::Settling), "0 of 3"));
+    }
+
+    #[test]
     fn too_few_that_applied_it_stop_it() {
         let lenient = Rule { halt_rejected: None, ..RULE };
         assert!(is_pause(&judge(&lenient, &wave(97, 3, 0), Moment::Settling), "97 of 100"));

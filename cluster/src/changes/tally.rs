@@ -24,6 +24,10 @@ record! {
         pub gone: u64 = 0,
         /// Of the pending and the delivered: no gateway with a session serves the device.
         pub away: u64 = 0,
+        /// The method call reached no handler: the device is away, or has no such method.
+        pub failed: u64 = 0,
+        /// The method call may have been carried out, and no answer is known.
+        pub unknown: u64 = 0,
     }
 }
 
@@ -37,6 +41,8 @@ pub(crate) enum TwinState {
     Rejected,
     Superseded,
     Gone,
+    Failed,
+    Unknown,
 }
 
 impl TwinState {
@@ -50,6 +56,8 @@ impl TwinState {
             Self::Rejected => "rejected",
             Self::Superseded => "superseded",
             Self::Gone => "gone",
+            Self::Failed => "failed",
+            Self::Unknown => "unknown",
         }
     }
 
@@ -86,6 +94,8 @@ impl Tally {
             TwinState::Rejected => &mut self.rejected,
             TwinState::Superseded => &mut self.superseded,
             TwinState::Gone => &mut self.gone,
+            TwinState::Failed => &mut self.failed,
+            TwinState::Unknown => &mut self.unknown,
         } += 1;
         self.away += u64::from(is_away && state.is_open());
     }
@@ -100,6 +110,8 @@ impl Tally {
         self.superseded += other.superseded;
         self.gone += other.gone;
         self.away += other.away;
+        self.failed += other.failed;
+        self.unknown += other.unknown;
     }
 
     /// Number of all twins that were counted.
@@ -109,7 +121,7 @@ impl Tally {
 
     /// Twins that the change is still about.
     pub(crate) fn concerned(&self) -> u64 {
-        self.waiting + self.open() + self.answered()
+        self.waiting + self.open() + self.answered() + self.failed + self.unknown
     }
 
     /// Twins whose devices have not answered.

@@ -30,6 +30,7 @@ pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
         targets: Targets::Where(condition.to_owned()),
         tags: None,
         desired: Some(json(desired)),
+        method: None,
         start_at: None,
         waves: Vec::new(),
         rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },

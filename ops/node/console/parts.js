@@ -90,6 +90,8 @@ const marks = {
   delivered: [['line', ring], ['ink', 'M8 2a6 6 0 0 0 0 12z']],
   applied: [['ink', ring], ['line', ring]],
   rejected: [['red-line', ring], ['red-line', 'M5.5 5.5l5 5m0-5l-5 5']],
+  failed: [['red-line', ring], ['red-line', 'M5 8h6']],
+  unknown: [['line', ring], ['line', 'M5 8h6']],
   active: [['ink', 'M8 1l7 7-7 7-7-7z']],
   standby: [['line', 'M8 2.5L13.5 8 8 13.5 2.5 8z']],
   away: [['red-line', 'M8 2.5L13.5 8 8 13.5 2.5 8z'], ['red-line', 'M6 6l4 4m0-4l-4 4']],

@@ -38,10 +38,12 @@ export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvive
 
 export type ChangeCounts = {
   waiting: number; pending: number; delivered: number; applied: number; rejected: number; superseded: number; gone: number; away: number;
+  failed?: number; unknown?: number;
 };
 export type Change = {
   id: string; state: string; why?: string; by: string; where?: string; reverts?: string; desired?: Section; tags?: Section; madeAt: string; startAt?: string;
   begunAt: string | null; endedAt: string | null; wave: number; waves: unknown[]; twins: number; counts: ChangeCounts;
+  method?: { name: string; payload?: unknown; timeoutSeconds: number };
   sites?: { site: string; wave: number; twins: number; counts: ChangeCounts }[];
   late?: { deviceId: string; site: string; gateway: string | null; state: string; reason?: string }[];
 };

@@ -29,6 +29,8 @@ pub(in crate::service) struct SiteStep {
     pub(super) site: SiteId,
     /// Key up to which no twin of the site waits; `None`: any may.
     pub(super) after: Option<Bytes>,
+    /// This cell's part of the method calls that the change may have under way.
+    pub(super) calls_max: usize,
 }
 
 /// Twins that wait, each with its own work; `None`: as the plan says.
@@ -43,8 +45,12 @@ impl Cluster {
         let after = step.after.clone();
         let read = move |cell: &Self| cell.waiting_twins(&prefix, after, CHANGE_TWINS_AT_ONCE_MAX);
         let (waiting, next) = self.read_blocking(read).await?;
-        if !waiting.is_empty() {
-            self.change_twins(lead, &step, waiting).await?;
+        match &step.change.plan.method {
+            _ if waiting.is_empty() => {}
+            Some(method) => {
+                self.call_devices(lead, &step, method, waiting.into_iter().map(|(twin, _)| twin).collect()).await?;
+            }
+            None => self.change_twins(lead, &step, waiting).await?,
         }
         Ok(next)
     }

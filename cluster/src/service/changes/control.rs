@@ -3,8 +3,10 @@
 use twin_consensus::Writing;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
+use twin_core::limits::CALL_BYTES_MAX;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
+use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::section::{Section, Stamp, Unstamped, Versioned};
 use twin_core::value::Value;
@@ -36,6 +38,9 @@ impl Cluster {
         let now = self.inner.node.clock.wall();
         check::<Unstamped>(plan.tags.as_ref(), now)?;
         check::<Versioned>(plan.desired.as_ref(), now)?;
+        if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
+            Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
+        }
         if let Targets::Where(condition) = &plan.targets {
             question(condition)?;
         }
@@ -155,11 +160,15 @@ impl Cluster {
     /// Ends a change, and begins another one that sets back what is still as this one left it.
     ///
     /// # Errors
-    /// [`ChangeError::PutAway`], and as [`Self::begin_change`].
+    /// [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::begin_change`].
     pub async fn revert_change(&self, id: &ChangeId, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.may_change_many()?;
         // Says that there is none.
-        let settle_ms = self.change(id).await?.plan.rule.settle_ms;
+        let reverted = self.change(id).await?.plan;
+        if reverted.method.is_some() {
+            return Err(ChangeError::Irreversible(id.clone()));
+        }
+        let settle_ms = reverted.rule.settle_ms;
         if self.change_row(id)?.is_none_or(|row| row.is_put_away) {
             return Err(ChangeError::PutAway(id.clone()));
         }
@@ -174,6 +183,7 @@ impl Cluster {
             targets: Targets::Revert(id.clone()),
             tags: None,
             desired: None,
+            method: None,
             start_at: None,
             waves: Vec::new(),
             rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },

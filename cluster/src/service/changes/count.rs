@@ -17,7 +17,7 @@ use twin_core::view::{StoredTwin, ViewError};
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::super::cluster::Cluster;
-use super::stored::{Counted, about, twin_row};
+use super::stored::{Counted, about};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeCounts, ChangeError, LateTwin};
 use crate::changes::{ChangeRow, ChangeTwinRow, Share, Tally, TwinState};
@@ -141,20 +141,24 @@ impl Cluster {
             let mut changed = Vec::new();
             for (key, value) in &scan.rows {
                 let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
-                match twin_row(&twin, value)? {
-                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => tally.add(TwinState::Waiting, false),
-                    ChangeTwinRow::Gone => tally.add(TwinState::Gone, false),
-                    ChangeTwinRow::Changed(touched) => changed.push(Changed { twin, touched }),
-                    ChangeTwinRow::Refused(reason) => {
-                        tally.add(TwinState::Rejected, false);
-                        show(late, || LateTwin {
-                            twin,
-                            site: site.clone(),
-                            gateway: None,
-                            state: TwinState::Rejected.name().to_owned(),
-                            reason,
-                        });
+                let (state, reason) = match self.present_twin_row(number, &twin, key, value)? {
+                    ChangeTwinRow::Changed(touched) => {
+                        changed.push(Changed { twin, touched });
+                        continue;
                     }
+                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinState::Waiting, None),
+                    ChangeTwinRow::Gone => (TwinState::Gone, None),
+                    ChangeTwinRow::Refused(reason) => (TwinState::Rejected, Some(reason)),
+                    ChangeTwinRow::Calling => (TwinState::Pending, Some(String::new())),
+                    ChangeTwinRow::Answered { status: 200..300, .. } => (TwinState::Applied, None),
+                    ChangeTwinRow::Answered { status, .. } => (TwinState::Rejected, Some(format!("status {status}"))),
+                    ChangeTwinRow::Failed(reason) => (TwinState::Failed, Some(reason)),
+                    ChangeTwinRow::Unknown(reason) => (TwinState::Unknown, Some(reason)),
+                };
+                tally.add(state, false);
+                if let Some(reason) = reason {
+                    let state = state.name().to_owned();
+                    show(late, || LateTwin { twin, site: site.clone(), gateway: None, state, reason });
                 }
             }
             self.count_changed(site, changed, &mut tally, late)?;

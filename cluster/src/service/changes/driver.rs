@@ -80,17 +80,19 @@ impl Cluster {
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
         let waves = row.plan.waves.len().max(1) as u32;
         let is_last = row.wave + 1 >= waves;
+        // Each call has a timeout of its own, and the wave ends with the last of them.
+        let calls = row.plan.method.is_some();
         loop {
             let counting = clock.monotonic();
             let counts = self.count_change(id, row, Some(row.wave)).await?;
             let took = clock.monotonic().saturating_sub(counting);
             let settled_ms = waited();
-            let is_settled = settled_ms >= row.plan.rule.settle_ms;
+            let is_settled = !calls && settled_ms >= row.plan.rule.settle_ms;
             let moment = if is_settled { Moment::Settled } else { Moment::Settling };
             let mut verdict = judge(&row.plan.rule, &counts.total, moment);
             // Behind the last wave there is nothing to stop.
             if matches!(verdict, Verdict::Pause(_)) && (row.is_overruled || is_last) {
-                let is_over = is_settled || counts.total.open() == 0 || row.is_overruled;
+                let is_over = is_settled || counts.total.open() == 0 || row.is_overruled && !calls;
                 verdict = if is_over { Verdict::Next } else { Verdict::Wait };
             }
             let (is_same, now) = ((row.wave, row.stage.clone()), clock.wall());
@@ -115,7 +117,7 @@ impl Cluster {
             }
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(settled_ms));
-            if !self.pause(looks_at.min(left)).await {
+            if !self.pause(if calls { looks_at } else { looks_at.min(left) }).await {
                 return Ok(Onward::Over);
             }
             if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {

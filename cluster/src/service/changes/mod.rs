@@ -6,11 +6,14 @@
 //! - [`tasks`] is what the driver asks of cells, and [`site_rows`] keeps a site's rows in the cell that has the site;
 //! - [`gather`] and [`find`] find the twins of a change or [`list`] takes them, [`wave`] and [`carry_out`] change them, and [`count`] says how far
 //!   they are;
+//! - [`calls`] calls a method of devices in place of a patch, within the bounds of [`call_slots`];
 //! - [`stored`] reads and writes the rows, [`retention`] puts away those of changes that ended long ago.
 //!
 //! **Invariant:** a twin's step and the row that says that it is done are in one entry, and whoever goes on reads the rows only once all that was
 //! under way is applied. So a change takes effect once for each twin, whichever node is lost.
 
+mod call_slots;
+mod calls;
 mod carry_out;
 mod control;
 mod count;

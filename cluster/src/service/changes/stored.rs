@@ -15,6 +15,7 @@ use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{RowChange, Scan};
 
 use super::super::cluster::Cluster;
+use super::call_slots::CallSlots;
 use super::view::ChangeCounts;
 use crate::changes::{ChangeRow, ChangeTwinRow, Share};
 use crate::events::security::SecurityEvent;
@@ -28,6 +29,8 @@ pub(crate) struct Changes {
     pub(super) writing: tokio::sync::Mutex<()>,
     /// Held while the rows of changes' twins are read, changed and written.
     pub(super) writing_twins: tokio::sync::Mutex<()>,
+    /// Method calls that are under way in this cell.
+    pub(super) calls: CallSlots,
     /// There may be something to go on with.
     pub(super) woken: Notify,
     /// Changes that this node goes on with at the moment.

@@ -120,9 +120,9 @@ pub struct LateTwin {
     pub twin: TwinId,
     /// Site of the twin.
     pub site: SiteId,
-    /// Name of the gateway that serves the device; `None`: none does.
+    /// Name of the gateway that serves the device; `None`: none does, or the change calls a method.
     pub gateway: Option<String>,
-    /// `pending`, `delivered` or `rejected`.
+    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
     pub state: String,
     /// Why it was refused; empty: it was not, or nobody said.
     pub reason: String,
@@ -149,6 +149,11 @@ pub enum ChangeError {
     /// Only the counts of the change are left.
     #[error("change {0} ended so long ago that only its counts are left: it cannot be reverted")]
     PutAway(ChangeId),
+    /// The change calls a method.
+    #[error(
+        "change {0} calls a method, and what devices did cannot be set back: `cancel` keeps it from calling more of them"
+    )]
+    Irreversible(ChangeId),
     /// As many changes are under way as may be.
     #[error("{CHANGES_OPEN_MAX} changes have not ended, which is the limit: wait for one, or cancel it")]
     TooMany,

@@ -19,7 +19,7 @@ use super::driver::Onward;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
 use crate::changes::{ChangeRow, Moment, Stage, Verdict, judge};
-use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
+use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
 
 /// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
 #[derive(Default)]
@@ -27,6 +27,8 @@ struct SiteQueue {
     sites: VecDeque<SiteId>,
     /// Key behind which twins of the first site may still wait.
     after: Option<Bytes>,
+    /// This queue's part of the method calls that may be under way.
+    calls_max: usize,
     /// The log says already that the first site waits.
     has_warned: bool,
 }
@@ -77,7 +79,8 @@ impl Cluster {
                     queues.entry(cluster.cell_with_rows_of(&site)?).or_default().sites.push_back(site);
                 }
             }
-            Ok(queues.into_values().collect())
+            let calls_max = (CHANGE_CALLS_MAX / queues.len().max(1)).max(1);
+            Ok(queues.into_values().map(|queue| SiteQueue { calls_max, ..queue }).collect())
         };
         self.read_blocking(read).await
     }
@@ -91,7 +94,12 @@ impl Cluster {
                 // Another leader may have paused the change.
                 lead.proven().await?;
             }
-            let step = SiteStep { change: row.clone(), site: site.clone(), after: queue.after.clone() };
+            let step = SiteStep {
+                change: row.clone(),
+                site: site.clone(),
+                after: queue.after.clone(),
+                calls_max: queue.calls_max,
+            };
             match self.order_task(cell, ChangeTask::Step(Box::new(step))).await? {
                 ChangeTaskDone::Stepped(next) => Ok(next),
                 _ => Err(owner_changed()),

@@ -16,6 +16,7 @@ mod cells;
 mod cells_moves;
 mod certificates;
 mod certified;
+mod change_calls;
 mod changes;
 mod changes_in_cells;
 mod conditional;

@@ -65,11 +65,20 @@ pub(crate) struct Start {
     #[arg(long, value_name = "MARK", requires = "from")]
     pub(crate) decimal: Option<DecimalMark>,
     /// Merge patch of `desired`: JSON, or - for standard input, or @FILE.
-    #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from"])]
+    #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from", "method"])]
     pub(crate) desired: Option<String>,
     /// Merge patch of `tags`, likewise.
     #[arg(long, value_name = "JSON")]
     pub(crate) tags: Option<String>,
+    /// Call this method of each device, at most once, in place of a patch.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["desired", "tags", "from", "settle"])]
+    pub(crate) method: Option<String>,
+    /// Payload of the method: JSON, or - for standard input, or @FILE.
+    #[arg(long, value_name = "JSON", requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
+    pub(crate) payload: Option<String>,
+    /// How long each device may take to answer the call, such as 10s or 5m.
+    #[arg(long, value_name = "TIME", value_parser = seconds, requires = "method", conflicts_with_all = ["desired", "tags", "from"])]
+    pub(crate) method_timeout: Option<u64>,
     /// Not before this time, such as 2026-12-24T00:00:00+01:00.
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,

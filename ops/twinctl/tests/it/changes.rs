@@ -144,3 +144,21 @@ fn a_price_list_finds_its_twins_by_site_and_tag_and_names_lines_that_find_none()
     let line: serde_json::Value = serde_json::from_str(asked.body.trim()).unwrap();
     assert_eq!(line, serde_json::json!({"id": "l-1", "desired": {"price": 2.49}, "tags": {"row": 7}}));
 }
+
+#[test]
+fn a_change_calls_a_method_and_says_what_failed_and_what_is_unknown() {
+    let counts = r#","counts":{"applied":6,"rejected":1,"failed":2,"unknown":1}"#;
+    let ended = || json("200 OK", &change("completed", counts));
+    let server = Server::start([json("201 Created", &change("preparing", "")), ended(), ended()]);
+    let operator = Operator::new();
+    let start = ["change", "start", "prices", "--where", "tags.a = 1", "--method", "reboot"];
+    let ran = operator.run(&server.url(), &[&start[..], &["--payload", "[1]", "--method-timeout", "1m"]].concat());
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let body = r#"{"id":"prices","where":"tags.a = 1","method":{"name":"reboot","payload":[1],"timeoutSeconds":60}}"#;
+    assert_eq!(server.asked().body, body);
+    let ran = operator.run(&server.url(), &["change", "watch", "prices"]);
+    assert!(ran.stdout.ends_with("6 applied, 1 rejected, 2 failed, 1 unknown\n"), "{ran:?}");
+    let ran = operator.run(&server.url(), &["change", "show", "prices"]);
+    assert!(ran.stdout.contains("REJECTED  FAILED  UNKNOWN  GONE"), "{ran:?}");
+    assert_eq!(operator.run(&server.url(), &[&start[..], &["--desired", "{}"]].concat()).code, 2);
+}

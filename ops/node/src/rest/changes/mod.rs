@@ -4,6 +4,7 @@
 
 mod duration;
 pub(crate) mod list;
+mod method;
 mod plan;
 pub(crate) mod routes;
 mod view;

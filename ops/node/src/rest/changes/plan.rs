@@ -10,6 +10,7 @@ use twin_query::Question;
 use utoipa::ToSchema;
 
 use super::duration;
+use super::method::{self, MethodBody};
 use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
 use crate::rest::body::{members, members_at, without_reserved};
 use crate::rest::problem::Problem;
@@ -34,6 +35,8 @@ pub(crate) struct PlanBody {
     desired: Option<SectionInput>,
     /// Merge patch of `tags`.
     tags: Option<SectionInput>,
+    /// In the place of `desired` and `tags`, and without `list` and `settle`: a method that is called of each device, at most once.
+    method: Option<MethodBody>,
     /// Not before this time, by the node's clock.
     #[schema(format = DateTime)]
     start_at: Option<String>,
@@ -88,8 +91,8 @@ pub(crate) struct HaltBody {
     rejected_percent: f64,
 }
 
-const MEMBERS: [&str; 11] =
-    ["id", "where", "list", "desired", "tags", "startAt", "waves", "next", "halt", "atLeast", "settle"];
+const MEMBERS: [&str; 12] =
+    ["id", "where", "list", "desired", "tags", "method", "startAt", "waves", "next", "halt", "atLeast", "settle"];
 
 /// Reads a body. A member that is null is not given.
 pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
@@ -101,7 +104,13 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
     };
     let targets = targets(&mut given)?;
     let (tags, desired) = (section(&mut given, "tags")?, section(&mut given, "desired")?);
+    let method = given.remove("method").map(method::read).transpose()?;
     match (&targets, tags.is_none() && desired.is_none()) {
+        (Targets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
+        _ if method.is_some() => {
+            let detail = "a change that calls a method has `where`, and no `list`, `desired`, `tags` or `settle`";
+            return Err(Problem::rule("method", "/method", detail));
+        }
         (Targets::List, false) => {
             return Err(Problem::rule(
                 "list",
@@ -111,7 +120,11 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
         }
         (Targets::List, true) | (_, false) => {}
         (_, true) => {
-            return Err(Problem::rule("missing-member", "/desired", "a change sets `desired`, `tags` or both"));
+            return Err(Problem::rule(
+                "missing-member",
+                "/desired",
+                "a change sets `desired`, `tags` or both, or calls a `method`",
+            ));
         }
     }
     let start_at = match text(&mut given, "startAt", "a time such as \"2026-12-24T00:00:00+01:00\"")? {
@@ -135,6 +148,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
         }
     };
     let settle_ms = match text(&mut given, "settle", "a length of time such as \"PT30M\"")? {
+        None if method.is_some() => 0,
         None => CHANGE_SETTLE_DEFAULT.as_millis() as u64,
         Some(settle) => {
             let most = CHANGE_SETTLE_MAX.as_millis() as u64;
@@ -146,7 +160,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
         }
     };
     let rule = Rule { next_applied, halt_rejected, at_least, settle_ms };
-    Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule }))
+    Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method }))
 }
 
 fn targets(given: &mut Members) -> Result<Targets, Problem> {
@@ -297,6 +311,9 @@ mod tests {
             (r#""waves": [{"sites": ["a b"]}, {"percent": 100}]"#, "/waves/0/sites"),
             (r#""waves": [{"percent": 5, "sites": ["a"]}, {"percent": 100}]"#, "/waves/0"),
             (r#""wave": 1"#, "/wave"),
+            (r#""method": {"name": "reboot"}"#, "/method"),
+            (r#""method": {"name": ""}"#, "/method/name"),
+            (r#""method": {"name": "reboot", "timeoutSeconds": 301}"#, "/method/timeoutSeconds"),
         ] {
             let name = more.split('"').nth(1).unwrap();
             let mut members = vec![r#""id": "x""#.to_owned(), more.to_owned()];

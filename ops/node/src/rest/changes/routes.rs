@@ -27,6 +27,7 @@ impl From<ChangeError> for Problem {
             ChangeError::Exists(_) => conflict("change-exists"),
             ChangeError::Begun(_) => conflict("change-begun"),
             ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
+            ChangeError::Irreversible(_) => conflict("change-irreversible"),
             ChangeError::TooMany => conflict("too-many-changes"),
             ChangeError::NodesTooOld(_) => conflict("nodes-too-old"),
         }
@@ -151,7 +152,7 @@ pub(crate) async fn cancel(request: HttpRequest, payload: Payload, rest: Data<Re
     responses(
         (status = 200, description = "It was begun before", body = ChangeBody), (status = 201, description = "Begun", body = ChangeBody),
         (status = 404, description = "There is no such change"),
-        (status = 409, description = "It ended so long ago that only its counts are left, or as many changes are under way as may be"),
+        (status = 409, description = "It calls a method, or ended so long ago that only its counts are left, or as many changes are under way as may be"),
     ),
 )]
 pub(crate) async fn revert(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {

@@ -8,6 +8,7 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::duration;
+use super::method::MethodBody;
 use crate::rest::document::time;
 
 /// All changes that are remembered.
@@ -47,6 +48,10 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Object, required = false)]
     tags: Option<Value>,
+    /// Method that is called of each device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    method: Option<MethodBody>,
     #[schema(format = DateTime)]
     made_at: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -146,6 +151,15 @@ pub(crate) struct TallyBody {
     gone: u64,
     /// Of the pending and the delivered: no gateway that is connected serves the device.
     away: u64,
+    /// Where the change calls a method: the call reached no handler. Then `pending` is being called, `applied` answered with a status from 200 to
+    /// 299, and `rejected` with another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    failed: Option<u64>,
+    /// Where the change calls a method: the device may have acted, and no answer is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    unknown: Option<u64>,
 }
 
 /// A site's share of a change.
@@ -166,26 +180,22 @@ pub(crate) struct SiteBody {
 pub(crate) struct LateBody {
     device_id: String,
     site: String,
-    /// Gateway that serves the device; null: none does.
+    /// Gateway that serves the device; null: none does, or the change calls a method.
     gateway: Option<String>,
-    /// `pending`, `delivered` or `rejected`.
+    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
     state: String,
-    /// Why it was rejected.
+    /// Why it was rejected, has failed or is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     reason: String,
 }
 
-impl From<&Tally> for TallyBody {
-    fn from(tally: &Tally) -> Self {
-        let Tally { waiting, pending, delivered, applied, rejected, superseded, gone, away } = *tally;
-        Self { waiting, pending, delivered, applied, rejected, superseded, gone, away }
-    }
-}
-
-impl From<&(SiteId, Share, Tally)> for SiteBody {
-    fn from((site, share, tally): &(SiteId, Share, Tally)) -> Self {
-        Self { site: site.to_string(), wave: share.wave + 1, twins: share.twins, counts: tally.into() }
+impl TallyBody {
+    /// `calls`: the change calls a method.
+    fn new(tally: &Tally, calls: bool) -> Self {
+        let Tally { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
+        let (failed, unknown) = (calls.then_some(tally.failed), calls.then_some(tally.unknown));
+        Self { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown }
     }
 }
 
@@ -219,6 +229,7 @@ impl ChangeBody {
             reverts,
             desired: change.plan.desired,
             tags: change.plan.tags,
+            method: change.plan.method.map(Into::into),
             made_at: time(change.made_at),
             start_at: change.plan.start_at.map(rfc3339),
             begun_at: change.begun_at.map(rfc3339),
@@ -235,7 +246,11 @@ impl ChangeBody {
 
     /// As the list of all changes has it.
     pub(super) fn brief(change: ChangeView) -> Self {
-        Self { desired: None, tags: None, ..Self::new(change) }
+        let mut brief = Self { desired: None, tags: None, ..Self::new(change) };
+        if let Some(method) = &mut brief.method {
+            method.payload = None;
+        }
+        brief
     }
 
     /// With counts.
@@ -247,9 +262,16 @@ impl ChangeBody {
             state: late.state.clone(),
             reason: late.reason.clone(),
         });
+        let calls = self.method.is_some();
+        let site = |(site, share, tally): &(SiteId, Share, Tally)| SiteBody {
+            site: site.to_string(),
+            wave: share.wave + 1,
+            twins: share.twins,
+            counts: TallyBody::new(tally, calls),
+        };
         Self {
-            counts: Some((&counts.total).into()),
-            sites: by_site.then(|| counts.sites.iter().map(Into::into).collect()),
+            counts: Some(TallyBody::new(&counts.total, calls)),
+            sites: by_site.then(|| counts.sites.iter().map(site).collect()),
             late: Some(late.collect()),
             ..self
         }

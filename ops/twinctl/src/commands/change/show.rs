@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::path_of;
-use super::view::{ChangeView, Counts};
+use super::view::ChangeView;
 use crate::api_path::ApiPath;
 use crate::client::{Ask, Client};
 use crate::failure::Failure;
@@ -44,10 +44,13 @@ pub(super) fn one(client: &Client, output: Output, id: &str, by_site: bool) -> R
         return output::line(&answer.body);
     }
     output::line(&change.to_string())?;
-    let heading = [if by_site { "SITE" } else { "WAVE" }].into_iter().chain(Counts::HEADINGS);
+    let total = change.counts.unwrap_or_default();
+    let heading = [if by_site { "SITE" } else { "WAVE" }]
+        .into_iter()
+        .chain(total.columns().into_iter().map(|(heading, _)| heading));
     let mut counts = Table::new(&heading.collect::<Vec<_>>());
     let name = if by_site { "all".to_owned() } else { change.progress_of_waves() };
-    counts.row([name].into_iter().chain(change.counts.unwrap_or_default().cells()));
+    counts.row([name].into_iter().chain(total.cells()));
     for site in &change.sites {
         let name = if change.waves.is_empty() { site.site.clone() } else { format!("{} ({})", site.site, site.wave) };
         counts.row([name].into_iter().chain(site.counts.cells()));

@@ -29,6 +29,8 @@ struct Body<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    method: Option<MethodBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     start_at: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waves: Vec<Value>,
@@ -42,6 +44,17 @@ struct Body<'a> {
     settle: Option<String>,
 }
 
+/// The method of a request's body.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MethodBody<'a> {
+    name: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timeout_seconds: Option<u64>,
+}
+
 /// Begins a change.
 pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Result<(), Failure> {
     let patch = |given: &Option<String>| given.as_deref().map(json_text).transpose();
@@ -50,12 +63,14 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
     if waves.last().is_some_and(|last| last["percent"].as_f64() != Some(100.0)) {
         waves.push(rest);
     }
+    let payload = patch(&start.payload)?;
     let body = Body {
         id: &start.id,
         r#where: start.condition.as_deref(),
         list: start.from.as_ref().map(|_| true),
         desired: patch(&start.desired)?,
         tags: patch(&start.tags)?,
+        method: start.method.as_deref().map(|name| MethodBody { name, payload, timeout_seconds: start.method_timeout }),
         start_at: start.at.as_deref(),
         waves,
         next: start.next.map(|percent| json!({"appliedPercent": percent})),

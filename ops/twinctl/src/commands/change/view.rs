@@ -40,6 +40,9 @@ pub(super) struct Counts {
     pub(super) superseded: u64,
     pub(super) gone: u64,
     pub(super) away: u64,
+    /// Present only where the change calls a method.
+    pub(super) failed: Option<u64>,
+    pub(super) unknown: u64,
 }
 
 #[derive(Deserialize)]
@@ -61,19 +64,39 @@ pub(super) struct LateView {
 }
 
 impl Counts {
-    /// Headings of [`Self::cells`].
-    pub(super) const HEADINGS: [&str; 8] =
-        ["WAITING", "PENDING", "DELIVERED", "APPLIED", "REJECTED", "SUPERSEDED", "GONE", "AWAY"];
+    /// Heading and number of each column of a table.
+    pub(super) fn columns(&self) -> Vec<(&'static str, u64)> {
+        let Self { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown } = *self;
+        let mut columns = vec![("WAITING", waiting), ("PENDING", pending)];
+        let answered = [("APPLIED", applied), ("REJECTED", rejected)];
+        if let Some(failed) = failed {
+            columns.extend(answered);
+            columns.extend([("FAILED", failed), ("UNKNOWN", unknown), ("GONE", gone)]);
+        } else {
+            columns.push(("DELIVERED", delivered));
+            columns.extend(answered);
+            columns.extend([("SUPERSEDED", superseded), ("GONE", gone), ("AWAY", away)]);
+        }
+        columns
+    }
 
-    /// One cell for each.
-    pub(super) fn cells(&self) -> impl Iterator<Item = String> {
-        let Self { waiting, pending, delivered, applied, rejected, superseded, gone, away } = *self;
-        [waiting, pending, delivered, applied, rejected, superseded, gone, away].into_iter().map(|n| n.to_string())
+    /// One cell for each column.
+    pub(super) fn cells(&self) -> Vec<String> {
+        self.columns().into_iter().map(|(_, count)| count.to_string()).collect()
     }
 
     /// Twins of which nothing more is expected.
     pub(super) fn settled(&self) -> u64 {
-        self.applied + self.rejected + self.superseded + self.gone
+        self.applied + self.rejected + self.superseded + self.gone + self.failed.unwrap_or(0) + self.unknown
+    }
+
+    /// The counts in words. `rest` stands for the devices that have not answered a patch.
+    pub(super) fn summary(&self, rest: &str) -> String {
+        let Self { applied, rejected, unknown, .. } = self;
+        match self.failed {
+            Some(failed) => format!("{applied} applied, {rejected} rejected, {failed} failed, {unknown} unknown"),
+            None => format!("{applied} applied, {rejected} rejected, {rest}"),
+        }
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failu
         let counts = change.counts.unwrap_or_default();
         bar.set_length(change.twins);
         bar.set_position(counts.settled());
-        bar.set_message(format!("{} applied, {} rejected, {} away", counts.applied, counts.rejected, counts.away));
+        bar.set_message(counts.summary(&format!("{} away", counts.away)));
         let step = format!("{change}, wave {}", change.progress_of_waves());
         if output.json {
             if told != answer.body {
@@ -49,9 +49,8 @@ pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failu
             "completed" => {
                 bar.finish_and_clear();
                 if !output.json {
-                    let settled = counts.applied + counts.rejected + counts.superseded + counts.gone;
-                    let late = change.twins.saturating_sub(settled);
-                    output::line(&format!("{} applied, {} rejected, {late} late", counts.applied, counts.rejected))?;
+                    let late = change.twins.saturating_sub(counts.settled());
+                    output::line(&counts.summary(&format!("{late} late")))?;
                 }
                 return Ok(());
             }
