@@ -39,7 +39,7 @@ use twin_core::numbers::CellId;
 pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
-pub use changes::{ChangeMethod, ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
+pub use changes::{ChangeMethod, ChangePlan, Hold, Job, Rule, Share, Tally, Targets, Wave};
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};
@@ -48,10 +48,10 @@ pub use gateways::{GatewayStatus, GatewaysSummary, KeyedAnswer, MethodAnswer, Ne
 pub use membership::{DiskView, GroupView, NodeView};
 pub use service::{
     AddressConflict, Answer, AnswerRow, Ask, AskError, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState,
-    ChangeView, Cluster, ClusterOptions, ClusterStats, DeviceCells, DevicesChanged, ExportPage, ExportPlace,
-    ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow, MethodCall, MovePoint,
-    MqttDevice, NewGateway, PartialAnswer, PlaceView, Removal, SiteAlarm, SiteCounts, SitePage, SiteView, StartError,
-    TwinPage, TwinQuery, UplinkLack, UplinkView,
+    ChangeView, Cluster, ClusterOptions, ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged,
+    ExportPage, ExportPlace, ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow,
+    MethodCall, MovePoint, MqttDevice, NewGateway, PartialAnswer, PlaceView, Removal, SiteAlarm, SiteCounts, SitePage,
+    SiteView, StartError, TwinPage, TwinQuery, UplinkLack, UplinkView,
 };
 pub use twin_hash::twin_hash;
 

@@ -10,7 +10,7 @@ mod rule;
 mod tally;
 mod waves;
 
-pub use plan::{ChangeMethod, ChangePlan, Rule, Targets, Wave};
+pub use plan::{ChangeMethod, ChangePlan, Job, Rule, Targets, Wave};
 pub(crate) use rows::{ChangeRow, ChangeTwinRow, GatherCursor, Stage};
 pub use rows::{Hold, Share};
 pub(crate) use rule::{Moment, Verdict, judge};

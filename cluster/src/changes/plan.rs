@@ -24,6 +24,19 @@ record! {
         pub rule: Rule,
         /// Method that is called of each device, in place of the patches.
         pub method: Option<ChangeMethod> = None,
+        /// Present where the change was asked for as a scheduled job of Azure IoT Hub.
+        pub job: Option<Job> = None,
+    }
+}
+
+record! {
+    /// The parts of a scheduled job of Azure IoT Hub that other changes lack.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Job {
+        /// The job's `queryCondition`, as it was written.
+        pub condition: String,
+        /// Time after which no more twins have their turn, in milliseconds. A new leader, and a resumed job, count anew. `None`: no limit.
+        pub execution_max_ms: Option<u64>,
     }
 }
 

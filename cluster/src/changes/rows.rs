@@ -134,7 +134,7 @@ impl ChangeRow {
         let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
         Self {
             number: 1,
-            plan: ChangePlan { targets, tags, desired, start_at, waves, rule, method: None },
+            plan: ChangePlan { targets, tags, desired, start_at, waves, rule, method: None, job: None },
             by: "admin".to_owned(),
             made_at: WallTime::new(1),
             stage,
@@ -153,6 +153,11 @@ impl ChangeRow {
     /// Will it never go on?
     pub(crate) fn is_over(&self) -> bool {
         matches!(self.stage, Stage::Completed | Stage::Cancelled)
+    }
+
+    /// Are its sites known, and each of their twins?
+    pub(crate) fn has_shares(&self) -> bool {
+        self.begun_at != WallTime::default() && !self.is_put_away
     }
 
     /// The same in a restored cluster, where somebody has to look first.

@@ -5,7 +5,7 @@ use twin_core::convergence::Convergence;
 use twin_core::record;
 
 record! {
-    /// Twins of a change by their state. Each is in one of them, and `away` says something more of some.
+    /// Twins of a change by their state. Each is in one of them, and `away` and `unfit` say something more of some.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Tally {
         /// Not changed yet: its wave has not come.
@@ -28,6 +28,8 @@ record! {
         pub failed: u64 = 0,
         /// The method call may have been carried out, and no answer is known.
         pub unknown: u64 = 0,
+        /// Of the rejected: the twin itself could not take the patch.
+        pub unfit: u64 = 0,
     }
 }
 
@@ -112,6 +114,7 @@ impl Tally {
         self.away += other.away;
         self.failed += other.failed;
         self.unknown += other.unknown;
+        self.unfit += other.unfit;
     }
 
     /// Number of all twins that were counted.

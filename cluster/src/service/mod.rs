@@ -42,7 +42,10 @@ mod wills;
 pub use address_conflict::AddressConflict;
 pub use call::MethodCall;
 pub use cells::CellView;
-pub use changes::{ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, LateTwin, ListFault, ListedTwin};
+pub use changes::{
+    ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, DeviceJobsPage, DeviceOutcome, LateTwin, ListFault,
+    ListedTwin,
+};
 pub use cluster::Cluster;
 pub use device_cells::DeviceCells;
 pub use devices::DevicesChanged;

@@ -31,6 +31,7 @@ pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
         tags: None,
         desired: Some(json(desired)),
         method: None,
+        job: None,
         start_at: None,
         waves: Vec::new(),
         rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },

@@ -184,6 +184,7 @@ impl Cluster {
             tags: None,
             desired: None,
             method: None,
+            job: None,
             start_at: None,
             waves: Vec::new(),
             rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },

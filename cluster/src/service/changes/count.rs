@@ -148,7 +148,10 @@ impl Cluster {
                     }
                     ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinState::Waiting, None),
                     ChangeTwinRow::Gone => (TwinState::Gone, None),
-                    ChangeTwinRow::Refused(reason) => (TwinState::Rejected, Some(reason)),
+                    ChangeTwinRow::Refused(reason) => {
+                        tally.unfit += 1;
+                        (TwinState::Rejected, Some(reason))
+                    }
                     ChangeTwinRow::Calling => (TwinState::Pending, Some(String::new())),
                     ChangeTwinRow::Answered { status: 200..300, .. } => (TwinState::Applied, None),
                     ChangeTwinRow::Answered { status, .. } => (TwinState::Rejected, Some(format!("status {status}"))),

@@ -7,6 +7,7 @@
 //! - [`gather`] and [`find`] find the twins of a change or [`list`] takes them, [`wave`] and [`carry_out`] change them, and [`count`] says how far
 //!   they are;
 //! - [`calls`] calls a method of devices in place of a patch, within the bounds of [`call_slots`];
+//! - [`device_jobs`] lists the devices of Azure's jobs, from the [`outcomes`] that cells give;
 //! - [`stored`] reads and writes the rows, [`retention`] puts away those of changes that ended long ago.
 //!
 //! **Invariant:** a twin's step and the row that says that it is done are in one entry, and whoever goes on reads the rows only once all that was
@@ -17,11 +18,13 @@ mod calls;
 mod carry_out;
 mod control;
 mod count;
+mod device_jobs;
 mod driver;
 mod find;
 mod gather;
 mod keeper;
 mod list;
+mod outcomes;
 mod retention;
 mod site_rows;
 mod stored;
@@ -29,7 +32,9 @@ mod tasks;
 mod view;
 mod wave;
 
+pub use device_jobs::DeviceJobsPage;
 pub use list::{ChangeList, ListFault, ListedTwin};
+pub use outcomes::DeviceOutcome;
 pub(super) use site_rows::change_rows_of_site;
 pub(crate) use stored::Changes;
 pub(super) use tasks::ChangeTask;

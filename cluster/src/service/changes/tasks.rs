@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::SiteId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
@@ -16,6 +16,7 @@ use super::super::cluster::Cluster;
 use super::super::questions::Question;
 use super::carry_out::SiteStep;
 use super::list::{ListedTwin, ListedTwinOutcome};
+use super::outcomes::{DeviceOutcome, OutcomesAsked};
 use super::view::LateTwin;
 use crate::FIRST_CELL;
 use crate::changes::Tally;
@@ -37,6 +38,10 @@ pub(in crate::service) enum ChangeTask {
     Step(Box<SiteStep>),
     /// Count the twins of these sites.
     Count { number: u64, sites: Vec<SiteId> },
+    /// Say what became of some twins of a site.
+    Outcomes(OutcomesAsked),
+    /// Say at which sites these twins are.
+    SitesOf(Vec<TwinId>),
     /// Delete the twins' rows of all changes up to a number, but for the `kept` ones.
     Sweep { up_to: u64, kept: BTreeSet<u64> },
 }
@@ -54,6 +59,8 @@ pub(in crate::service) enum ChangeTaskDone {
     Stepped(Option<Bytes>),
     /// Tally of each site that was asked for, and the first late twins.
     Counted(Vec<Tally>, Vec<LateTwin>),
+    /// Outcomes of some twins, and the twin behind which more come.
+    Outcomes(Vec<(TwinId, DeviceOutcome)>, Option<TwinId>),
     /// The rows are deleted.
     Swept,
 }
@@ -121,6 +128,8 @@ impl Cluster {
             ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
             ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
             ChangeTask::Count { number, sites } => self.count_sites(lead, number, sites).await,
+            ChangeTask::Outcomes(asked) => self.outcomes(lead, asked).await,
+            ChangeTask::SitesOf(twins) => self.sites_of(lead, twins).await.map(ChangeTaskDone::Sites),
             ChangeTask::Sweep { up_to, kept } => self.sweep(lead, up_to, &kept).await.map(|()| ChangeTaskDone::Swept),
         }
     }

@@ -19,7 +19,7 @@ pub struct ChangeView {
     pub by: String,
     /// How far it is.
     pub state: ChangeState,
-    /// Why it does not go on; `None`: it does, or is over.
+    /// Why it does not go on, or was ended by the node; `None`: it goes on, has completed, or somebody cancelled it.
     pub hold: Option<Hold>,
     /// Number of twins, as far as they were found.
     pub twins: u64,

@@ -18,7 +18,7 @@ use super::carry_out::SiteStep;
 use super::driver::Onward;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeRow, Moment, Stage, Verdict, judge};
+use crate::changes::{ChangeRow, Hold, Moment, Stage, Verdict, judge};
 use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
 
 /// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
@@ -41,6 +41,8 @@ impl Cluster {
         let queues = self.site_queues(row).await?;
         let advance = |queue| self.advance(lead, id, row, queue);
         let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
+        let ends_at = row.plan.job.as_ref().and_then(|job| job.execution_max_ms);
+        let ends_at = ends_at.map(|limit| clock.monotonic() + Duration::from_millis(limit));
         loop {
             if row.plan.rule.halt_rejected.is_some() && !row.is_overruled && clock.monotonic() >= looks_at {
                 let counting = clock.monotonic();
@@ -56,6 +58,9 @@ impl Cluster {
                 return Ok(Onward::Next);
             }
             steps.extend(idle.drain(..).filter(|queue| !queue.sites.is_empty()).map(advance));
+            if !steps.is_empty() && ends_at.is_some_and(|ends_at| clock.monotonic() >= ends_at) {
+                return self.end_overdue_job(lead, id, is_same).await;
+            }
             let Some(queue) = steps.next().await else { break };
             idle.push(queue);
         }
@@ -65,6 +70,23 @@ impl Cluster {
             goes
         };
         self.update_change(lead, id, Vec::new(), settles).await?;
+        Ok(Onward::Next)
+    }
+
+    /// Ends a job whose time is over before all of its twins had their turn.
+    async fn end_overdue_job(
+        &self,
+        lead: &Lead,
+        id: &ChangeId,
+        is_same: impl Fn(&ChangeRow) -> bool,
+    ) -> Result<Onward, Refusal> {
+        let why = Hold::Rule("its maxExecutionTimeInSeconds was over before all devices had their turn".to_owned());
+        let ended = |row: &mut ChangeRow| {
+            let ends = is_same(row);
+            (row.stage, row.hold, row.ended_at) = (Stage::Cancelled, Some(why), self.inner.node.clock.wall());
+            ends
+        };
+        self.update_change(lead, id, Vec::new(), ended).await?;
         Ok(Onward::Next)
     }
 

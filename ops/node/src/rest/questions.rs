@@ -20,6 +20,7 @@ use utoipa::ToSchema;
 
 use super::Rest;
 use super::all_cells::{Asking, CONDITION, ask_all_cells, write_part};
+use super::azure::ask_device_jobs;
 use super::body::{Accepts, JSON, members, read_json};
 use super::document::{ConnectionState, render, render_view};
 use super::forward::wanted_part;
@@ -122,7 +123,7 @@ pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
     };
-    if rest.is_for_all_cells {
+    if rest.is_for_all_cells && question.collection() != Collection::Jobs {
         let answer = ask_all_cells(&request, &rest, Asking::question(&text, copy.is_some()), &ask).await?;
         answer.write_page("items", &mut body)?;
         return Ok(answer.staleness.tell(no_store(body)));
@@ -150,9 +151,11 @@ pub(super) async fn ask_fleet(
     ask: Ask,
 ) -> Result<Answer, Problem> {
     check_cursor(&ask)?;
-    // Devices have no modules, and nothing was planned for many of them.
-    if ask.question.collection() != Collection::Devices {
-        return Ok(Answer { rows: Vec::new(), next: None });
+    match ask.question.collection() {
+        Collection::Devices => {}
+        Collection::Jobs => return ask_device_jobs(rest, &ask).await,
+        // Devices have no modules.
+        Collection::Modules => return Ok(Answer { rows: Vec::new(), next: None }),
     }
     let asked = async {
         match copy {

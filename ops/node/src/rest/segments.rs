@@ -88,6 +88,12 @@ pub(crate) fn change_id(request: &HttpRequest) -> Result<ChangeId, Problem> {
     ChangeId::new(&text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
 }
 
+/// The `{id}` of Azure's `/jobs/v2/{id}`, which is that of a change.
+pub(crate) fn job_id(request: &HttpRequest) -> Result<ChangeId, Problem> {
+    let text = percent_decode(segment(request, NAME_AT + 1))?;
+    ChangeId::new(&text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+}
+
 /// The `{sha256}` of `/api/v1/sites/{id}/aws-certificates/{sha256}`.
 pub(crate) fn certificate_sha256(request: &HttpRequest) -> Result<[u8; 32], Problem> {
     let text = percent_decode(segment(request, NAME_AT + 2))?;

@@ -1,11 +1,15 @@
 //! Changes of many twins over several cells, at any node.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
+use twin_cluster::{ChangeMethod, ChangePlan, Job, Rule, Targets};
+use twin_core::ids::ChangeId;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
 
 use crate::all_cells::furnish;
-use crate::cells::{answered, three};
+use crate::cells::{PATIENCE, answered, three};
 use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
@@ -70,4 +74,53 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     assert_eq!(completed(&client, "list-revert")["twins"], 3);
     assert_eq!(prices(&client), json!([null, null, null, null]));
     alone.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    furnish(&clients[0]);
+    let plan = |execution_max_ms| ChangePlan {
+        targets: Targets::Where("tags.n < 2".to_owned()),
+        tags: None,
+        desired: None,
+        start_at: None,
+        waves: Vec::new(),
+        rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },
+        method: Some(ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1000 }),
+        job: Some(Job { condition: "tags.n < 2".to_owned(), execution_max_ms }),
+    };
+    for (id, plan) in [("calls", plan(None)), ("overdue", plan(Some(0)))] {
+        let (id, begun) = (ChangeId::new(id).unwrap(), Instant::now());
+        for node in nodes.iter().cycle() {
+            match node.cluster().begin_change(&id, plan.clone(), "test").await {
+                Ok(_) => break,
+                Err(error) => assert!(begun.elapsed() < PATIENCE, "{error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+    assert_eq!(completed(&clients[1], "calls")["counts"]["failed"], 8);
+    until(|| answered(|| clients[1].get("changes/overdue"), &[200]), |job| job["state"] == "cancelled");
+    for client in &clients {
+        let rows = |question: &str| {
+            let (mut rows, mut body) = (Vec::new(), json!({"query": question, "limit": 3}));
+            while rows.is_empty() || !body["cursor"].is_null() {
+                let page = answered(|| client.post("query", body.clone()), &[200]);
+                let row = |row: &Value| ["deviceId", "status"].map(|name| row[name].as_str().unwrap()).join(" ");
+                rows.extend(page["items"].as_array().unwrap().iter().map(row));
+                body["cursor"] = page["next"].clone();
+                assert!(!rows.is_empty(), "{question}");
+            }
+            rows
+        };
+        let all: Vec<_> = (0..4).flat_map(|at| (0..2).map(move |n| format!("{n}-{at} failed"))).collect();
+        assert_eq!(rows("SELECT * FROM devices.jobs WHERE jobId = 'calls'"), all);
+        assert_eq!(rows("SELECT TOP 4 * FROM devices.jobs"), all[..4]);
+        assert_eq!(rows("SELECT * FROM devices.jobs WHERE deviceId = '1-3'"), ["1-3 failed", "1-3 cancelled"]);
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
 }

@@ -15,7 +15,8 @@ use super::super::problem::Problem;
 use super::super::segments::percent_decode;
 use super::policy::admit;
 
-/// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; and on all cells for questions.
+/// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions;
+/// and on the first one for jobs.
 pub(super) async fn of_cell(
     rest: &Data<Rest>,
     place: &Place,
@@ -24,6 +25,7 @@ pub(super) async fn of_cell(
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
         None if place.path() == "/devices/query" => None,
+        None if place.path().starts_with("/jobs/") => Some(FIRST_CELL),
         None => Some(find(rest, place, request).await?),
     };
     Ok(on_cell(rest, cell, request))

@@ -23,7 +23,7 @@ use super::super::routes::{API, Endpoint};
 use super::cells::of_cell;
 use super::policy::{admit, made_for_this};
 use super::problem::in_azures_form;
-use super::{devices, methods, query, twins};
+use super::{devices, jobs, methods, query, twins};
 use crate::metrics::RouteMetrics;
 
 /// What every request says, and nothing depends on.
@@ -41,6 +41,12 @@ fn routes() -> Vec<Endpoint> {
             .changed_by(Scope::Steer),
         Endpoint::at("/twins/{id}/methods").on(Method::POST, web::to(methods::call)).changed_by(Scope::Steer),
         Endpoint::at("/devices/query").on(Method::POST, web::to(query::query)).changed_by(Scope::Read),
+        Endpoint::at("/jobs/v2/query").on(Method::GET, web::to(jobs::list)),
+        Endpoint::at("/jobs/v2/{id}")
+            .on(Method::GET, web::to(jobs::get))
+            .on(Method::PUT, web::to(jobs::put))
+            .changed_by(Scope::Steer),
+        Endpoint::at("/jobs/v2/{id}/cancel").on(Method::POST, web::to(jobs::cancel)).changed_by(Scope::Steer),
         // As registering a device by the admin REST, this needs scope `operate`.
         Endpoint::at("/devices/{id}")
             .on(Method::GET, web::to(devices::get))

@@ -27,11 +27,12 @@ fn code(problem: &Problem) -> (u32, &'static str) {
         ("not-connected", _) => (404_103, "DeviceNotOnline"),
         ("twin-not-found", _) => (404_001, "DeviceNotFound"),
         ("device-exists" | "other-site", _) => (409_001, "DeviceAlreadyExists"),
+        ("change-not-found", _) => (404_002, "JobNotFound"),
         // Azure's SDKs know no 403 of this kind.
         (_, 401 | 403) => (401_003, "IotHubUnauthorized"),
         (_, 412) => (412_001, "PreconditionFailed"),
         (_, 413) => (413_001, "MessageTooLarge"),
-        (_, 429) => (429_001, "ThrottlingException"),
+        ("too-many-changes", _) | (_, 429) => (429_001, "ThrottlingException"),
         (_, 503) => (503_001, "ServiceUnavailable"),
         (_, 504) => (504_101, "GatewayTimeout"),
         (_, 500..) => (500_001, "ServerError"),

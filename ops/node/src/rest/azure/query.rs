@@ -20,9 +20,9 @@ use super::super::questions::{ask_fleet, not_understood, part_of_answer, write_t
 use super::document::{Notes, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
 
-const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");
+pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");
 const ITEMS_MAX: HeaderName = HeaderName::from_static("x-ms-max-item-count");
-const ITEM_TYPE: HeaderName = HeaderName::from_static("x-ms-item-type");
+pub(super) const ITEM_TYPE: HeaderName = HeaderName::from_static("x-ms-item-type");
 
 /// An answer, or a page of it.
 pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
@@ -30,17 +30,7 @@ pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
     let given = members(read_json(&request, payload, Accepts::Json).await?.value, &["query"], "a query")?;
     let text = given.get("query").and_then(Value::as_str).unwrap_or_default();
     let question = Arc::new(Question::parse(text).map_err(|error| not_understood(&error))?);
-    let limit = match text_of(request.headers(), &ITEMS_MAX)? {
-        None => PAGE_LIMIT_DEFAULT,
-        // Tools ask for as many as they want in all, and take what comes.
-        Some(text) => {
-            let wrong = || {
-                let detail = format!("header {ITEMS_MAX} is a whole number from 1 on, not {text:?}");
-                Problem::bad_request("bad-number", detail)
-            };
-            text.parse::<u64>().ok().filter(|limit| *limit > 0).ok_or_else(wrong)?.min(PAGE_LIMIT_MAX)
-        }
-    };
+    let limit = page_limit(&request)?;
     let after = text_of(request.headers(), &CONTINUATION)?.map(str::to_owned);
     let ask = Ask { question: question.clone(), site: None, after, are_versions_short: true, limit: limit as usize };
     let render_row = |row: &AnswerRow| match row {
@@ -54,7 +44,7 @@ pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
         return write_part(part_of_answer(&request, &rest, None, ask).await?, render_row);
     }
     let mut body = Vec::new();
-    let next = if rest.is_for_all_cells {
+    let next = if rest.is_for_all_cells && question.collection() != Collection::Jobs {
         let answer = ask_all_cells(&request, &rest, Asking::azure(text), &ask).await?;
         answer.write_rows(&mut body)?;
         answer.next
@@ -84,8 +74,23 @@ pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
     Ok(response)
 }
 
+/// Most items of the page that a request asks for.
+pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, Problem> {
+    Ok(match text_of(request.headers(), &ITEMS_MAX)? {
+        None => PAGE_LIMIT_DEFAULT,
+        // Tools ask for as many as they want in all, and take what comes.
+        Some(text) => {
+            let wrong = || {
+                let detail = format!("header {ITEMS_MAX} is a whole number from 1 on, not {text:?}");
+                Problem::bad_request("bad-number", detail)
+            };
+            text.parse::<u64>().ok().filter(|limit| *limit > 0).ok_or_else(wrong)?.min(PAGE_LIMIT_MAX)
+        }
+    })
+}
+
 /// A header's text; `None`: it is absent or empty.
-fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
+pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
     let text = headers.get(name).map(HeaderValue::to_str).transpose().map_err(|_| {
         Problem::bad_request("bad-header", format!("header {name} has characters that are not visible ASCII"))
     })?;

@@ -160,7 +160,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
         }
     };
     let rule = Rule { next_applied, halt_rejected, at_least, settle_ms };
-    Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method }))
+    Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None }))
 }
 
 fn targets(given: &mut Members) -> Result<Targets, Problem> {

@@ -4,11 +4,12 @@
 
 const readline = require("readline");
 
-const { Client, Registry } = require("azure-iothub");
+const { Client, JobClient, Registry } = require("azure-iothub");
 
 const [connection] = process.argv.slice(2);
 const registry = Registry.fromConnectionString(connection);
 const client = Client.fromConnectionString(connection);
+const jobs = JobClient.fromConnectionString(connection);
 
 const body = async (answer) => (await answer).responseBody;
 
@@ -39,12 +40,23 @@ const verbs = {
     }
     return items;
   },
+  schedule_call: async (jobId, condition, methodName, payload) =>
+    (await jobs.scheduleDeviceMethod(jobId, condition, { methodName, payload, responseTimeoutInSeconds: 300 }, new Date(), 3600)).jobStatus,
+  get_job: async (jobId) => (await jobs.getJob(jobId)).jobStatus,
+  async list_jobs(type, status, limit) {
+    const query = jobs.createQuery(type, status, limit);
+    const ids = [];
+    while (query.hasMoreResults) {
+      ids.push(...(await query.next(query.continuationToken)).result.map((job) => job.jobId));
+    }
+    return ids;
+  },
   /** Rows as they come: what is selected is no twin. */
   async ask(text) {
     const query = registry.createQuery(text);
     const rows = [];
     while (query.hasMoreResults) {
-      rows.push(...(await query.next()).result);
+      rows.push(...(await query.next(query.continuationToken)).result);
     }
     return rows;
   },

@@ -6,12 +6,13 @@ Argument: connection string. REQUESTS_CA_BUNDLE names the CA.
 import json
 import sys
 
-from azure.iot.hub import IoTHubRegistryManager
-from azure.iot.hub.models import CloudToDeviceMethod, QuerySpecification, Twin, TwinProperties
+from azure.iot.hub import IoTHubJobManager, IoTHubRegistryManager
+from azure.iot.hub.models import CloudToDeviceMethod, JobRequest, QuerySpecification, Twin, TwinProperties
 from azure.iot.hub.sastoken import SasToken
 from msrest.exceptions import HttpOperationError
 
 hub = IoTHubRegistryManager.from_connection_string(sys.argv[1])
+jobs = IoTHubJobManager.from_connection_string(sys.argv[1])
 
 
 def twin(tags, desired):
@@ -53,6 +54,18 @@ def query(text, limit=None, continuation=None):
     return {"type": page.type, "items": [item.as_dict() for item in page.items], "next": page.continuation_token}
 
 
+def schedule_update(job, condition, tags, desired, start=None):
+    request = JobRequest(
+        job_id=job,
+        type="scheduleUpdateTwin",
+        query_condition=condition,
+        update_twin=twin(tags, desired),
+        start_time=start,
+        max_execution_time_in_seconds=3600,
+    )
+    return jobs.create_scheduled_job(job, request)
+
+
 def sign(host, key, policy):
     return str(SasToken(host, key, policy))
 
@@ -69,6 +82,9 @@ verbs = {
     "replace": replace,
     "call": call,
     "query": query,
+    "schedule_update": schedule_update,
+    "get_job": jobs.get_scheduled_job,
+    "cancel_job": jobs.cancel_scheduled_job,
 }
 for line in sys.stdin:
     verb, *arguments = json.loads(line)

@@ -12,6 +12,7 @@ mod cut_off;
 mod hub;
 mod hub_by_hand;
 mod imported;
+mod jobs;
 mod locked_out;
 mod mosquitto;
 mod node_sdk;

@@ -1,0 +1,63 @@
+//! Rows of `devices.jobs`, as Azure IoT Hub has them: one for each device of each job.
+
+use twin_cluster::{Answer, AnswerRow, Ask, ChangeView, DeviceOutcome};
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Members, Value};
+
+use super::super::Rest;
+use super::super::problem::Problem;
+use super::super::questions::unanswered;
+use super::jobs::job_type;
+
+/// Answers a question of `devices.jobs`, over all cells.
+pub(crate) async fn ask_device_jobs(rest: &Rest, ask: &Ask) -> Result<Answer, Problem> {
+    if ask.question.is_ordered() {
+        return Err(Problem::bad_request(
+            "bad-question",
+            "devices.jobs comes in the order of jobId: leave out ORDER BY",
+        ));
+    }
+    let page = rest.cluster.device_jobs(ask).await.map_err(|refusal| unanswered(refusal.into()))?;
+    let mut rows = Vec::new();
+    for (job, devices) in page.jobs {
+        rows.extend(devices.into_iter().map(|(twin, outcome)| AnswerRow::Fields(row(&job, &twin, outcome))));
+    }
+    Ok(Answer { rows, next: page.next })
+}
+
+/// One device of a job. The times are the job's: none are kept for each device.
+fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome) -> Members {
+    let (status, response, error) = match outcome {
+        DeviceOutcome::Waiting if job.state.is_over() => ("cancelled", None, None),
+        DeviceOutcome::Waiting => ("pending", None, None),
+        DeviceOutcome::Calling => ("running", None, None),
+        DeviceOutcome::Changed => ("completed", None, None),
+        DeviceOutcome::Answered { status, payload } => {
+            let response = members([("status", Some(i64::from(status).into())), ("payload", Some(payload))]);
+            ("completed", Some(Value::Object(response)), None)
+        }
+        DeviceOutcome::Failed(why) => {
+            ("failed", None, Some(Value::Object(members([("description", Some(why.as_str().into()))]))))
+        }
+    };
+    let time = |at: Option<WallTime>| at.map(|at| Value::String(rfc3339(at).into()));
+    members([
+        ("deviceId", Some(twin.as_str().into())),
+        ("jobId", Some(job.id.as_str().into())),
+        ("jobType", Some(job_type(job).into())),
+        ("status", Some(status.into())),
+        ("createdDateTimeUtc", time(Some(job.made_at))),
+        ("startTimeUtc", time(job.begun_at)),
+        ("endTimeUtc", time(job.ended_at)),
+        ("lastUpdatedDateTimeUtc", time(job.ended_at.or(job.begun_at))),
+        ("outcome", Some(Value::Object(members([("deviceMethodResponse", Some(response.unwrap_or_default()))])))),
+        ("error", error),
+    ])
+}
+
+/// An object of those members that have a value.
+fn members<const N: usize>(given: [(&str, Option<Value>); N]) -> Members {
+    given.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect()
+}

@@ -1,0 +1,135 @@
+//! `/jobs/v2`: Azure's scheduled jobs, which are changes of one wave.
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::HeaderValue;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use serde_json::{Value, json};
+use twin_cluster::tokens::Admin;
+use twin_cluster::{ChangeError, ChangeState, ChangeView, Hold, Tally};
+use twin_core::ids::ChangeId;
+use twin_core::time_text::rfc3339;
+
+use super::super::Rest;
+use super::super::body::{Accepts, read_json};
+use super::super::document::json as answer;
+use super::super::problem::Problem;
+use super::super::query::Query;
+use super::super::segments::job_id;
+use super::job_plan::{self, DEVICE_METHOD, UPDATE_TWIN};
+use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
+
+/// Schedules a job. Sent again it changes nothing.
+pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let id = job_id(&request)?;
+    let plan = job_plan::read(&id, read_json(&request, payload, Accepts::Json).await?.value)?;
+    let by = request.extensions().get::<Admin>().map(|admin| admin.name.to_string());
+    let by = by.ok_or_else(|| Problem::internal("the request has no policy"))?;
+    let (job, _) = rest.cluster.begin_change(&id, plan, &by).await?;
+    answer(StatusCode::OK, &shown(&job))
+}
+
+/// Shows a job with the numbers of its devices.
+pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let job = find(&rest, &job_id(&request)?).await?;
+    let mut body = shown(&job);
+    body["deviceJobStatistics"] = statistics(&job, &rest.cluster.change_counts(&job.id).await?.total);
+    answer(StatusCode::OK, &body)
+}
+
+/// Ends a job where it is.
+pub(super) async fn cancel(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let job = find(&rest, &job_id(&request)?).await?;
+    answer(StatusCode::OK, &shown(&rest.cluster.cancel_change(&job.id).await?))
+}
+
+/// Lists jobs in the order of their ids, maybe of one type or status.
+pub(super) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["jobType", "jobStatus"])?;
+    let (limit, after) = (page_limit(&request)? as usize, text_of(request.headers(), &CONTINUATION)?);
+    let fits = |name, value: &str| query.get(name).is_none_or(|wanted| wanted.eq_ignore_ascii_case(value));
+    let mut jobs = rest.cluster.changes().await?;
+    jobs.retain(|job| job.plan.job.is_some() && after.is_none_or(|after| job.id.as_str() > after));
+    jobs.retain(|job| fits("jobType", job_type(job)) && fits("jobStatus", status(job)));
+    jobs.sort_by(|one, other| one.id.cmp(&other.id));
+    let last = limit.checked_sub(1).and_then(|at| jobs.get(at)).filter(|_| jobs.len() > limit);
+    let mut response = answer(StatusCode::OK, &jobs.iter().take(limit).map(shown).collect::<Vec<_>>())?;
+    response.headers_mut().insert(ITEM_TYPE, HeaderValue::from_static("JobResponse"));
+    if let Some(next) = last.and_then(|last| HeaderValue::from_str(last.id.as_str()).ok()) {
+        response.headers_mut().insert(CONTINUATION, next);
+    }
+    Ok(response)
+}
+
+/// The change of this id, if it is a job.
+async fn find(rest: &Rest, id: &ChangeId) -> Result<ChangeView, Problem> {
+    match rest.cluster.change(id).await {
+        Ok(change) if change.plan.job.is_some() => Ok(change),
+        Ok(_) | Err(ChangeError::NotFound(_)) => {
+            Err(Problem::new(StatusCode::NOT_FOUND, "change-not-found", format!("there is no job {id}")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Azure's name for the type of a job.
+pub(super) fn job_type(job: &ChangeView) -> &'static str {
+    if job.plan.method.is_some() { DEVICE_METHOD } else { UPDATE_TWIN }
+}
+
+/// Azure's name for the state of a job.
+fn status(job: &ChangeView) -> &'static str {
+    match job.state {
+        ChangeState::Scheduled => "scheduled",
+        ChangeState::Listing | ChangeState::Preparing | ChangeState::Paused => "queued",
+        ChangeState::Running => "running",
+        ChangeState::Completed => "completed",
+        ChangeState::Cancelled if job.hold.is_some() => "failed",
+        ChangeState::Cancelled => "cancelled",
+    }
+}
+
+/// A job as a hub shows it.
+fn shown(job: &ChangeView) -> Value {
+    let plan = &job.plan;
+    let mut body = json!({
+        "jobId": job.id.as_str(),
+        "type": job_type(job),
+        "status": status(job),
+        "queryCondition": plan.job.as_ref().map(|job| &job.condition),
+        "createdTime": rfc3339(job.made_at),
+        "startTime": rfc3339(plan.start_at.unwrap_or(job.made_at)),
+        "maxExecutionTimeInSeconds": plan.job.as_ref().and_then(|job| job.execution_max_ms).unwrap_or(0) / 1000,
+    });
+    if let Some(at) = job.ended_at {
+        body["endTime"] = rfc3339(at).into();
+    }
+    match &job.hold {
+        Some(Hold::Rule(why)) if job.state.is_over() => body["failureReason"] = why.as_str().into(),
+        Some(_) => body["statusMessage"] = format!("paused: `twinctl change show {}` says why", job.id).into(),
+        None => {}
+    }
+    if let Some(method) = &plan.method {
+        body["cloudToDeviceMethod"] = json!({
+            "methodName": method.name, "payload": method.payload, "responseTimeoutInSeconds": method.timeout_ms / 1000,
+        });
+    } else {
+        body["updateTwin"] = json!({"etag": "*", "tags": plan.tags, "properties": {"desired": plan.desired}});
+    }
+    body
+}
+
+/// Devices by how far they are. One has succeeded once its twin has the patch, or it has answered the call with whatever status.
+fn statistics(job: &ChangeView, tally: &Tally) -> Value {
+    let running = if job.plan.method.is_some() { tally.pending } else { 0 };
+    let failed = tally.failed + tally.unknown + tally.unfit + tally.gone;
+    let reached = tally.pending + tally.delivered + tally.applied + tally.rejected + tally.superseded;
+    let succeeded = reached - running - tally.unfit;
+    json!({
+        "deviceCount": succeeded + failed + running + tally.waiting,
+        "succeededCount": succeeded, "failedCount": failed, "runningCount": running, "pendingCount": tally.waiting,
+    })
+}
