@@ -10,8 +10,8 @@ mod rule;
 mod tally;
 mod waves;
 
-pub use plan::{ChangePlan, Rule, Targets, Wave};
-pub(crate) use rows::{ChangeRow, ChangeTwinRow, Stage};
+pub use plan::{ChangeMethod, ChangePlan, Job, Rule, Targets, Wave};
+pub(crate) use rows::{ChangeRow, ChangeTwinRow, GatherCursor, Stage};
 pub use rows::{Hold, Share};
 pub(crate) use rule::{Moment, Verdict, judge};
 pub use tally::Tally;

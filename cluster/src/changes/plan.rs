@@ -22,6 +22,34 @@ record! {
         pub waves: Vec<Wave>,
         /// When it goes on, and when it stops.
         pub rule: Rule,
+        /// Method that is called of each device, in place of the patches.
+        pub method: Option<ChangeMethod> = None,
+        /// Present where the change was asked for as a scheduled job of Azure IoT Hub.
+        pub job: Option<Job> = None,
+    }
+}
+
+record! {
+    /// The parts of a scheduled job of Azure IoT Hub that other changes lack.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Job {
+        /// The job's `queryCondition`, as it was written.
+        pub condition: String,
+        /// Time after which no more twins have their turn, in milliseconds. A new leader, and a resumed job, count anew. `None`: no limit.
+        pub execution_max_ms: Option<u64>,
+    }
+}
+
+record! {
+    /// The method that a change calls of each of its devices.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct ChangeMethod {
+        /// Name of the method.
+        pub name: String,
+        /// Payload for the device's handler; `None`: none was given.
+        pub payload: Option<Value>,
+        /// Time that each device has to answer, in milliseconds.
+        pub timeout_ms: u64,
     }
 }
 

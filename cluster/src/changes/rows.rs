@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 use twin_core::fleet_change::{FleetStepDone, FleetWork, Touched};
 use twin_core::ids::TwinId;
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 use twin_core::recovery::Raise;
+use twin_core::value::Value;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
@@ -43,6 +44,8 @@ record! {
         pub(crate) ended_at: WallTime,
         /// Only the counts of its sites are left.
         pub(crate) is_put_away: bool = false,
+        /// Twins of earlier waves may wait again: a backup has the rows of further cells from an earlier moment than this one.
+        pub(crate) is_restored: bool = false,
     }
 }
 
@@ -51,8 +54,8 @@ record! {
 pub(crate) enum Stage {
     /// The list is awaited.
     Listing,
-    /// Twins are being looked for, behind this place.
-    Gathering(Option<String>),
+    /// Twins are being looked for, from this cursor on.
+    Gathering(Option<GatherCursor>),
     /// The present wave's twins are being changed.
     Changing,
     /// The present wave's devices have time to answer.
@@ -61,6 +64,19 @@ pub(crate) enum Stage {
     Completed,
     /// The change was ended before.
     Cancelled,
+}
+
+record! {
+    /// Position of a pass over all cells that looks for the twins of a change.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct GatherCursor {
+        /// Number of moves of sites when the pass began.
+        pub(crate) placement: u64,
+        /// The cell that is looking.
+        pub(crate) cell: CellId,
+        /// Cursor in that cell; `None`: its beginning.
+        pub(crate) after: Option<String>,
+    }
 }
 
 /// Reason for which a change does not go on.
@@ -98,6 +114,16 @@ pub(crate) enum ChangeTwinRow {
     Gone,
     /// The twin could not take the change.
     Refused(String),
+    /// Never to be changed: the change was reverted first.
+    Withdrawn,
+    /// The device's method is being called, or was by a node that has not committed the outcome.
+    Calling,
+    /// The device answered the call. A payload that is too large to be kept is null.
+    Answered { status: i32, payload: Value },
+    /// The call reached no handler, for this reason.
+    Failed(String),
+    /// The call was sent and not answered, for this reason.
+    Unknown(String),
 }
 
 impl ChangeRow {
@@ -108,7 +134,7 @@ impl ChangeRow {
         let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
         Self {
             number: 1,
-            plan: ChangePlan { targets, tags, desired, start_at, waves, rule },
+            plan: ChangePlan { targets, tags, desired, start_at, waves, rule, method: None, job: None },
             by: "admin".to_owned(),
             made_at: WallTime::new(1),
             stage,
@@ -120,6 +146,7 @@ impl ChangeRow {
             begun_at: WallTime::new(2),
             ended_at: WallTime::default(),
             is_put_away: false,
+            is_restored: false,
         }
     }
 
@@ -128,9 +155,25 @@ impl ChangeRow {
         matches!(self.stage, Stage::Completed | Stage::Cancelled)
     }
 
+    /// Are its sites known, and each of their twins?
+    pub(crate) fn has_shares(&self) -> bool {
+        self.begun_at != WallTime::default() && !self.is_put_away
+    }
+
     /// The same in a restored cluster, where somebody has to look first.
     pub(crate) fn restored(self) -> Self {
-        if self.is_over() { self } else { Self { hold: Some(Hold::Restored), ..self } }
+        let stage = match self.stage {
+            Stage::Completed | Stage::Cancelled => return self,
+            // Devices may have been called since the backup, and none is called twice.
+            _ if self.plan.method.is_some() => {
+                let ended_at = self.made_at.max(self.begun_at);
+                return Self { stage: Stage::Cancelled, hold: None, ended_at, ..self };
+            }
+            Stage::Listing => Stage::Listing,
+            Stage::Gathering(_) => Stage::Gathering(None),
+            Stage::Changing | Stage::Settling => Stage::Changing,
+        };
+        Self { stage, hold: Some(Hold::Restored), is_restored: true, ..self }
     }
 }
 

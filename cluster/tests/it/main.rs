@@ -8,6 +8,7 @@ mod cell_recovery;
 mod cell_removal;
 mod cells;
 mod changes;
+mod changes_in_cells;
 mod cost;
 mod durability;
 mod faulty_disk;

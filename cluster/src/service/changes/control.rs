@@ -3,8 +3,10 @@
 use twin_consensus::Writing;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
+use twin_core::limits::CALL_BYTES_MAX;
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
+use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::section::{Section, Stamp, Unstamped, Versioned};
 use twin_core::value::Value;
@@ -12,8 +14,10 @@ use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{FORMAT_READ, RowChange};
 
 use super::super::cluster::Cluster;
-use super::gather::question;
+use super::find::question;
+use super::stored::next_number;
 use super::view::{ChangeError, ChangeView};
+use crate::FIRST_CELL;
 use crate::changes::{ChangePlan, ChangeRow, Hold, Rule, Stage, Targets, Wave};
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::rows::encode;
@@ -34,6 +38,9 @@ impl Cluster {
         let now = self.inner.node.clock.wall();
         check::<Unstamped>(plan.tags.as_ref(), now)?;
         check::<Versioned>(plan.desired.as_ref(), now)?;
+        if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
+            Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
+        }
         if let Targets::Where(condition) = &plan.targets {
             question(condition)?;
         }
@@ -57,11 +64,13 @@ impl Cluster {
         for wave in &plan.waves {
             let Wave::Sites(sites) = wave else { continue };
             for site in sites {
-                self.inner.directory.open_site(site)?;
+                if self.cell_with_rows_of(site)? == FIRST_CELL {
+                    self.inner.directory.open_site(site)?;
+                }
             }
         }
         let row = ChangeRow {
-            number: rows.iter().map(|(_, row)| row.number).max().unwrap_or(0) + 1,
+            number: next_number(&rows),
             stage: if plan.targets == Targets::List { Stage::Listing } else { Stage::Gathering(None) },
             plan,
             by: by.to_owned(),
@@ -74,6 +83,7 @@ impl Cluster {
             begun_at: WallTime::default(),
             ended_at: WallTime::default(),
             is_put_away: false,
+            is_restored: false,
         };
         writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))]).await?;
         drop(writing);
@@ -150,11 +160,15 @@ impl Cluster {
     /// Ends a change, and begins another one that sets back what is still as this one left it.
     ///
     /// # Errors
-    /// [`ChangeError::PutAway`], and as [`Self::begin_change`].
+    /// [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::begin_change`].
     pub async fn revert_change(&self, id: &ChangeId, by: &str) -> Result<(ChangeView, bool), ChangeError> {
         self.may_change_many()?;
         // Says that there is none.
-        let settle_ms = self.change(id).await?.plan.rule.settle_ms;
+        let reverted = self.change(id).await?.plan;
+        if reverted.method.is_some() {
+            return Err(ChangeError::Irreversible(id.clone()));
+        }
+        let settle_ms = reverted.rule.settle_ms;
         if self.change_row(id)?.is_none_or(|row| row.is_put_away) {
             return Err(ChangeError::PutAway(id.clone()));
         }
@@ -169,6 +183,8 @@ impl Cluster {
             targets: Targets::Revert(id.clone()),
             tags: None,
             desired: None,
+            method: None,
+            job: None,
             start_at: None,
             waves: Vec::new(),
             rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },
@@ -196,9 +212,6 @@ impl Cluster {
     }
 
     fn may_change_many(&self) -> Result<(), ChangeError> {
-        if self.has_further_cells() {
-            return Err(ChangeError::SeveralCells);
-        }
         let nodes = self.inner.node.registry.nodes()?;
         let old = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_READ);
         old.map_or(Ok(()), |(_, node)| Err(ChangeError::NodesTooOld(node.name.clone())))

@@ -1,7 +1,6 @@
 //! Views of changes for callers.
 
-use std::sync::Arc;
-
+use serde::{Deserialize, Serialize};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -20,7 +19,7 @@ pub struct ChangeView {
     pub by: String,
     /// How far it is.
     pub state: ChangeState,
-    /// Why it does not go on; `None`: it does, or is over.
+    /// Why it does not go on, or was ended by the node; `None`: it goes on, has completed, or somebody cancelled it.
     pub hold: Option<Hold>,
     /// Number of twins, as far as they were found.
     pub twins: u64,
@@ -115,18 +114,18 @@ pub struct ChangeCounts {
 }
 
 /// A twin whose device has not applied a change.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LateTwin {
     /// The twin.
     pub twin: TwinId,
     /// Site of the twin.
     pub site: SiteId,
-    /// Name of the gateway that serves the device; `None`: none does.
+    /// Name of the gateway that serves the device; `None`: none does, or the change calls a method.
     pub gateway: Option<String>,
-    /// `pending`, `delivered` or `rejected`.
-    pub state: &'static str,
+    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
+    pub state: String,
     /// Why it was refused; empty: it was not, or nobody said.
-    pub reason: Arc<str>,
+    pub reason: String,
 }
 
 /// Why something was not done with a change.
@@ -150,12 +149,14 @@ pub enum ChangeError {
     /// Only the counts of the change are left.
     #[error("change {0} ended so long ago that only its counts are left: it cannot be reverted")]
     PutAway(ChangeId),
+    /// The change calls a method.
+    #[error(
+        "change {0} calls a method, and what devices did cannot be set back: `cancel` keeps it from calling more of them"
+    )]
+    Irreversible(ChangeId),
     /// As many changes are under way as may be.
     #[error("{CHANGES_OPEN_MAX} changes have not ended, which is the limit: wait for one, or cancel it")]
     TooMany,
-    /// There are several cells.
-    #[error("there are several cells, which changes of many twins do not cover yet: use `twinctl apply`")]
-    SeveralCells,
     /// A node would not go on with it.
     #[error(
         "node {0} has a release that knows no changes of many twins, and would not go on with one: upgrade it first"
