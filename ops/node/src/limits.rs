@@ -165,6 +165,8 @@ pub const BATCH_ITEM_BYTES: usize = 512;
 pub const BATCH_CHUNKS_MAX: usize = 2;
 /// Results are sent once they have this many bytes, or when no more are ready.
 pub const BATCH_RESULT_BYTES: usize = 32 * 1024;
+/// Longest result that is taken from a cell for its part of a batch: several times the largest twin with every character escaped.
+pub const BATCH_PART_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Items that are given to the core together: a millisecond of a thread's work at most, and far cheaper than each by itself.
 pub const BATCH_CHUNK_ITEMS_MAX: usize = 64;
 /// Items of all batches together that may be under way in the core, at the least: ten milliseconds of two cores' work, gateways

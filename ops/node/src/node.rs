@@ -211,6 +211,7 @@ impl Node {
                 certificates: Arc::clone(&certificates),
                 observers,
                 batches,
+                split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
                 exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
                 backups: Arc::new(Backups {
                     source: backups,

@@ -128,6 +128,8 @@ pub(crate) struct Rest {
     pub(crate) observers: Arc<Semaphore>,
     /// Bounds the batches under way.
     pub(crate) batches: Arc<Semaphore>,
+    /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.
+    pub(crate) split_batches: Arc<Semaphore>,
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
     /// Bounds what all batches together have under way.

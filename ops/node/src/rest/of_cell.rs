@@ -81,8 +81,14 @@ pub(crate) fn on_cell(rest: &Data<Rest>, cell: Option<CellId>, request: &mut Ser
 /// Paths that answer for all cells, unless the query names one, or a site.
 const LISTS: [&str; 5] = ["/twins", "/query", "/exports", "/sites", "/sites:summary"];
 
+/// Paths that stream to or from all cells, unless the query names one.
+const STREAMS: [&str; 3] = ["/twins:batchUpdate", "/twins:batchGet", "/imports"];
+
 /// Is it for all cells together?
 fn is_for_all(rest: &Rest, place: &Place, request: &ServiceRequest) -> Result<bool, Problem> {
+    if STREAMS.contains(&place.path()) {
+        return Ok(rest.cluster.has_further_cells() && parameter(request, CELL)?.is_none());
+    }
     let is_list = LISTS.contains(&place.path()) && rest.cluster.has_further_cells();
     Ok(is_list && parameter(request, "site")?.is_none() && parameter(request, CELL)?.is_none())
 }

@@ -13,6 +13,7 @@ mod batch_clients;
 mod batch_get;
 mod batch_stream;
 mod cells;
+mod cells_batches;
 mod cells_moves;
 mod certificates;
 mod certified;

@@ -102,7 +102,7 @@ pub(crate) enum Command {
     Import {
         /// The file, or - for standard input.
         file: PathBuf,
-        /// Where there are several cells: the one that has the twins.
+        /// Send all items to this cell; without it each goes to the cell of its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },
@@ -117,7 +117,7 @@ pub(crate) enum Command {
         /// or that byte if it is no file of lines.
         #[arg(long, value_name = "NAME:PLACE")]
         run: Option<Run>,
-        /// Where there are several cells: the one that has the twins.
+        /// Send all items to this cell; without it each goes to the cell of its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
     },

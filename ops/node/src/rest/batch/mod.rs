@@ -6,6 +6,9 @@
 //! [`stall`] waits where the core is busy, [`window`] puts that back into order, [`result`] and the job write it, and [`tally`] says what
 //! the batch came to. [`take_over`] is for imports that bring credentials.
 //!
+//! With several cells the node that is asked reads the items ([`intake`]), sends them to the cells in [`rounds`], and passes their results on
+//! ([`part_results`]). Each cell carries out its part as above.
+//!
 //! **Invariant:** whatever a client sends or leaves unread, a batch holds at most its window: items that are not answered,
 //! finished results that are not sent, and a few chunks. While the window is full nothing is read, which the client notices by TCP.
 
@@ -13,12 +16,15 @@ mod answers;
 mod feed;
 mod get;
 mod import;
+mod intake;
 mod item;
 mod job;
 mod lines;
 mod open;
 mod pace;
+mod part_results;
 mod result;
+mod rounds;
 mod run;
 mod stall;
 mod take_over;

@@ -15,10 +15,12 @@ use super::super::once::keyless;
 use super::super::problem::Problem;
 use super::super::query::Query;
 use super::feed::feed;
+use super::intake::Intake;
 use super::job::Job;
+use super::rounds::Rounds;
 use super::run::Batch;
 use super::tally::Tally;
-use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCHES_MAX};
+use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
 use crate::metrics::ItemCounts;
 
 /// Begins a batch.
@@ -32,7 +34,8 @@ pub(super) fn open(
     Query::read(request, &[])?;
     keyless(request, "a batch (where items that change twins may have an idempotencyKey each)")?;
     check_content_type(request, Accepts::Ndjson)?;
-    let Ok(permit) = Arc::clone(&rest.batches).try_acquire_owned() else {
+    let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
+    let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail = format!("{BATCHES_MAX} batches are under way, which is the limit; try again later");
         let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
@@ -41,6 +44,17 @@ pub(super) fn open(
     let (to_client, results) = mpsc::channel(BATCH_CHUNKS_MAX);
     let (tally, ended) = Tally::new();
     audit_end(request, ended);
+    actix_web::rt::spawn(feed(payload, to_batch));
+    if rest.is_for_all_cells {
+        let (to_rounds, queue) = mpsc::channel(BATCH_WINDOW_ITEMS_MAX);
+        rest.runtime.spawn(Intake::new(job, to_rounds).run(chunks, rest.closing.clone()));
+        let rounds = Rounds::new(rest, request, (counts, tally), to_client);
+        actix_web::rt::spawn(async move {
+            rounds.run(queue).await;
+            drop(permit);
+        });
+        return Ok(streamed(results));
+    }
     let batch = Batch::new(job, rest, (counts, tally), chunks, to_client);
     // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
     let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.clone());
@@ -49,7 +63,6 @@ pub(super) fn open(
         batch.run().await;
         drop(permit);
     });
-    actix_web::rt::spawn(feed(payload, to_batch));
     Ok(streamed(results))
 }
 

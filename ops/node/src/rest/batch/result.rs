@@ -110,7 +110,8 @@ pub(super) fn write<J: Job>(job: &J, finished: &Finished<J::Outcome>, out: &mut 
     out.push(b'\n');
 }
 
-fn write_refused(line: u64, named: &Named, problem: &Problem, out: &mut Vec<u8>) {
+/// Appends the result of an item that was not carried out, without the line's end.
+pub(super) fn write_refused(line: u64, named: &Named, problem: &Problem, out: &mut Vec<u8>) {
     let refused = BatchRefused { id: named.as_str(), line, problem: problem.of_item() };
     if let Err(error) = serde_json::to_writer(out, &refused) {
         // Strings and numbers into memory: nothing is left to go wrong.

@@ -23,6 +23,7 @@ use super::super::forward::{another_leads, until_another_leads};
 use super::super::problem::Problem;
 use super::answers::{Answered, Answers, Chunk};
 use super::feed::Fed;
+use super::intake::{broken_body, late_line, stopping};
 use super::item;
 use super::job::{BadItem, Item, Job};
 use super::lines::{Line, Lines};
@@ -45,13 +46,34 @@ struct Ready {
 
 /// What the first line that is not blank says of the body.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+pub(super) enum Form {
     /// None came yet.
     Unknown,
     /// An item a line.
     Lines,
     /// One JSON text over many lines, of which none is an item.
     OneText,
+}
+
+impl Form {
+    /// Takes the body's next line, and gives its text or why it is refused. `None`: the line gets no result.
+    pub(super) fn item_of(&mut self, line: Line, line_bytes_max: usize) -> Option<Result<Bytes, Problem>> {
+        let (form, text) = match line {
+            _ if *self == Self::OneText => return None,
+            Line::TooLong(bytes) => {
+                let detail = format!("the line has {bytes} bytes, the limit is {line_bytes_max}");
+                let problem = Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
+                (Self::Lines, Err(problem.with_limit(line_bytes_max as u64)))
+            }
+            Line::Whole(text) if item::is_blank(&text) => return None,
+            Line::Whole(text) if *self == Self::Unknown && item::begins_a_text(&text) => {
+                (Self::OneText, Err(item::not_ndjson()))
+            }
+            Line::Whole(text) => (Self::Lines, Ok(text)),
+        };
+        *self = form;
+        Some(text)
+    }
 }
 
 /// One batch.
@@ -311,27 +333,11 @@ impl<J: Job> Batch<J> {
     }
 
     fn take_line(&mut self, number: u64, line: Line) {
-        if self.form == Form::OneText {
-            return;
-        }
-        let text = match line {
-            Line::Whole(text) => text,
-            Line::TooLong(bytes) => {
-                let detail = format!("the line has {bytes} bytes, the limit is {}", J::LINE_BYTES_MAX);
-                let problem = Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
-                let problem = problem.with_limit(J::LINE_BYTES_MAX as u64);
-                self.form = Form::Lines;
-                return self.window.push_refused(number, Named::Nobody, problem);
-            }
+        let text = match self.form.item_of(line, J::LINE_BYTES_MAX) {
+            None => return,
+            Some(Err(problem)) => return self.window.push_refused(number, Named::Nobody, problem),
+            Some(Ok(text)) => text,
         };
-        if item::is_blank(&text) {
-            return;
-        }
-        if self.form == Form::Unknown && item::begins_a_text(&text) {
-            self.form = Form::OneText;
-            return self.window.push_refused(number, Named::Nobody, item::not_ndjson());
-        }
-        self.form = Form::Lines;
         match self.job.read(&text) {
             Ok(None) => {}
             Ok(Some(mut read)) => {
@@ -409,21 +415,12 @@ impl<J: Job> Batch<J> {
             // There is room for results, or nobody to read them: either is found out by trying.
             () = async { drop(self.results.reserve().await) }, if unread_at.is_some() => {}
             () = sleep_until(unread_at.unwrap_or(now)), if unread_at.is_some() => return false,
-            () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => {
-                let detail = format!("the rest of the line did not arrive within {} s", BATCH_IDLE_TIMEOUT.as_secs());
-                self.close(Some(Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)));
-            }
+            () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => self.close(Some(late_line())),
             () = sleep_until(retry_at.unwrap_or(now)), if retry_at.is_some() => {}
             _ = timeout_at(hold_until.unwrap_or(now), lead_settled(&self.cluster)), if hold_until.is_some() => {
                 self.hold_until = None;
             }
-            () = self.closing.cancelled(), if self.is_open => {
-                let problem = Refusal::Unavailable {
-                    message: "the node is stopping".to_owned(),
-                    retry_after_ms: BATCH_PATIENCE.as_millis() as u64,
-                };
-                self.close(Some(problem.into()));
-            }
+            () = self.closing.cancelled(), if self.is_open => self.close(Some(stopping())),
         }
         true
     }
@@ -433,12 +430,7 @@ impl<J: Job> Batch<J> {
         match fed {
             Some(Fed::Chunk(chunk)) => self.lines.push(chunk),
             Some(Fed::End) => self.close(None),
-            Some(Fed::Broken(why)) => {
-                self.close(Some(Problem::bad_request(
-                    "broken-body",
-                    format!("the body broke off in this line: {why}"),
-                )));
-            }
+            Some(Fed::Broken(why)) => self.close(Some(broken_body(&why))),
             None => self.close(Some(Problem::bad_request("broken-body", "the body broke off in this line"))),
         }
     }

@@ -23,14 +23,14 @@ use crate::limits::{
     CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
 };
 
-/// A request that changes nothing, for one cell on behalf of a client.
+/// A request for one cell on behalf of a client.
 #[derive(Clone)]
 pub(crate) struct AskedOfCell {
     /// Path and query.
     pub(crate) target: String,
     /// `None`: it is a GET.
     pub(crate) body: Option<Bytes>,
-    /// Headers besides those that every such request has.
+    /// Headers besides those that every such request has. A body is JSON unless they say otherwise.
     pub(crate) headers: Vec<(&'static str, String)>,
     /// By this node's own copy, where it has one.
     pub(crate) is_stale: bool,
@@ -60,6 +60,22 @@ impl CellAnswer {
     }
 }
 
+/// Why a cell gave no answer with status 200.
+pub(crate) enum CellFailure {
+    /// No node that leads the cell took the request.
+    Unreached(String),
+    /// The cell may have got the request.
+    Lost(String),
+    /// The cell's refusal, which holds for the client's request as well.
+    Refused(Problem),
+}
+
+impl From<String> for CellFailure {
+    fn from(why: String) -> Self {
+        Self::Unreached(why)
+    }
+}
+
 /// A refusal of another node.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -83,7 +99,7 @@ const PASSED_ON: [&str; 9] = [
     "unauthorized",
 ];
 
-/// Asks a cell, and again for some seconds while none leads it or the answer gets lost.
+/// Asks a cell for what changes nothing, and again for some seconds while none leads it or the answer gets lost.
 ///
 /// # Errors
 /// 503 `unavailable`, with the name of the cell; or what the cell refuses.
@@ -95,18 +111,10 @@ pub(crate) async fn ask_cell(
 ) -> Result<CellAnswer, Problem> {
     let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
     loop {
-        let why = match exchange(rest, request, cell, asked).await {
-            Ok(Ok(answer)) => return Ok(answer),
-            Ok(Err((status, refused))) => match PASSED_ON.into_iter().find(|code| *code == refused.code) {
-                Some(code) => {
-                    let problem = Problem::new(status, code, refused.detail);
-                    let problem = refused.limit.into_iter().fold(problem, Problem::with_limit);
-                    let after = refused.retry_after_ms.map(std::time::Duration::from_millis);
-                    return Err(after.into_iter().fold(problem, Problem::retry_after));
-                }
-                None => refused.detail,
-            },
-            Err(error) => error,
+        let why = match ask_cell_once(rest, request, cell, asked).await {
+            Ok(answer) => return Ok(answer),
+            Err(CellFailure::Refused(problem)) => return Err(problem),
+            Err(CellFailure::Unreached(why) | CellFailure::Lost(why)) => why,
         };
         if Instant::now() >= give_up_at || rest.closing.is_cancelled() {
             return Err(unavailable(rest, cell, &why));
@@ -122,28 +130,30 @@ pub(crate) fn unavailable(rest: &Rest, cell: CellId, why: &str) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
-async fn exchange(
+/// Sends a request to the node that leads a cell, once.
+pub(crate) async fn ask_cell_once(
     rest: &Rest,
     request: &HttpRequest,
     cell: CellId,
     asked: &AskedOfCell,
-) -> Result<Result<CellAnswer, (StatusCode, Refused)>, String> {
+) -> Result<CellAnswer, CellFailure> {
     let client = request.peer_addr();
     let is_here = || asked.is_stale && rest.cluster.has_part_in(cell);
     let role = rest.cluster.role_in(cell);
     let (mut sender, connection) = if role.is_active() || is_here() {
-        let own = rest.own.get().ok_or("this node is starting")?;
+        let own = rest.own.get().ok_or_else(|| "this node is starting".to_owned())?;
         let (near, far) = duplex(CELL_STREAM_BYTES);
         own.serve(Box::new(far), client).await.map_err(|error| error.to_string())?;
         over(Box::new(near)).await?
     } else if let Role::Standby { active: Some(leader) } = role {
         connect(rest, &leader, client, asked.is_download).await?
     } else {
-        return Err("no node is known to lead it".to_owned());
+        return Err("no node is known to lead it".to_owned().into());
     };
     let token = request.headers().get(AUTHORIZATION).map(HeaderValue::as_bytes).unwrap_or_default();
     let mut sent = match &asked.body {
         None => Request::get(&asked.target),
+        Some(_) if asked.headers.iter().any(|(name, _)| *name == "content-type") => Request::post(&asked.target),
         Some(_) => Request::post(&asked.target).header(header::CONTENT_TYPE, JSON),
     };
     sent = sent.header(header::HOST, "node").header(header::AUTHORIZATION, token).header(CELL_HEADER, cell.get());
@@ -159,17 +169,26 @@ async fn exchange(
         }
     };
     let sent = sent.body(body).map_err(|error| error.to_string())?;
-    let answer = sender.send_request(sent).await.map_err(|error| error.to_string())?;
+    let answer = sender.send_request(sent).await.map_err(|error| match error {
+        error if error.is_canceled() => CellFailure::Unreached(error.to_string()),
+        error => CellFailure::Lost(error.to_string()),
+    })?;
     let text = |name: &str| answer.headers().get(name).and_then(|value| value.to_str().ok());
     let staleness_ms = text("twinmesh-staleness-ms").and_then(|age| age.parse().ok());
     let content_type = text("content-type").unwrap_or_default().to_owned();
     let status = StatusCode::from_u16(answer.status().as_u16()).map_err(|error| error.to_string())?;
     let answer = CellAnswer { staleness_ms, content_type, body: AnswerBody::new(answer.into_body(), connection, None) };
     if status == StatusCode::OK {
-        return Ok(Ok(answer));
+        return Ok(answer);
     }
     let refused = serde_json::from_slice(&answer.bytes().await?);
-    Ok(Err((status, refused.map_err(|_| format!("it answered {status}"))?)))
+    let refused: Refused = refused.map_err(|_| format!("it answered {status}"))?;
+    let Some(code) = PASSED_ON.into_iter().find(|code| *code == refused.code) else {
+        return Err(refused.detail.into());
+    };
+    let problem = refused.limit.into_iter().fold(Problem::new(status, code, refused.detail), Problem::with_limit);
+    let after = refused.retry_after_ms.map(std::time::Duration::from_millis);
+    Err(CellFailure::Refused(after.into_iter().fold(problem, Problem::retry_after)))
 }
 
 /// The form in which another node wants this one's part of an answer; `None`: a client wants an answer.

@@ -20,7 +20,7 @@ mod serve;
 mod tests;
 
 pub(crate) use ask::{ask, look};
-pub(crate) use cell::{AskedOfCell, CellAnswer, ask_cell, unavailable, wanted_part};
+pub(crate) use cell::{AskedOfCell, CellAnswer, CellFailure, ask_cell, ask_cell_once, unavailable, wanted_part};
 pub(crate) use heads::{CELL_HEADER, PART_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};
 pub(crate) use nodes::{Active, Alone, OfAllCells, OfCell, OfCluster, OtherNodes};

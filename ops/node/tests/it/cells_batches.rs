@@ -1,0 +1,94 @@
+//! Imports and batches over several cells, at any node: the same results as of one cell.
+
+use serde_json::{Value, json};
+
+use crate::cells::{answered, leader, put, three};
+use crate::http::Client;
+use crate::looks::until;
+
+fn send(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
+    let (ndjson, body) = ([("Content-Type", "application/x-ndjson")], lines.join("\n"));
+    let answer = until(|| client.send("POST", path, &ndjson, Some(body.as_bytes())), |answer| answer.status == 200);
+    String::from_utf8(answer.body).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+fn is_for_now(result: &Value) -> bool {
+    matches!(result["status"].as_u64(), Some(429 | 503)) && result["retryAfterMs"].is_u64()
+}
+
+/// Sends the whole batch until no item is refused for the moment.
+fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
+    until(|| send(client, path, lines), |results| !results.iter().any(is_for_now))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn items_go_to_their_cells_and_are_answered_in_their_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut nodes, clients) = three(folder.path()).await;
+    let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
+    answered(|| clients[0].post("cells", berlin.clone()), &[201, 400]);
+    let sites = ["first", "berlin"];
+    for site in sites {
+        put(&clients[0], &format!("sites/{site}"), &json!({"place": {"cell": site}}));
+    }
+
+    let twin = |n: usize| json!({"id": format!("t{n}"), "site": sites[n % 2], "tags": {"line": n}}).to_string();
+    let mut lines: Vec<String> = (0..200).map(twin).collect();
+    lines.extend(
+        [
+            "",
+            "nonsense",
+            r#"{"id":"t1","site":"first"}"#,
+            r#"{"id":"t1","desired":{"price":1}}"#,
+            r#"{"id":"lost","site":"nowhere"}"#,
+            r#"{"deviceId":"t2","modelId":"m"}"#,
+            r#"{"deviceId":"t3","modelId":"m"}"#,
+            r#"{"end":true}"#,
+        ]
+        .map(str::to_owned),
+    );
+    let results = settled(&clients[2], "imports", &lines);
+    for (n, result) in results[..200].iter().enumerate() {
+        assert!(result["id"] == format!("t{n}") && result["status"].as_u64() < Some(300), "{n}: {result}");
+    }
+    let said = |result: &Value| json!([result["id"], result["line"], result["code"], result["ignored"]]);
+    let expected = [
+        json!([null, 202, "malformed-json", null]),
+        json!(["t1", 203, "other-site", null]),
+        json!(["t1", null, null, null]),
+        json!(["lost", 205, "site-not-found", null]),
+        json!(["t2", null, null, ["modelId"]]),
+        json!(["t3", null, null, null]),
+    ];
+    assert_eq!(results[200..].iter().map(said).collect::<Vec<_>>(), expected);
+    let of_berlin = answered(|| clients[0].get("twins?cell=berlin&limit=1000"), &[200]);
+    assert_eq!(of_berlin["twins"].as_array().unwrap().len(), 100);
+
+    // Items of a twin take effect in their order, and one with a key once.
+    let step = |n: usize| json!({"id": format!("t{}", n % 4), "desired": {"step": n}}).to_string();
+    let mut lines: Vec<String> = (0..100).map(step).collect();
+    lines.push(json!({"id": "t5", "desired": {"step": 1}, "idempotencyKey": "k"}).to_string());
+    let once = settled(&clients[0], "twins:batchUpdate", &lines).pop().unwrap();
+    let again = settled(&clients[1], "twins:batchUpdate", &lines).pop().unwrap();
+    assert_eq!((&again["replayed"], &again["version"]), (&json!(true), &once["version"]), "{again}");
+    let ids = ["t3", "none", "t0", "t1", "t2"].map(|id| json!({ "id": id }).to_string());
+    for client in &clients {
+        let read = |result: &Value| json!([result["line"], result["twin"]["properties"]["desired"]["step"]]);
+        let steps: Value = settled(client, "twins:batchGet", &ids).iter().map(read).collect();
+        assert_eq!(steps, json!([[null, 99], [2, null], [null, 96], [null, 97], [null, 98]]));
+    }
+    let array = send(&clients[0], "imports", &["[".to_owned(), twin(0), "]".to_owned()]);
+    assert_eq!(array.iter().map(|result| &result["code"]).collect::<Vec<_>>(), ["not-ndjson"]);
+
+    // Cells without a majority refuse their items for the moment, and the others are still answered.
+    let leaders = sites.map(|cell| leader(&clients[0], cell));
+    let stays = ["n1", "n2", "n3"].iter().position(|name| leaders.iter().all(|leader| leader != name)).unwrap();
+    let last = nodes.remove(stays);
+    for node in nodes {
+        node.shutdown().await;
+    }
+    let results = send(&clients[stays], "twins:batchGet", &[ids[0].clone(), "{}".to_owned(), ids[2].clone()]);
+    assert_eq!(results.iter().map(is_for_now).collect::<Vec<_>>(), [true, false, true], "{results:?}");
+    assert_eq!((&results[2]["id"], &results[2]["line"]), (&json!("t0"), &json!(3)));
+    last.shutdown().await;
+}
