@@ -43,7 +43,7 @@ pub use changes::{ChangePlan, Hold, Rule, Share, Tally, Targets, Wave};
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};
-pub use events::{event_ring, event_stream, followers, observers, replay, security};
+pub use events::{arrival, event_ring, event_stream, followers, observers, replay, security};
 pub use gateways::{GatewayStatus, GatewaysSummary, KeyedAnswer, MethodAnswer, NewKey, RSSI_STEPS_DBM};
 pub use membership::{DiskView, GroupView, NodeView};
 pub use service::{

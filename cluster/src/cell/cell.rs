@@ -341,7 +341,7 @@ impl Cell {
 
 impl Cell {
     /// The group's life, as applied here; 1 before its first row.
-    fn lineage(&self) -> Result<u64, Refusal> {
+    pub(super) fn lineage(&self) -> Result<u64, Refusal> {
         let row = self.reader.get(Family::Cell, &cell_family::key(self.reader.cell()));
         let row = row.map_err(|error| unreadable("the cell's row", error))?;
         let row: Option<CellRow> =
@@ -406,6 +406,7 @@ impl Host for Cell {
         // In this order: an observation that began under the epoch before ends behind the beginning of this one.
         let before = self.kept_events.begin(&lead, &self.reader);
         self.observers.begin(before);
+        self.observe_if_new(&lead);
         let (kept, observers) = (self.kept_events.clone(), self.observers.clone());
         self.runtime.spawn(kept.keep_bounded(self.reader.clone(), lead.clone(), observers));
         self.term.store(lead.term, Ordering::Relaxed);

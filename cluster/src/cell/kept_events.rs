@@ -229,6 +229,14 @@ impl KeptEvents {
         lead.epoch
     }
 
+    /// Keeps all events of a cell that has had none yet, so that none are said to be gone.
+    pub(super) fn keep_from_beginning(&self, lead: &Lead) {
+        let mut numbers = self.numbers.write();
+        (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
+        let row = numbers.row(lead);
+        numbers.mark = lead.commit(vec![row], Vec::new(), Done::call(|_| ()));
+    }
+
     /// Deletes the oldest events whenever there are too many bytes. Returns when the epoch is over, or rows cannot be read.
     pub(super) async fn keep_bounded(self: Arc<Self>, reader: GroupReader, lead: Lead, observers: Arc<Observers>) {
         // Up to where they are deleted, or on their way.

@@ -1,6 +1,7 @@
 //! The cell on this node: the group that stores the twins of some sites, what it admits, and the floors under their versions.
 
 mod admission;
+mod among_cells;
 mod cell;
 mod committed_read;
 mod kept_events;

@@ -31,7 +31,7 @@ pub(crate) enum MoveAsked {
 
 impl Directory {
     /// The registry, as this node has it.
-    pub(super) fn registry(&self) -> &Self {
+    pub(crate) fn registry(&self) -> &Self {
         self.registry.as_deref().unwrap_or(self)
     }
 

@@ -15,6 +15,7 @@ use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_transports::link::Way;
 
+use super::arrival::Arrival;
 use crate::limits::{EVENT_RING_BYTES_MAX, EVENT_RING_EVENTS_MAX};
 
 /// Which event of which start of a node: `5f3a...-1207-90c4...-3-88` as text.
@@ -35,6 +36,11 @@ pub struct KeptUpTo {
     pub life: u64,
     /// The event.
     pub no: EventNo,
+}
+
+impl EventId {
+    /// Stands before the first event of a cell, for an observer of all cells that began before the cell was made.
+    pub const BEGINNING: Self = Self { start: 0, number: 0, kept: None };
 }
 
 impl fmt::Display for EventId {
@@ -116,6 +122,19 @@ pub enum Event {
     Twin(Outbound),
     /// What happened to a gateway's session on this node.
     Gateway(GatewayChange),
+    /// A site came from another cell. For nodes that merge the events of cells, and not for clients.
+    Arrival(Arrival),
+}
+
+impl Event {
+    /// Number among the kept events; `None`: no row keeps it.
+    pub fn kept_no(&self) -> Option<EventNo> {
+        match self {
+            Self::Twin(event) => event.no,
+            Self::Gateway(_) => None,
+            Self::Arrival(arrival) => Some(arrival.no),
+        }
+    }
 }
 
 /// An event under its id.
@@ -185,8 +204,8 @@ impl EventRing {
     /// Keeps one more, in place of as many of the oldest as it needs.
     pub(crate) fn push(&mut self, event: Event) -> Arc<Observed> {
         self.last += 1;
-        if let Event::Twin(Outbound { no: Some(no), .. }) = &event {
-            self.pass(*no);
+        if let Some(no) = event.kept_no() {
+            self.pass(no);
         }
         let bytes = weight_bytes(&event);
         let observed = Arc::new(Observed { id: self.newest(), event });

@@ -2,6 +2,7 @@
 //! happened, and followers and watchers of single twins.
 //! Security events reach the node.
 
+pub mod arrival;
 pub mod event_ring;
 pub mod event_stream;
 pub mod followers;

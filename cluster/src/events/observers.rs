@@ -21,6 +21,7 @@ use twin_core::ids::{GatewayId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::op::Op;
 
+use super::arrival::Arrival;
 use super::event_ring::{Event, EventId, EventRing, GatewayChange, KeptUpTo, Observed, Reset};
 use super::event_stream::EventStream;
 use super::followers::Followers;
@@ -60,6 +61,8 @@ struct Kept {
     ring: EventRing,
     /// Since when no event found an observer.
     alone_since: Option<Duration>,
+    /// What [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
+    beginning: Option<EventId>,
 }
 
 /// What an observer hears.
@@ -85,6 +88,7 @@ impl Observers {
                 events: broadcast::Sender::new(OBSERVER_BACKLOG_MAX),
                 ring: EventRing::new(start),
                 alone_since: None,
+                beginning: None,
             }),
             followers: Arc::default(),
             watchers: Arc::default(),
@@ -132,7 +136,10 @@ impl Observers {
         let newest = kept.ring.newest().kept.unwrap_or_default().no;
         // An event that was not committed is of a disk that was set back since: what followed it there says nothing of what follows here.
         let is_of_here = |heard: &KeptUpTo| heard.life == life && heard.no <= newest;
-        let heard = after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here);
+        let (after, heard) = match after {
+            Some(Ok(EventId::BEGINNING)) => (Some(kept.beginning.ok_or(Reset::Restarted)), Some(KeptUpTo::default())),
+            _ => (after, after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here)),
+        };
         let events = EventStream::new(kept.events.subscribe());
         kept.alone_since = None;
         kept.ring.live(life);
@@ -146,6 +153,17 @@ impl Observers {
             Some(Err(reset)) => (VecDeque::new(), Some(reset)),
         };
         Observation { reset, heard: heard.map(|kept| kept.no), begun_at: kept.ring.newest(), missed, events }
+    }
+
+    /// Keeps the events of a new cell in the ring, as if an observer had left before the first one.
+    pub(crate) fn observe_from_beginning(&self, life: u64) {
+        let begun_at = self.observe(None, life).begun_at;
+        self.kept.lock().beginning = Some(begun_at);
+    }
+
+    /// Id of the newest event.
+    pub(crate) fn newest(&self) -> EventId {
+        self.kept.lock().ring.newest()
     }
 
     /// Another node may have led meanwhile, and what it committed is not known here: open observations end, and an observer that resumes
@@ -200,11 +218,16 @@ impl Observers {
         }
     }
 
+    /// Sends observers the committed mark of a site's arrival.
+    pub(crate) fn site_arrived(&self, arrival: Arrival) {
+        self.spread(Event::Arrival(arrival));
+    }
+
     fn spread(&self, event: Event) {
         let mut kept = self.kept.lock();
         // It changes under the lock alone.
         if !self.watched.load(Ordering::Relaxed) {
-            if let Event::Twin(Outbound { no: Some(no), .. }) = event {
+            if let Some(no) = event.kept_no() {
                 kept.ring.pass(no);
             }
             return;

@@ -20,6 +20,7 @@ use twin_storage::GroupReader;
 use twin_storage::families::Family;
 use twin_storage::families::cluster::{self, EventKind};
 
+use super::arrival::Arrival;
 use super::observers::Observers;
 use crate::limits::{REPLAY_PAGE_BYTES, REPLAY_PAGE_EVENTS};
 use crate::refusals::unreadable;
@@ -177,6 +178,8 @@ pub struct Replay {
 pub struct ReplayPage {
     /// In the order of their commits.
     pub events: Vec<Outbound>,
+    /// The mark behind the events, at which the page ends.
+    pub arrival: Option<Arrival>,
     /// Others are gone that would have been here, before these, or on a later page. At most one page of a replay says so.
     pub lacks_some: bool,
     /// There may be more behind them. Otherwise that was all that was committed when the page was asked for.
@@ -233,12 +236,15 @@ fn read_page(
     rows.sort_unstable_by_key(|(no, _)| *no);
     // Looked at behind the page: what was deleted before the page was read is known here.
     let lacks_some = KeptRow::read(reader)?.gone() > after;
-    let mut page = ReplayPage { events: Vec::new(), lacks_some, more: up_to < newest };
+    let mut page = ReplayPage { events: Vec::new(), arrival: None, lacks_some, more: up_to < newest };
     for (no, row) in rows {
         // Payloads are parsed of what is wanted only.
         let is_wanted = decode::<KeptEventOf>("kept event", &row).map(|of| wants(&of.twin, &of.site));
         if matches!(is_wanted, Ok(false)) {
             continue;
+        }
+        if let Some(arrival) = is_wanted.is_err().then(|| Arrival::read(no, &row)).flatten() {
+            return Ok((ReplayPage { arrival: Some(arrival), more: true, ..page }, no));
         }
         match read_event(no, &row) {
             Ok(event) => page.events.push(event),

@@ -22,9 +22,7 @@ impl Cluster {
 
     /// Watches all committed events: from now on, or from the event with an id on. The first observer waits for a commit.
     pub async fn observe(&self, after: Option<Result<EventId, Reset>>) -> Observation {
-        let life = self.inner.node.registry.cluster().map(|cluster| cluster.life).unwrap_or_default();
-        let life = life.iter().take(8).fold(0, |half, byte| half << 8 | u64::from(*byte));
-        self.inner.cell.observe(after, life).await
+        self.inner.cell.observe(after, self.inner.cell.life_of_events()).await
     }
 
     /// Events and alarms of devices that were committed after one, for an observer that has missed them; `None`: it is not known which it has.

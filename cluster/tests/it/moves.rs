@@ -192,9 +192,10 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert!(other.site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 
-    let heard = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await;
-    // An error: the lead has moved.
-    assert!(heard.as_ref().is_err() || heard.as_ref().is_ok_and(Result::is_err), "the twins live on: {heard:?}");
+    // Nothing but the mark of the site's return, unless the lead has moved.
+    while let Ok(Ok(heard)) = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await {
+        assert!(matches!(heard.event, twin_cluster::event_ring::Event::Arrival(_)), "the twins live on: {heard:?}");
+    }
     cells.set(&site, "gone", 1).await;
     let version = cells.version(&site, "gone").await;
     assert!(version > version_before, "{version} follows {version_before}");

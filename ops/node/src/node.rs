@@ -210,6 +210,7 @@ impl Node {
                 watch: watch.clone(),
                 certificates: Arc::clone(&certificates),
                 observers,
+                observers_of_all_cells: Arc::new(Semaphore::new(OBSERVERS_MAX)),
                 batches,
                 split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
                 exports: Arc::new(Semaphore::new(EXPORTS_MAX)),

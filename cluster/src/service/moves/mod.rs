@@ -89,6 +89,8 @@ record! {
         pub next: Option<Place>,
         /// Home slots of the old cell, by number. With the first part only.
         pub slots: Vec<(u16, HomeSlotRow)> = Vec::new(),
+        /// The old cell, and the id of its newest event behind the seal. With the first part only.
+        pub events_end: Option<(CellId, String)> = None,
     }
 }
 

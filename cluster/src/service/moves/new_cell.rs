@@ -17,6 +17,7 @@ use super::{Part, Place, Task, TaskDone, outdated};
 use crate::cell::HomeSlotRow;
 use crate::directory::Directory;
 use crate::directory::moves::{Mark, MarkRow};
+use crate::events::EventId;
 use crate::limits::{MOVE_COPY_TURN, MOVE_PART_ROWS, MOVE_RETRY_PAUSE, MOVE_SPREAD_PATIENCE};
 use crate::membership::overview::answers;
 use crate::refusals::unreadable;
@@ -104,6 +105,15 @@ impl Cluster {
         Ok(Some((u64::MAX - at, decode("part of a site", &value).map_err(|error| broken(&error))?)))
     }
 
+    /// The cell from which a site was copied, and the id at which the site's events end there.
+    fn events_end(&self, site: &SiteId) -> Result<Option<(CellId, EventId)>, Refusal> {
+        let broken = |error: &dyn std::fmt::Display| unreadable("a copy of a site", error);
+        let first = self.inner.cell.reader().get(Family::Cluster, &cluster_family::site_part(site, u64::MAX - 1));
+        let Some(first) = first.map_err(|error| broken(&error))? else { return Ok(None) };
+        let first: Part = decode("part of a site", &first).map_err(|error| broken(&error))?;
+        Ok(first.events_end.and_then(|(cell, id)| Some((cell, id.parse().ok()?))))
+    }
+
     async fn drop_parts(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
         while let Some((last, _)) = self.latest_part(site)? {
             let all: Vec<u64> = (1..=last).collect();
@@ -130,6 +140,10 @@ impl Cluster {
         let Some(mark) = MarkRow::open(directory.mark(site)?, number).map_err(outdated(site))? else {
             return Ok(());
         };
+        // Before any twin is in its place, so that the mark precedes all of the site's events.
+        if let Some(events_end) = self.events_end(site)? {
+            self.inner.cell.mark_arrival(&lead, site, events_end).await?;
+        }
         while let Some((count, part)) = self.latest_part(site)? {
             let gone = RowChange::delete(Family::Cluster, cluster_family::site_part(site, u64::MAX - count));
             if count == 1 {

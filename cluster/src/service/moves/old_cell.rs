@@ -97,8 +97,9 @@ impl Cluster {
             None => self.inner.cell.home_slots().into_iter().map(|(slot, row)| (slot.get(), row)).collect(),
             Some(_) => Vec::new(),
         };
+        let events_end = after.is_none().then(|| (self.inner.id, self.inner.cell.newest_event().to_string()));
         let (reader, site) = (self.inner.cell.reader().clone(), site.clone());
-        let read = move || Ok(Part { slots, ..read_part(&reader, &site, after)? });
+        let read = move || Ok(Part { slots, events_end, ..read_part(&reader, &site, after)? });
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
@@ -190,7 +191,7 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
         let key = site_family::key(site);
         let row = reader.get(Family::Site, &key).map_err(broken)?;
         let rows = row.map(|row| RowChange::put(Family::Site, key, row)).into_iter().collect();
-        return Ok(Part { rows, next: Some((Kind::Gateways, Bytes::new())), slots: Vec::new() });
+        return Ok(Part { rows, next: Some((Kind::Gateways, Bytes::new())), slots: Vec::new(), events_end: None });
     };
     let mut rows: Vec<RowChange> = Vec::new();
     let mut bytes = 0;
@@ -217,7 +218,7 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
             }
             bytes += rows[before..].iter().map(RowChange::size_bytes).sum::<u64>() as usize;
             if bytes >= MOVE_PART_BYTES || rows.len() + KEYS_OF_TWIN > MOVE_PART_ROWS {
-                return Ok(Part { rows, next: Some((kind, key)), slots: Vec::new() });
+                return Ok(Part { rows, next: Some((kind, key)), slots: Vec::new(), events_end: None });
             }
             after = Some(key);
         }
@@ -227,7 +228,7 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
         (kind, after) = match kind {
             Kind::Gateways => (Kind::Devices, None),
             Kind::Devices => (Kind::Twins, None),
-            Kind::Twins => return Ok(Part { rows, next: None, slots: Vec::new() }),
+            Kind::Twins => return Ok(Part { rows, next: None, slots: Vec::new(), events_end: None }),
         };
     }
 }

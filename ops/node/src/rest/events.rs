@@ -8,7 +8,8 @@ use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
 use serde::Serialize;
 use serde_json::value::RawValue;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use twin_cluster::FIRST_CELL;
 use twin_cluster::event_ring::{Event, EventId, GatewayChange, Observed, Reset};
 use twin_core::command::Command;
 use twin_core::event::{Outbound, OutboundKind};
@@ -19,8 +20,10 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::Rest;
+use super::all_cells::{self, EVENTS, EXISTENCE};
 use super::events_filter::Filter;
 use super::events_stream::stream;
+use super::forward::wanted_part;
 use super::ops_json::{OpBody, bodies};
 use super::problem::Problem;
 use super::query::Query;
@@ -28,6 +31,9 @@ use super::segments::twin_id;
 use super::site_bodies::link;
 use super::twins::document_of;
 use crate::limits::{EVENTS_GONE_AFTER, OBSERVERS_MAX};
+
+/// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
+pub(super) const ARRIVAL: &str = "event: arrival\ndata: ";
 
 /// One event of a stream, as server-sent events are read.
 #[derive(ToSchema)]
@@ -143,7 +149,8 @@ struct What<'a> {
                    everything after it, if it comes within half a minute and the same node is active. Otherwise it gets a reset, and \
                    behind it each `event` and `alarm` that it missed: all of them where `eventsFollow` is true, and those that are \
                    still kept where it is false. One may come twice. With `path` \
-                   only created, deleted and what concerns that place is told, each event whole.",
+                   only created, deleted and what concerns that place is told, each event whole. With several cells the stream has the events \
+                   of all: in order for each cell and for each site, under ids that name a position in each cell.",
     params(
         ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
         ("prefix" = Option<String>, Query, description = "Only twins whose id begins so", max_length = 128),
@@ -158,12 +165,16 @@ struct What<'a> {
 )]
 pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     let filter = Filter::of_those(&Query::read(&request, &["site", "prefix", "path", "where"])?, &rest.cluster)?;
-    if let Some(site) = &filter.site {
+    if rest.is_for_all_cells {
+        let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
+        return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
+    }
+    if let Some(site) = filter.site.as_ref().filter(|_| !is_part(&request)) {
         rest.cluster.site(site).await?;
     }
     let Some(place) = take_place(&request, &rest)? else { return Ok(head().finish()) };
     let observation = rest.cluster.observe(last_event(&request)).await;
-    Ok(stream(&rest, place, observation, filter))
+    Ok(stream(&rest, &request, place, observation, filter))
 }
 
 #[utoipa::path(
@@ -182,14 +193,24 @@ pub(crate) async fn of_twin(request: HttpRequest, rest: Data<Rest>) -> Result<Ht
     let query = Query::read(&request, &["path"])?;
     let twin = twin_id(&request)?;
     let filter = Filter::of_twin(Some(twin.clone()), &query)?;
+    if rest.is_for_all_cells {
+        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
+    }
     let Some(place) = take_place(&request, &rest)? else {
         document_of(&rest, &twin, Command::Read, 0).await?;
         return Ok(head().finish());
     };
     // Observing begins before the twin is looked for: whatever is committed after that look is seen.
     let observation = rest.cluster.observe(last_event(&request)).await;
-    document_of(&rest, &twin, Command::Read, 0).await?;
-    Ok(stream(&rest, place, observation, filter))
+    if !is_part(&request) {
+        document_of(&rest, &twin, Command::Read, 0).await?;
+    }
+    Ok(stream(&rest, &request, place, observation, filter))
+}
+
+/// Does a node ask that merges the events of all cells?
+pub(super) fn is_part(request: &HttpRequest) -> bool {
+    wanted_part(request) == Some(EVENTS)
 }
 
 pub(super) fn head() -> HttpResponseBuilder {
@@ -204,16 +225,24 @@ pub(super) fn head() -> HttpResponseBuilder {
 
 /// A place among the observers. `None`: who asks for the head observes nothing.
 fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-    if request.method() == Method::HEAD {
+    if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
     }
-    let Ok(permit) = Arc::clone(&rest.observers).try_acquire_owned() else {
+    place_among(&rest.observers).map(Some)
+}
+
+/// Takes one of these places of observers.
+///
+/// # Errors
+/// 429: none is free.
+pub(super) fn place_among(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Problem> {
+    let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
             format!("{OBSERVERS_MAX} observers are connected, which is the limit; close one, or try again later");
         let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(OBSERVERS_MAX as u64);
         return Err(problem.retry_after(EVENTS_GONE_AFTER));
     };
-    Ok(Some(permit))
+    Ok(permit)
 }
 
 /// Where the observer was cut off. An id that is none leads to a reset rather than a refusal: browsers send back whatever they got
@@ -227,6 +256,10 @@ pub(super) fn write_event(chunk: &mut String, Observed { id, event }: &Observed)
     let (kind, data) = match event {
         Event::Twin(event) => twin_data(event),
         Event::Gateway(change) => ("gateway", gateway_data(change)),
+        Event::Arrival(arrival) => {
+            let _ = write!(chunk, "id: {id}\n{ARRIVAL}{} {}\n\n", arrival.from.get(), arrival.after);
+            return;
+        }
     };
     // Compact JSON has no line breaks, which would end the data.
     match data {

@@ -99,6 +99,7 @@ impl Filter {
                     && self.place.is_none()
                     && self.condition.is_none()
             }
+            Event::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
         }
     }
 

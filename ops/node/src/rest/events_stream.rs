@@ -9,8 +9,8 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use actix_web::HttpResponse;
 use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
 use futures_util::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
@@ -24,13 +24,15 @@ use twin_cluster::replay::{Replay, ReplayPage, Wants};
 use twin_core::event::EventNo;
 
 use super::Rest;
-use super::events::{head, write_event};
+use super::events::{head, is_part, write_event};
 use super::events_filter::Filter;
+use super::forward::another_leads;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
 
 /// The answer to an observer.
 pub(super) fn stream(
     rest: &Rest,
+    request: &HttpRequest,
     place: OwnedSemaphorePermit,
     observation: Observation,
     filter: Filter,
@@ -60,6 +62,8 @@ pub(super) fn stream(
         at,
         filter,
         silence,
+        is_part: is_part(request),
+        is_of_only_cell: rest.cell.is_none(),
         cluster: rest.cluster.clone(),
         closing: rest.closing.clone(),
         _place: place,
@@ -81,6 +85,10 @@ struct Observer {
     at: EventId,
     filter: Arc<Filter>,
     silence: Interval,
+    /// The observer is a node that merges all cells, and is sent the marks of sites' arrivals.
+    is_part: bool,
+    /// The observer named no cell, as there was only one.
+    is_of_only_cell: bool,
     cluster: Cluster,
     closing: CancellationToken,
     _place: OwnedSemaphorePermit,
@@ -103,7 +111,7 @@ impl Observer {
         })
     }
 
-    /// Waits for something to say. `None`: the node is stopping, or cannot read what it keeps.
+    /// Waits for something to say. `None`: the node is stopping, cannot read what it keeps, or is not the one to observe any more.
     async fn next_chunk(&mut self) -> Option<String> {
         let mut chunk = std::mem::take(&mut self.greeting);
         while let Some(mut catching_up) = self.catching_up.take() {
@@ -121,6 +129,10 @@ impl Observer {
             return Some(chunk);
         }
         loop {
+            if self.is_of_only_cell && self.cluster.has_further_cells() {
+                // The observer comes back with its id, and then hears of all cells.
+                return None;
+            }
             while chunk.len() < EVENTS_CHUNK_BYTES
                 && let Some(event) = self.missed.pop_front()
             {
@@ -132,6 +144,10 @@ impl Observer {
             tokio::select! {
                 () = self.closing.cancelled() => return None,
                 _ = self.silence.tick() => {
+                    // An observation that began just after the lead was lost is not ended by that loss.
+                    if another_leads(&self.cluster) {
+                        return None;
+                    }
                     chunk.push_str(": still here\n");
                     write_id(&mut chunk, self.at);
                     return Some(chunk);
@@ -162,11 +178,14 @@ impl Observer {
 
     async fn write(&mut self, chunk: &mut String, observed: &Arc<Observed>) {
         self.at = at_kept(observed.id, self.replayed_up_to);
-        let is_replayed =
-            matches!(&observed.event, Event::Twin(event) if event.no.is_some_and(|no| no <= self.replayed_up_to));
-        if !is_replayed && self.filter.passes(&observed.event) && self.holds(observed).await {
+        let is_replayed = observed.event.kept_no().is_some_and(|no| no <= self.replayed_up_to);
+        if !is_replayed && self.passes(&observed.event) && self.holds(observed).await {
             write_event(chunk, observed);
         }
+    }
+
+    fn passes(&self, event: &Event) -> bool {
+        (self.is_part || !matches!(event, Event::Arrival(_))) && self.filter.passes(event)
     }
 
     /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
@@ -178,6 +197,7 @@ impl Observer {
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
             Event::Twin(event) => filter.concerns(&event.twin, &event.site),
             Event::Gateway(_) => false,
+            Event::Arrival(_) => true,
         });
         looked.await.unwrap_or(true)
     }
@@ -201,9 +221,10 @@ impl Observer {
             None if page.lacks_some => write_reset(chunk, self.at, Reset::TooOld, false),
             None => {}
         }
-        for event in page.events {
-            self.at = at_kept(self.at, event.no.unwrap_or_default());
-            write_event(chunk, &Observed { id: self.at, event: Event::Twin(event) });
+        let arrival = page.arrival.map(Event::Arrival).filter(|arrival| self.passes(arrival));
+        for event in page.events.into_iter().map(Event::Twin).chain(arrival) {
+            self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
+            write_event(chunk, &Observed { id: self.at, event });
         }
         if page.more {
             self.at = at_kept(self.at, up_to);
@@ -237,7 +258,10 @@ fn write_id(chunk: &mut String, id: EventId) {
 }
 
 fn write_reset(chunk: &mut String, id: EventId, reset: Reset, events_follow: bool) {
-    let reason = reset.code();
-    let _ =
-        write!(chunk, "id: {id}\nevent: reset\ndata: {{\"reason\":\"{reason}\",\"eventsFollow\":{events_follow}}}\n\n");
+    let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
+}
+
+/// The lines of a `reset` behind its id.
+pub(super) fn reset_event(reset: Reset, events_follow: bool) -> String {
+    format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
 }

@@ -42,7 +42,7 @@ struct PlaceBody {
 /// Finds the cell that a request is for, and has the handlers work on it.
 ///
 /// # Errors
-/// The request names no cell, and cannot be for all.
+/// The token does not hold, or the request names a cell that there is not.
 pub(crate) async fn of_cell(
     rest: &Data<Rest>,
     place: &Place,
@@ -82,7 +82,7 @@ pub(crate) fn on_cell(rest: &Data<Rest>, cell: Option<CellId>, request: &mut Ser
 const LISTS: [&str; 5] = ["/twins", "/query", "/exports", "/sites", "/sites:summary"];
 
 /// Paths that stream to or from all cells, unless the query names one.
-const STREAMS: [&str; 3] = ["/twins:batchUpdate", "/twins:batchGet", "/imports"];
+const STREAMS: [&str; 5] = ["/twins:batchUpdate", "/twins:batchGet", "/imports", "/events", "/twins/{id}/events"];
 
 /// Is it for all cells together?
 fn is_for_all(rest: &Rest, place: &Place, request: &ServiceRequest) -> Result<bool, Problem> {
@@ -113,15 +113,7 @@ async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) ->
             Some(site) => SiteId::new(&site).map_or(Ok(FIRST_CELL), |site| of_site(&site)),
             None => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
         },
-        "/events" | "/twins:batchUpdate" | "/twins:batchGet" | "/imports" => {
-            if let Some(cell) = named(rest, request)? {
-                return Ok(cell);
-            }
-            let cells = cluster.cell_ids()?.into_iter().map(|cell| cluster.name_of_cell(cell));
-            let names = cells.collect::<Result<Vec<_>, _>>()?.join(", ");
-            let detail = format!("there are several cells: say with ?cell= which one this is for, of {names}");
-            Err(Problem::bad_request("cell-needed", detail))
-        }
+        path if STREAMS.contains(&path) => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
         path if path.starts_with("/twins/{id}") => {
             let Ok(twin) = twin_id(request.request()) else { return Ok(FIRST_CELL) };
             let cell = cluster.cell_of_twin(&twin)?;

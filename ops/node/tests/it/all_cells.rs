@@ -116,9 +116,6 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
         }
     }
 
-    let refused = answered(|| clients[1].get("events"), &[400]);
-    assert!(refused["detail"].as_str().unwrap().contains("first, berlin"), "{refused}");
-
     // What a node shows of its cells it shows of each.
     let metrics = String::from_utf8(clients[0].send_bare("GET", "/metrics", &[], None).body).unwrap();
     for cell in ["first", "berlin"] {

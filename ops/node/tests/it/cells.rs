@@ -126,7 +126,6 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
         ("DELETE", "sites/store", 409, "several-cells"),
-        ("GET", "events", 400, "cell-needed"),
         ("GET", "events?cell=rome", 404, "cell-not-found"),
     ] {
         assert_eq!(refused(|| n1.send(method, path, &[], None), status), code, "{method} {path}");

@@ -13,7 +13,7 @@ use crate::looks::until;
 
 /// Has the site move, and waits until that is over.
 #[track_caller]
-fn move_to(client: &Client, cell: &str) {
+pub(super) fn move_to(client: &Client, cell: &str) {
     let asked = json!({"place": {"cell": cell, "reason": "a test"}});
     let place = || answered(|| client.get("sites/store"), &[200])["place"].clone();
     let moved = || {

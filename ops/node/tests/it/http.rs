@@ -172,6 +172,12 @@ impl Client {
         self.events(path, &format!("Last-Event-ID: {id}\r\n"))
     }
 
+    /// Opens an event stream, after an id unless that is empty. `None`: it is refused.
+    pub fn try_observe(&self, path: &str, id: &str) -> Option<Events> {
+        let (status, _, reader) = self.open_with("GET", path, &format!("Last-Event-ID: {id}\r\n"));
+        (status == 200).then(|| Events { reader, id: String::new() })
+    }
+
     fn events(&self, path: &str, more: &str) -> Events {
         self.events_of(self.connect(), path, more)
     }
@@ -226,6 +232,7 @@ pub fn read_chunk<R: Read>(reader: &mut BufReader<R>) -> Option<Vec<u8>> {
 }
 
 /// An open event stream.
+#[derive(Debug)]
 pub struct Events {
     reader: BufReader<TcpStream>,
     /// The last id that it said.

@@ -14,6 +14,7 @@ mod batch_get;
 mod batch_stream;
 mod cells;
 mod cells_batches;
+mod cells_events;
 mod cells_moves;
 mod certificates;
 mod certified;

@@ -55,7 +55,7 @@ pub(crate) enum Twin {
         /// All twins whose id begins so.
         #[arg(long)]
         prefix: Option<String>,
-        /// Where there are several cells: the one that has the twins.
+        /// Only events of this cell; without it those of all.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
         /// Only what concerns this place of a twin, e.g. `desired/price` or `reported`.

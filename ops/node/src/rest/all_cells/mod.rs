@@ -4,12 +4,13 @@
 //! - [`pages`] merges pages of any kind;
 //! - [`lists`] are those of twins and sites, and the sites in a few numbers;
 //! - [`questions`] adds up what cells have counted;
-//! - [`exports`] merges streams;
+//! - [`exports`] merges streams of twins, and [`events`] those of events;
 //! - [`backups`] makes one of all cells, which restores into one.
 //!
 //! **Invariant:** an answer has the part of every cell, or it is an error that names the cell which gave none.
 
 mod backups;
+mod events;
 mod exports;
 mod lists;
 mod pages;
@@ -31,6 +32,7 @@ use super::stale::STALENESS;
 use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PLACEMENT_PATIENCE};
 
 pub(crate) use backups::back_up_all_cells;
+pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};
 pub(crate) use questions::{Asking, CONDITION, ask_all_cells, write_part};

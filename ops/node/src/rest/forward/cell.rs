@@ -87,7 +87,7 @@ struct Refused {
 }
 
 /// Refusals that say the same of the merged answer as of a cell's part. All others mean that the cell does not answer.
-const PASSED_ON: [&str; 9] = [
+const PASSED_ON: [&str; 10] = [
     "answer-too-large",
     "bad-cursor",
     "bad-question",
@@ -96,6 +96,7 @@ const PASSED_ON: [&str; 9] = [
     "site-not-found",
     "staleness-unknown",
     "token-expired",
+    "twin-not-found",
     "unauthorized",
 ];
 

@@ -20,6 +20,7 @@ mod serve;
 mod tests;
 
 pub(crate) use ask::{ask, look};
+pub(crate) use bodies::AnswerBody;
 pub(crate) use cell::{AskedOfCell, CellAnswer, CellFailure, ask_cell, ask_cell_once, unavailable, wanted_part};
 pub(crate) use heads::{CELL_HEADER, PART_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};

@@ -1,0 +1,79 @@
+//! Ids of events of all cells: `1:ID,2:ID`, with each cell's number and the last id of its own that the observer has passed.
+
+use std::collections::BTreeMap;
+
+use twin_cluster::FIRST_CELL;
+use twin_cluster::event_ring::EventId;
+use twin_core::numbers::CellId;
+
+/// Position in a cell of which it is not known what the observer has. The cell answers it with a `reset`.
+pub(super) const UNKNOWN: &str = "unknown";
+
+/// What an observer's `Last-Event-ID` says. `None`: it is no id.
+pub(super) struct Positions(Option<BTreeMap<CellId, String>>);
+
+impl Positions {
+    /// Reads an id. One without numbers of cells is from the time when the first cell was the only one.
+    pub(super) fn read(id: &str) -> Self {
+        if id.parse::<EventId>().is_ok() {
+            return Self(Some([(FIRST_CELL, id.to_owned())].into()));
+        }
+        let of_cell = |text: &str| {
+            let (cell, position) = text.split_once(':')?;
+            let position = position.parse::<EventId>().map_or_else(|_| UNKNOWN.to_owned(), |id| id.to_string());
+            Some((CellId::new(cell.parse().ok()?), position))
+        };
+        Self(id.split(',').map(of_cell).collect())
+    }
+
+    /// The id at which to resume a cell.
+    pub(super) fn of(&self, cell: CellId) -> String {
+        let Some(positions) = &self.0 else { return UNKNOWN.to_owned() };
+        positions.get(&cell).cloned().unwrap_or_else(|| EventId::BEGINNING.to_string())
+    }
+
+    /// Is a cell gone that the id names, or one that was made after it? `cells`: those there are. Cells are numbered as they are made.
+    pub(super) fn lacks_removed_cell(&self, cells: &[CellId]) -> bool {
+        let Some(named) = &self.0 else { return false };
+        let (newest_named, newest) = (named.keys().max(), cells.iter().max());
+        let since = newest_named.zip(newest).into_iter().flat_map(|(named, newest)| named.get()..newest.get());
+        named.keys().copied().chain(since.map(CellId::new)).any(|cell| !cells.contains(&cell))
+    }
+}
+
+/// Appends the line with the id of these positions.
+pub(super) fn write_id<'a>(chunk: &mut String, positions: impl Iterator<Item = (CellId, &'a str)>) {
+    use std::fmt::Write as _;
+
+    let mut before = "id: ";
+    for (cell, position) in positions {
+        let _ = write!(chunk, "{before}{}:{position}", cell.get());
+        before = ",";
+    }
+    chunk.push('\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_says_where_each_cell_is_resumed() {
+        let (id, beginning) = ("000000000000001a-7-00000000000000ff-2-9", EventId::BEGINNING.to_string());
+        let resumed = |text: &str| [1, 2, 3].map(|cell| Positions::read(text).of(CellId::new(cell)));
+        let mut line = String::new();
+        write_id(&mut line, [(FIRST_CELL, UNKNOWN), (CellId::new(3), id)].into_iter());
+        assert_eq!(resumed(line.strip_prefix("id: ").unwrap().trim_end()), [UNKNOWN, &beginning, id]);
+        assert_eq!(resumed(id), [id, &beginning, &beginning]);
+        for bad in ["nonsense", "1:x,", "x:1", ",", "99999999999999999999999:x"] {
+            assert_eq!(resumed(bad), [UNKNOWN; 3], "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_cell_is_missed_that_the_id_names_or_that_came_and_went_since() {
+        let lacks = |id: &str| Positions::read(id).lacks_removed_cell(&[1, 3, 4].map(CellId::new));
+        assert!(lacks("1:x,2:x,3:x") && lacks("1:x,3:x,4:x,5:x") && lacks("1:x"));
+        assert!(!lacks("1:x,3:x") && !lacks("1:x,3:x,4:x"));
+    }
+}

@@ -1,0 +1,137 @@
+//! The events of several cells in one stream, at any node.
+
+use std::ops::RangeInclusive;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use twin_core::ids::TwinId;
+use twin_gateway::{Credentials, Gateway, Options};
+
+use crate::cells::{PATIENCE, answered, leader, put, refused, report, three};
+use crate::cells_moves::move_to;
+use crate::http::{Client, Events};
+use crate::looks::until;
+
+/// Opens a stream, once its cells have leaders.
+fn observe(client: &Client, path: &str, id: &str) -> Events {
+    until(|| client.try_observe(path, id), Option::is_some).unwrap()
+}
+
+/// An observer of the only cell, and an id of it from which events are kept.
+fn observe_only_cell(client: &Client) -> (Events, String) {
+    let observed = || {
+        let mut events = observe(client, "events", "");
+        put(client, "twins/ours", &json!({"tags": {"at": format!("{:?}", Instant::now())}}));
+        // The stream ends if the lead moves meanwhile.
+        let mut lines = std::iter::repeat_with(|| events.line()).take_while(|line| !line.is_empty());
+        let id = lines.find_map(|line| line.strip_prefix("id: ").map(str::to_owned))?;
+        lines.find(|line| line.starts_with("event: "))?;
+        Some((events, id))
+    };
+    until(observed, Option::is_some).unwrap()
+}
+
+async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
+    for number in numbers {
+        let receipt = gateway.event(&TwinId::new("label").unwrap(), "pressed", &json!(number)).await.unwrap();
+        tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the event is acked").unwrap();
+    }
+}
+
+/// Reads until the device's events of these numbers came, each after the one before it. Gives the resets on the way.
+#[track_caller]
+fn hear(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
+    let (mut next, mut resets, begun) = (*numbers.start(), Vec::new(), Instant::now());
+    while numbers.contains(&next) {
+        let line = events.line();
+        assert!(!line.is_empty() && begun.elapsed() < PATIENCE, "event {next} never came; resets: {resets:?}");
+        assert_ne!(line, "event: arrival", "marks are not for clients");
+        if let Some(id) = line.strip_prefix("id: ") {
+            id.clone_into(&mut events.id);
+        }
+        let Some(data) = line.strip_prefix("data: ") else { continue };
+        let data: Value = serde_json::from_str(data).unwrap();
+        if let Some(number) = data["payload"].as_u64() {
+            // One may come twice.
+            assert!(number <= next, "event {number} came before event {next}");
+            next = next.max(number + 1);
+        } else if data["eventsFollow"].is_boolean() {
+            resets.push(data);
+        }
+    }
+    resets
+}
+
+#[track_caller]
+fn hear_without_loss(events: &mut Events, numbers: RangeInclusive<u64>) {
+    let resets = hear(events, numbers);
+    assert!(resets.iter().all(|reset| reset["eventsFollow"] == true), "{resets:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_leader() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut nodes, mut clients) = three(folder.path()).await;
+    let (mut of_only_cell, old_id) = observe_only_cell(&clients[0]);
+
+    let near = if leader(&clients[0], "first") == "n2" { "n3" } else { "n2" };
+    let berlin = json!({"name": "berlin", "near": near, "preview": true});
+    answered(|| clients[0].post("cells", berlin.clone()), &[201, 400]);
+    put(&clients[0], "sites/store", &json!({"enrolment": "open", "place": {"cell": "berlin"}}));
+    let made = until(|| clients[0].post("sites/store/gateways", json!({"name": "g1"})), |made| made.status == 201);
+    let credentials = Credentials::from_json(&made.json().to_string()).unwrap();
+    let state = tempfile::tempdir().unwrap();
+    let gateway = Gateway::open(Options::new(nodes[0].quic_addr().to_string(), credentials, state.path())).unwrap();
+    report(&gateway, &TwinId::new("label").unwrap(), 1).await;
+    press(&gateway, 1..=2).await;
+
+    // The stream of one cell ends, and its id leads to what nobody was there to observe in the new one.
+    let begun = Instant::now();
+    while !of_only_cell.line().is_empty() {
+        assert!(begun.elapsed() < PATIENCE, "a stream of the first cell alone goes on");
+    }
+    let mut live: Vec<Events> = clients.iter().map(|client| observe(client, "events", &old_id)).collect();
+    let mut of_store = observe(&clients[1], "events?site=store", "");
+    let mut of_label = observe(&clients[2], "twins/label/events", "");
+    let mut of_others = observe(&clients[2], "events?prefix=ours", "");
+    for (cell, numbers) in [("first", 3..=4), ("berlin", 5..=6), ("first", 7..=8), ("berlin", 9..=10)] {
+        move_to(&clients[0], cell);
+        press(&gateway, numbers).await;
+    }
+    for events in &mut live {
+        hear_without_loss(events, 1..=10);
+    }
+    hear(&mut of_store, 3..=10);
+    hear(&mut of_label, 3..=10);
+    hear_without_loss(&mut observe(&clients[2], "events", &old_id), 1..=10);
+    put(&clients[0], "twins/ours", &json!({"tags": {"at": "the end"}}));
+    let (kind, data) = of_others.next();
+    assert!(kind == "reset" || data["deviceId"] == "ours", "each cell has the filter: {data}");
+    assert_eq!(refused(|| clients[1].get("events?site=nowhere"), 404), "site-not-found");
+    assert_eq!(refused(|| clients[1].get("twins/nobody/events"), 404), "twin-not-found");
+
+    // Streams at the other nodes outlive a cell's leader, and the id of one at that node resumes anywhere.
+    let leads = leader(&clients[0], "berlin");
+    let leads = ["n1", "n2", "n3"].iter().position(|name| *name == leads).unwrap();
+    let last_id = live.remove(leads).id;
+    nodes.remove(leads).shutdown().await;
+    clients.remove(leads);
+    press(&gateway, 11..=12).await;
+    live.push(observe(&clients[0], "events", &last_id));
+    for events in &mut live {
+        hear_without_loss(events, 11..=12);
+    }
+
+    // No ring has what follows an id of another start: all is read from rows, where the moves are marked as well.
+    let of_another_start = format!("{:016x}{}", 1, &old_id[16..]);
+    hear_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
+    for id in [format!("1:{old_id},9:{old_id}"), "nonsense".to_owned()] {
+        let resets = hear(&mut observe(&clients[1], "events", &id), 1..=12);
+        assert_eq!(resets[0], json!({"reason": "unknown", "eventsFollow": false}), "{id}");
+    }
+
+    gateway.shutdown().await;
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
