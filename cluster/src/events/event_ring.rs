@@ -225,12 +225,17 @@ impl EventRing {
 
     /// All that came after an event.
     pub(crate) fn after(&self, id: EventId) -> Result<Vec<Arc<Observed>>, Reset> {
+        self.first_after(id, usize::MAX)
+    }
+
+    /// The first so many of those that came after an event.
+    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
         if id.start != self.start {
             return Err(Reset::Restarted);
         }
         let missed = self.last.checked_sub(id.number).ok_or(Reset::Unknown)?;
         let from = (self.kept.len() as u64).checked_sub(missed).ok_or(Reset::TooOld)?;
-        Ok(self.kept.iter().skip(from as usize).map(|(observed, _)| Arc::clone(observed)).collect())
+        Ok(self.kept.range(from as usize..).take(count).map(|(observed, _)| Arc::clone(observed)).collect())
     }
 }
 

@@ -161,6 +161,11 @@ impl Observers {
         self.kept.lock().beginning = Some(begun_at);
     }
 
+    /// See [`EventRing::first_after`].
+    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
+        self.kept.lock().ring.first_after(id, count)
+    }
+
     /// Id of the newest event.
     pub(crate) fn newest(&self) -> EventId {
         self.kept.lock().ring.newest()

@@ -1,10 +1,13 @@
 //! What happens to twins and gateways, for those who watch.
 
+use std::sync::Arc;
+
 use twin_core::document::TwinDocument;
 use twin_core::event::EventNo;
 use twin_core::ids::{GatewayId, TwinId};
 
 use super::cluster::Cluster;
+use crate::events::event_ring::Observed;
 use crate::events::replay::{Replay, Wants};
 use crate::events::{EventId, Follower, Observation, Reset};
 use crate::gateways::GatewaysSummary;
@@ -23,6 +26,14 @@ impl Cluster {
     /// Watches all committed events: from now on, or from the event with an id on. The first observer waits for a commit.
     pub async fn observe(&self, after: Option<Result<EventId, Reset>>) -> Observation {
         self.inner.cell.observe(after, self.inner.cell.life_of_events()).await
+    }
+
+    /// The first so many events after one, for an observer that reads what it missed bit by bit.
+    ///
+    /// # Errors
+    /// The ring does not have them.
+    pub fn events_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
+        self.inner.observers.first_after(id, count)
     }
 
     /// Events and alarms of devices that were committed after one, for an observer that has missed them; `None`: it is not known which it has.

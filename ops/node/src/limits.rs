@@ -31,18 +31,18 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection is kept.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
-/// Open connections; more wait to be accepted. Each costs at most about 100 KiB of buffers.
-pub const CONNECTIONS_MAX: usize = 2_048;
+/// Open connections; more wait to be accepted. Each costs at most about 100 KiB of buffers. With both bounds below reached there is room for more.
+pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + ACQUAINTED_MAX + 64;
 /// Connections that may wait to be accepted: what arrives in a tenth of a second of a siege.
 pub const BACKLOG: i32 = 1_024;
 /// Of these, connections that have shown no token, or are not through TLS yet: past it the oldest of the source that has most is
-/// closed. Half, so that the other half is there for those who have one; and so many that with round trips of 100 ms a token is shown in
+/// closed. So many that with round trips of 100 ms a token is shown in
 /// time against three thousand new connections a second from behind the same address over TLS, which takes two of them first, and ten
 /// thousand without.
-pub const STRANGERS_MAX: usize = CONNECTIONS_MAX / 2;
+pub const STRANGERS_MAX: usize = 1_024;
 /// Connections that are kept apart from those since they showed a token; more of them are closed as strangers are. With both at their bound
-/// there is room for the next one: one token alone must not lock all others out.
-pub const ACQUAINTED_MAX: usize = CONNECTIONS_MAX / 2 - 64;
+/// there is room for the next one: one token alone must not lock all others out. Enough for all observers, those of all cells too, and 960 other clients.
+pub const ACQUAINTED_MAX: usize = 2 * OBSERVERS_MAX + 960;
 /// How long TLS may take to be agreed on, and before it, how long a connection may say nothing.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long requests in flight may take to finish when the node stops.
@@ -85,8 +85,8 @@ pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest such answer: a page of the audit log, and as much again.
 pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
-/// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast.
-pub const OBSERVERS_MAX: usize = 256;
+/// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast, and no events but a chunk.
+pub const OBSERVERS_MAX: usize = 2_000;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);

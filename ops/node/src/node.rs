@@ -178,7 +178,8 @@ impl Node {
             quic_options.on_traceparent = Some(telemetry::continue_trace);
             let server = Server::bind(quic_options, Arc::new(cluster.clone()))?;
             let quic = server.handle();
-            let observers = Arc::new(Semaphore::new(OBSERVERS_MAX));
+            let observers_max = options.observers_max.min(OBSERVERS_MAX);
+            let observers = Arc::new(Semaphore::new(observers_max));
             let batches = Arc::new(Semaphore::new(BATCHES_MAX));
             let mqtt_stats = Arc::<MqttStats>::default();
             let sources = Sources {
@@ -189,6 +190,7 @@ impl Node {
                 transport: Arc::clone(quic.stats()),
                 mqtt: Arc::clone(&mqtt_stats),
                 observers: Arc::clone(&observers),
+                observers_max,
                 batches: Arc::clone(&batches),
                 clock: Arc::clone(&clock),
                 started,
@@ -210,7 +212,8 @@ impl Node {
                 watch: watch.clone(),
                 certificates: Arc::clone(&certificates),
                 observers,
-                observers_of_all_cells: Arc::new(Semaphore::new(OBSERVERS_MAX)),
+                observers_of_all_cells: Arc::new(Semaphore::new(observers_max)),
+                observers_max,
                 batches,
                 split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
                 exports: Arc::new(Semaphore::new(EXPORTS_MAX)),

@@ -10,6 +10,8 @@ use twin_storage::{Disk, Options as StorageOptions, StateKey};
 use twin_transports::swap::CertificateFiles;
 use twin_transports::tls::SERVER_NAME;
 
+use crate::limits::OBSERVERS_MAX;
+
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
 pub struct NodeOptions {
@@ -29,6 +31,8 @@ pub struct NodeOptions {
     pub encrypt_state: bool,
     /// Page cache of the state file. What is in it is not read from the disk again.
     pub state_cache_bytes: usize,
+    /// Event streams that may be open at a time; [`OBSERVERS_MAX`] at most.
+    pub observers_max: usize,
     /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
     /// Where gateways connect by QUIC. Port 0 lets the system choose.
@@ -106,6 +110,7 @@ impl NodeOptions {
             state_key: None,
             encrypt_state: false,
             state_cache_bytes: twin_storage::limits::CACHE_BYTES,
+            observers_max: OBSERVERS_MAX,
             http: any,
             quic: any,
             mqtt: None,

@@ -7,7 +7,7 @@ use twin_node::open_files;
 const FILES_OF_FULL_NODE: u64 = 16_384;
 
 /// Raises the limit to what the system allows. Shells and systemd give 1,024, from the days of `select`, which we do not use; the
-/// REST alone may have three times as many connections and handles of theirs.
+/// REST alone may have several times as many connections.
 pub(crate) fn raise_limit() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {

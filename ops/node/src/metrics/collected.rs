@@ -17,7 +17,7 @@ use twin_transports::server::{Backend as _, TransportStats};
 
 use super::cells;
 use super::process::resident_bytes;
-use crate::limits::{BATCHES_MAX, OBSERVERS_MAX};
+use crate::limits::BATCHES_MAX;
 use crate::log_queue::LOG;
 
 /// Where the numbers are.
@@ -29,6 +29,7 @@ pub(crate) struct Sources {
     pub(crate) transport: Arc<TransportStats>,
     pub(crate) mqtt: Arc<MqttStats>,
     pub(crate) observers: Arc<Semaphore>,
+    pub(crate) observers_max: usize,
     pub(crate) batches: Arc<Semaphore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) started: std::time::Duration,
@@ -87,7 +88,7 @@ impl Collected {
         let up = self.0.clock.monotonic().saturating_sub(self.0.started);
         out.gauge("twinmesh_ready", "1 if a request would be answered now", u64::from(self.0.cluster.would_answer()))?;
         out.gauge("twinmesh_uptime_seconds", "Time since the node was started", up.as_secs())?;
-        let observers = OBSERVERS_MAX.saturating_sub(self.0.observers.available_permits());
+        let observers = self.0.observers_max.saturating_sub(self.0.observers.available_permits());
         out.gauge("twinmesh_observers", "Open event streams", observers as u64)?;
         let waiting = self.0.cluster.followers() as u64;
         out.gauge("twinmesh_changes_waiting", "Changes over REST that wait for their devices", waiting)?;

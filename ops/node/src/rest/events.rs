@@ -30,7 +30,7 @@ use super::query::Query;
 use super::segments::twin_id;
 use super::site_bodies::link;
 use super::twins::document_of;
-use crate::limits::{EVENTS_GONE_AFTER, OBSERVERS_MAX};
+use crate::limits::EVENTS_GONE_AFTER;
 
 /// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
 pub(super) const ARRIVAL: &str = "event: arrival\ndata: ";
@@ -228,18 +228,18 @@ fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphor
     if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
     }
-    place_among(&rest.observers).map(Some)
+    place_among(&rest.observers, rest.observers_max).map(Some)
 }
 
 /// Takes one of these places of observers.
 ///
 /// # Errors
 /// 429: none is free.
-pub(super) fn place_among(places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Problem> {
+pub(super) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, Problem> {
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
-            format!("{OBSERVERS_MAX} observers are connected, which is the limit; close one, or try again later");
-        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(OBSERVERS_MAX as u64);
+            format!("{observers_max} observers are connected, which is the limit; close one, or try again later");
+        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(observers_max as u64);
         return Err(problem.retry_after(EVENTS_GONE_AFTER));
     };
     Ok(permit)

@@ -39,7 +39,10 @@ pub(super) fn stream(
 ) -> HttpResponse {
     let mut silence = interval(EVENTS_KEEP_ALIVE);
     silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let Observation { reset, heard, begun_at, missed, events } = observation;
+    let Observation { reset, heard, begun_at, mut missed, events } = observation;
+    let missed_up_to = if missed.is_empty() { 0 } else { begun_at.number };
+    missed.truncate(EVENTS_PER_CHUNK);
+    missed.shrink_to_fit();
     let filter = Arc::new(filter);
     let mut greeting = ": observing\n\n".to_owned();
     let (mut at, mut catching_up) = (begun_at, None);
@@ -58,6 +61,7 @@ pub(super) fn stream(
         catching_up,
         replayed_up_to: EventNo::default(),
         missed,
+        missed_up_to,
         events,
         at,
         filter,
@@ -77,8 +81,10 @@ struct Observer {
     catching_up: Option<CatchingUp>,
     /// It was sent the kept events up to here, some of which come once more as they happened.
     replayed_up_to: EventNo,
-    /// What it missed while it was away, where the ring has all of it.
+    /// The next few of the events that it missed while it was away. The others stay in the ring, so that a slow observer keeps none in memory.
     missed: VecDeque<Arc<Observed>>,
+    /// Number in the ring of the last event that it missed; 0: it has them all.
+    missed_up_to: u64,
     /// Since before the kept events were read, so that nothing lies between the two.
     events: EventStream,
     /// The last event that it passed, sent or filtered out.
@@ -134,7 +140,7 @@ impl Observer {
                 return None;
             }
             while chunk.len() < EVENTS_CHUNK_BYTES
-                && let Some(event) = self.missed.pop_front()
+                && let Some(event) = self.next_missed(&mut chunk)
             {
                 self.write(&mut chunk, &event).await;
             }
@@ -174,6 +180,22 @@ impl Observer {
                 return Some(chunk);
             }
         }
+    }
+
+    /// The next event that the observer missed while it was away. Where the ring has given it up since, the observer has lagged.
+    fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<Observed>> {
+        if self.missed.is_empty() && self.missed_up_to > 0 {
+            let left = self.missed_up_to.saturating_sub(self.at.number);
+            match self.cluster.events_after(self.at, EVENTS_PER_CHUNK.min(left as usize)) {
+                Ok(events) => self.missed = events.into(),
+                Err(_) if left > 0 => self.write_lagged(chunk, left),
+                Err(_) => {}
+            }
+            if self.missed.is_empty() {
+                self.missed_up_to = 0;
+            }
+        }
+        self.missed.pop_front()
     }
 
     async fn write(&mut self, chunk: &mut String, observed: &Arc<Observed>) {

@@ -128,6 +128,8 @@ pub(crate) struct Rest {
     pub(crate) observers: Arc<Semaphore>,
     /// Bounds the streams that this node merges of all cells. Apart from `observers`, where their parts need places.
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
+    /// Places of each of these two.
+    pub(crate) observers_max: usize,
     /// Bounds the batches under way.
     pub(crate) batches: Arc<Semaphore>,
     /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.

@@ -5,8 +5,16 @@ use twin_core::command::{Answer, Command, Sender};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{Boot, OutboxId, Seq, Stay};
 use twin_core::value::Value;
+use twin_node::NodeOptions;
 
 use crate::world::{World, client_of, start_in};
+
+/// Observers at a time in tests of their bound.
+const PLACES: usize = 16;
+
+async fn with_few_places() -> World {
+    World::start_with(|options| NodeOptions { observers_max: PLACES, ..options }).await
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn observers_hear_of_what_was_committed_and_only_of_their_site() {
@@ -41,20 +49,54 @@ async fn observers_hear_of_what_was_committed_and_only_of_their_site() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn observers_are_bounded() {
-    let world = World::start().await;
+    let world = with_few_places().await;
     let client = world.client();
-    let open: Vec<_> = (0..twin_node::limits::OBSERVERS_MAX).map(|_| client.observe("events")).collect();
+    let open: Vec<_> = (0..PLACES).map(|_| client.observe("events")).collect();
     assert_eq!(client.get("events").problem(429), "busy");
     drop(open);
     world.node.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says() {
+async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() {
+    // Both ends of each connection are in this process, beside those of other tests.
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")?.split_whitespace().next());
+    if files.and_then(|files| files.parse::<u64>().ok()).is_none_or(|files| files < 10_000) {
+        return twin_visible_skip::skipped("2,000 observers: `ulimit -n` is below 10,000");
+    }
     let world = World::start().await;
     let client = world.client();
+    let mut open: Vec<_> = (0..2_000).map(|_| client.observe("events")).collect();
+    assert_eq!(client.get("events").problem(429), "busy");
+    client.put("twins/t", json!({})).expect(201);
+    for events in &mut open {
+        assert_eq!(events.next().0, "created");
+    }
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_observer_that_missed_many_chunks_of_events_hears_each_once() {
+    let world = World::start().await;
+    let client = world.client();
+    let mut stays = client.observe("events");
+    let begun = stays.next_id();
+    crate::batch_stream::register(&world.node, "t", 300).await;
+    let mut back = client.observe_after("events", &begun);
+    client.put("twins/last", json!({})).expect(201);
+    for _ in 0..=300 {
+        assert_eq!((back.next(), &back.id), (stays.next(), &stays.id));
+    }
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says() {
+    let world = with_few_places().await;
+    let client = world.client();
     for round in 0..2 {
-        let open: Vec<_> = (0..twin_node::limits::OBSERVERS_MAX).map(|_| client.observe("events")).collect();
+        let open: Vec<_> = (0..PLACES).map(|_| client.observe("events")).collect();
         let refused = client.get("events");
         assert_eq!(refused.problem(429), "busy", "round {round}");
         drop(open);
@@ -73,11 +115,11 @@ async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_asks_for_the_head_takes_no_place() {
-    let world = World::start().await;
+    let world = with_few_places().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     // Places for the two observers below, and no more.
-    let mut open: Vec<_> = (2..twin_node::limits::OBSERVERS_MAX).map(|_| client.observe("events")).collect();
+    let mut open: Vec<_> = (2..PLACES).map(|_| client.observe("events")).collect();
     for path in ["events", "twins/t/events"] {
         // The connections stay open.
         let heads: Vec<_> = (0..3).map(|_| client.open("HEAD", path)).collect();

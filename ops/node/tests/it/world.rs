@@ -21,8 +21,13 @@ impl World {
 
     /// By this clock.
     pub async fn start_by(clock: Arc<dyn Clock>) -> Self {
+        Self::start_with(|options| NodeOptions { clock, ..options }).await
+    }
+
+    /// With other options.
+    pub async fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let options = NodeOptions { clock, ..NodeOptions::local(data_dir(dir.path())) };
+        let options = change(NodeOptions::local(data_dir(dir.path())));
         let node = Node::start(options).await.unwrap();
         node.ready().await;
         Self { dir, node }

@@ -46,7 +46,7 @@ pub(crate) async fn observe(request: &HttpRequest, rest: &Rest, home: Option<Cel
     if request.method() == Method::HEAD {
         return check_existence().await.map(|()| head().finish());
     }
-    let place = place_among(&rest.observers_of_all_cells)?;
+    let place = place_among(&rest.observers_of_all_cells, rest.observers_max)?;
     let resumed = request.headers().get("Last-Event-ID").filter(|id| !id.is_empty());
     let resumed = resumed.map(|id| Positions::read(id.to_str().unwrap_or_default()));
     let cells = rest.cluster.cell_ids()?;
