@@ -144,6 +144,8 @@ pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const REQUEST_BYTES: usize = 512;
 /// What an observer missed goes out in chunks of about this size.
 pub const EVENTS_CHUNK_BYTES: usize = 32 * 1024;
+/// How long an observer lets events gather after some of which it wanted none: some hundred at full load, of a backlog of thousands.
+pub const EVENTS_FILTERED_PAUSE: Duration = Duration::from_millis(1);
 /// Most events of one chunk of an event stream.
 pub const EVENTS_PER_CHUNK: usize = 64;
 

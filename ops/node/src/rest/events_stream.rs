@@ -14,7 +14,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
 use twin_cluster::event_ring::{Event, EventId, KeptUpTo, Observed, Reset};
@@ -27,7 +27,7 @@ use super::Rest;
 use super::events::{head, is_part, write_event};
 use super::events_filter::Filter;
 use super::forward::another_leads;
-use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
+use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_FILTERED_PAUSE, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
 
 /// The answer to an observer.
 pub(super) fn stream(
@@ -165,6 +165,7 @@ impl Observer {
                 },
             }
             // What else is there goes into the same chunk.
+            let mut is_drained = false;
             for _ in 1..EVENTS_PER_CHUNK {
                 if chunk.len() >= EVENTS_CHUNK_BYTES || self.catching_up.is_some() {
                     break;
@@ -172,12 +173,19 @@ impl Observer {
                 match self.events.try_recv() {
                     Ok(event) => self.write(&mut chunk, &event).await,
                     Err(TryRecvError::Lagged(missed)) => self.write_lagged(&mut chunk, missed),
-                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => {
+                        is_drained = true;
+                        break;
+                    }
                 }
             }
             if !chunk.is_empty() {
                 self.silence.reset();
                 return Some(chunk);
+            }
+            if is_drained {
+                // Waiting for the next event at once would have the committer wake this thread for each one that is filtered out.
+                sleep_until(Instant::now() + EVENTS_FILTERED_PAUSE).await;
             }
         }
     }
