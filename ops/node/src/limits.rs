@@ -31,21 +31,21 @@ pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection is kept.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
-/// Open connections; more wait to be accepted. Each costs at most about 100 KiB of buffers.
-pub const CONNECTIONS_MAX: usize = 2_048;
+/// Open connections; more wait to be accepted. Each costs at most about 100 KiB of buffers. With both bounds below reached there is room for more.
+pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + ACQUAINTED_MAX + 64;
 /// Connections that may wait to be accepted: what arrives in a tenth of a second of a siege.
 pub const BACKLOG: i32 = 1_024;
 /// Of these, connections that have shown no token, or are not through TLS yet: past it the oldest of the source that has most is
-/// closed. Half, so that the other half is there for those who have one; and so many that with round trips of 100 ms a token is shown in
+/// closed. So many that with round trips of 100 ms a token is shown in
 /// time against three thousand new connections a second from behind the same address over TLS, which takes two of them first, and ten
 /// thousand without.
-pub const STRANGERS_MAX: usize = CONNECTIONS_MAX / 2;
+pub const STRANGERS_MAX: usize = 1_024;
 /// Connections without a token from which on one that takes one of the process's last open files closes another: the disk and the other nodes
 /// need the rest of these.
 pub const STRANGERS_SHORT_OF_FILES_MAX: usize = 64;
 /// Connections that are kept apart from those since they showed a token; more of them are closed as strangers are. With both at their bound
-/// there is room for the next one: one token alone must not lock all others out.
-pub const ACQUAINTED_MAX: usize = CONNECTIONS_MAX / 2 - 64;
+/// there is room for the next one: one token alone must not lock all others out. Enough for all observers, those of all cells too, and 960 other clients.
+pub const ACQUAINTED_MAX: usize = 2 * OBSERVERS_MAX + 960;
 /// How long TLS may take to be agreed on, and before it, how long a connection may say nothing.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long requests in flight may take to finish when the node stops.
@@ -88,14 +88,16 @@ pub const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Largest such answer: a page of the audit log, and as much again.
 pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
-/// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast.
-pub const OBSERVERS_MAX: usize = 256;
+/// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast, and no events but a chunk.
+pub const OBSERVERS_MAX: usize = 2_000;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// By then the place of an observer that closed its connection is free: the first comment is answered with a reset, and the
 /// second one finds the connection reset.
 pub const EVENTS_GONE_AFTER: Duration = EVENTS_KEEP_ALIVE.saturating_mul(2);
+/// How often an observer of all cells asks for a cell whose stream has ended: a new leader takes about two seconds, and thousands may ask.
+pub const EVENTS_REJOIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a change waits for the device unless asked otherwise.
 pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
@@ -145,6 +147,8 @@ pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const REQUEST_BYTES: usize = 512;
 /// What an observer missed goes out in chunks of about this size.
 pub const EVENTS_CHUNK_BYTES: usize = 32 * 1024;
+/// How long an observer lets events gather after some of which it wanted none: some hundred at full load, of a backlog of thousands.
+pub const EVENTS_FILTERED_PAUSE: Duration = Duration::from_millis(1);
 /// Most events of one chunk of an event stream.
 pub const EVENTS_PER_CHUNK: usize = 64;
 
@@ -168,6 +172,8 @@ pub const BATCH_ITEM_BYTES: usize = 512;
 pub const BATCH_CHUNKS_MAX: usize = 2;
 /// Results are sent once they have this many bytes, or when no more are ready.
 pub const BATCH_RESULT_BYTES: usize = 32 * 1024;
+/// Longest result that is taken from a cell for its part of a batch: several times the largest twin with every character escaped.
+pub const BATCH_PART_RESULT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Items that are given to the core together: a millisecond of a thread's work at most, and far cheaper than each by itself.
 pub const BATCH_CHUNK_ITEMS_MAX: usize = 64;
 /// Items of all batches together that may be under way in the core, at the least: ten milliseconds of two cores' work, gateways

@@ -9,12 +9,12 @@ use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use actix_web::HttpResponse;
 use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
 use futures_util::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
 use twin_cluster::event_ring::{Event, EventId, KeptUpTo, Observed, Reset};
@@ -24,20 +24,25 @@ use twin_cluster::replay::{Replay, ReplayPage, Wants};
 use twin_core::event::EventNo;
 
 use super::Rest;
-use super::events::{head, write_event};
+use super::events::{head, is_part, write_event};
 use super::events_filter::Filter;
-use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
+use super::forward::another_leads;
+use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_FILTERED_PAUSE, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
 
 /// The answer to an observer.
 pub(super) fn stream(
     rest: &Rest,
+    request: &HttpRequest,
     place: OwnedSemaphorePermit,
     observation: Observation,
     filter: Filter,
 ) -> HttpResponse {
     let mut silence = interval(EVENTS_KEEP_ALIVE);
     silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let Observation { reset, heard, begun_at, missed, events } = observation;
+    let Observation { reset, heard, begun_at, mut missed, events } = observation;
+    let missed_up_to = if missed.is_empty() { 0 } else { begun_at.number };
+    missed.truncate(EVENTS_PER_CHUNK);
+    missed.shrink_to_fit();
     let filter = Arc::new(filter);
     let mut greeting = ": observing\n\n".to_owned();
     let (mut at, mut catching_up) = (begun_at, None);
@@ -56,10 +61,13 @@ pub(super) fn stream(
         catching_up,
         replayed_up_to: EventNo::default(),
         missed,
+        missed_up_to,
         events,
         at,
         filter,
         silence,
+        is_part: is_part(request),
+        is_of_only_cell: rest.cell.is_none(),
         cluster: rest.cluster.clone(),
         closing: rest.closing.clone(),
         _place: place,
@@ -73,14 +81,20 @@ struct Observer {
     catching_up: Option<CatchingUp>,
     /// It was sent the kept events up to here, some of which come once more as they happened.
     replayed_up_to: EventNo,
-    /// What it missed while it was away, where the ring has all of it.
+    /// The next few of the events that it missed while it was away. The others stay in the ring, so that a slow observer keeps none in memory.
     missed: VecDeque<Arc<Observed>>,
+    /// Number in the ring of the last event that it missed; 0: it has them all.
+    missed_up_to: u64,
     /// Since before the kept events were read, so that nothing lies between the two.
     events: EventStream,
     /// The last event that it passed, sent or filtered out.
     at: EventId,
     filter: Arc<Filter>,
     silence: Interval,
+    /// The observer is a node that merges all cells, and is sent the marks of sites' arrivals.
+    is_part: bool,
+    /// The observer named no cell, as there was only one.
+    is_of_only_cell: bool,
     cluster: Cluster,
     closing: CancellationToken,
     _place: OwnedSemaphorePermit,
@@ -103,7 +117,7 @@ impl Observer {
         })
     }
 
-    /// Waits for something to say. `None`: the node is stopping, or cannot read what it keeps.
+    /// Waits for something to say. `None`: the node is stopping, cannot read what it keeps, or is not the one to observe any more.
     async fn next_chunk(&mut self) -> Option<String> {
         let mut chunk = std::mem::take(&mut self.greeting);
         while let Some(mut catching_up) = self.catching_up.take() {
@@ -121,8 +135,12 @@ impl Observer {
             return Some(chunk);
         }
         loop {
+            if self.is_of_only_cell && self.cluster.has_further_cells() {
+                // The observer comes back with its id, and then hears of all cells.
+                return None;
+            }
             while chunk.len() < EVENTS_CHUNK_BYTES
-                && let Some(event) = self.missed.pop_front()
+                && let Some(event) = self.next_missed(&mut chunk)
             {
                 self.write(&mut chunk, &event).await;
             }
@@ -132,6 +150,10 @@ impl Observer {
             tokio::select! {
                 () = self.closing.cancelled() => return None,
                 _ = self.silence.tick() => {
+                    // An observation that began just after the lead was lost is not ended by that loss.
+                    if another_leads(&self.cluster) {
+                        return None;
+                    }
                     chunk.push_str(": still here\n");
                     write_id(&mut chunk, self.at);
                     return Some(chunk);
@@ -143,6 +165,7 @@ impl Observer {
                 },
             }
             // What else is there goes into the same chunk.
+            let mut is_drained = false;
             for _ in 1..EVENTS_PER_CHUNK {
                 if chunk.len() >= EVENTS_CHUNK_BYTES || self.catching_up.is_some() {
                     break;
@@ -150,23 +173,49 @@ impl Observer {
                 match self.events.try_recv() {
                     Ok(event) => self.write(&mut chunk, &event).await,
                     Err(TryRecvError::Lagged(missed)) => self.write_lagged(&mut chunk, missed),
-                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => {
+                        is_drained = true;
+                        break;
+                    }
                 }
             }
             if !chunk.is_empty() {
                 self.silence.reset();
                 return Some(chunk);
             }
+            if is_drained {
+                // Waiting for the next event at once would have the committer wake this thread for each one that is filtered out.
+                sleep_until(Instant::now() + EVENTS_FILTERED_PAUSE).await;
+            }
         }
+    }
+
+    /// The next event that the observer missed while it was away. Where the ring has given it up since, the observer has lagged.
+    fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<Observed>> {
+        if self.missed.is_empty() && self.missed_up_to > 0 {
+            let left = self.missed_up_to.saturating_sub(self.at.number);
+            match self.cluster.events_after(self.at, EVENTS_PER_CHUNK.min(left as usize)) {
+                Ok(events) => self.missed = events.into(),
+                Err(_) if left > 0 => self.write_lagged(chunk, left),
+                Err(_) => {}
+            }
+            if self.missed.is_empty() {
+                self.missed_up_to = 0;
+            }
+        }
+        self.missed.pop_front()
     }
 
     async fn write(&mut self, chunk: &mut String, observed: &Arc<Observed>) {
         self.at = at_kept(observed.id, self.replayed_up_to);
-        let is_replayed =
-            matches!(&observed.event, Event::Twin(event) if event.no.is_some_and(|no| no <= self.replayed_up_to));
-        if !is_replayed && self.filter.passes(&observed.event) && self.holds(observed).await {
+        let is_replayed = observed.event.kept_no().is_some_and(|no| no <= self.replayed_up_to);
+        if !is_replayed && self.passes(&observed.event) && self.holds(observed).await {
             write_event(chunk, observed);
         }
+    }
+
+    fn passes(&self, event: &Event) -> bool {
+        (self.is_part || !matches!(event, Event::Arrival(_))) && self.filter.passes(event)
     }
 
     /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
@@ -178,6 +227,7 @@ impl Observer {
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
             Event::Twin(event) => filter.concerns(&event.twin, &event.site),
             Event::Gateway(_) => false,
+            Event::Arrival(_) => true,
         });
         looked.await.unwrap_or(true)
     }
@@ -201,9 +251,10 @@ impl Observer {
             None if page.lacks_some => write_reset(chunk, self.at, Reset::TooOld, false),
             None => {}
         }
-        for event in page.events {
-            self.at = at_kept(self.at, event.no.unwrap_or_default());
-            write_event(chunk, &Observed { id: self.at, event: Event::Twin(event) });
+        let arrival = page.arrival.map(Event::Arrival).filter(|arrival| self.passes(arrival));
+        for event in page.events.into_iter().map(Event::Twin).chain(arrival) {
+            self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
+            write_event(chunk, &Observed { id: self.at, event });
         }
         if page.more {
             self.at = at_kept(self.at, up_to);
@@ -237,7 +288,10 @@ fn write_id(chunk: &mut String, id: EventId) {
 }
 
 fn write_reset(chunk: &mut String, id: EventId, reset: Reset, events_follow: bool) {
-    let reason = reset.code();
-    let _ =
-        write!(chunk, "id: {id}\nevent: reset\ndata: {{\"reason\":\"{reason}\",\"eventsFollow\":{events_follow}}}\n\n");
+    let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
+}
+
+/// The lines of a `reset` behind its id.
+pub(super) fn reset_event(reset: Reset, events_follow: bool) -> String {
+    format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
 }

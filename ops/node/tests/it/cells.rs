@@ -139,8 +139,6 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
         ("DELETE", "cells/berlin", 409, "cell-not-empty"),
         ("DELETE", "cells/first", 409, "cell-not-empty"),
         ("DELETE", "cells/rome", 404, "cell-not-found"),
-        ("GET", "events", 400, "cell-needed"),
-        ("POST", "twins:batchUpdate", 400, "cell-needed"),
         ("GET", "events?cell=rome", 404, "cell-not-found"),
     ] {
         assert_eq!(refused(|| n1.send(method, path, &[], None), status), code, "{method} {path}");

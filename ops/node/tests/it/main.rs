@@ -13,6 +13,8 @@ mod batch_clients;
 mod batch_get;
 mod batch_stream;
 mod cells;
+mod cells_batches;
+mod cells_events;
 mod cells_moves;
 mod cells_zones;
 mod certificates;
