@@ -57,7 +57,9 @@ impl IntoOneCell {
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
                 cluster::About::Cluster => is_first.then_some(value),
-                cluster::About::DeviceCertificate(device) => self.has(from, &device).then_some(value),
+                cluster::About::DeviceCertificate(twin) | cluster::About::History(twin) => {
+                    self.has(from, &twin).then_some(value)
+                }
                 cluster::About::AwsCertificate(_) => self.certificate(from, value)?,
                 // Changes of many twins are of the first cell, where there were no others.
                 cluster::About::Change(_) | cluster::About::ChangeSite(..) | cluster::About::ChangeTwin(..) => {

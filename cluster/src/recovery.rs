@@ -15,6 +15,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use twin_core::history::{History, HistoryError};
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, Floor};
 use twin_core::recovery::{LINEAGES_PASSED_MAX, Raise};
@@ -65,6 +66,9 @@ pub enum RecoveryError {
     /// A row of a twin.
     #[error("in the backup {0}")]
     Twin(#[from] TwinRowError),
+    /// The history of a twin.
+    #[error("in the backup {0}")]
+    History(#[from] HistoryError),
     /// A row of the cluster.
     #[error("in the backup {0}")]
     Row(#[from] RowError),
@@ -180,6 +184,7 @@ impl Recovery {
                     cluster::About::ChangeTwin(..) => {
                         encode(&decode::<ChangeTwinRow>("change's twin", &value)?.raised(self.raise))
                     }
+                    cluster::About::History(_) => History::raised(&value, self.raise)?,
                     // Of the others none is in a backup.
                     cluster::About::ChangeSite(..)
                     | cluster::About::Claim(_)

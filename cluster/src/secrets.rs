@@ -38,6 +38,7 @@ pub fn without_secrets(family: Family, key: &[u8], value: Bytes) -> Result<Optio
             | cluster::About::Change(_)
             | cluster::About::ChangeSite(..)
             | cluster::About::ChangeTwin(..)
+            | cluster::About::History(_)
             | cluster::About::Will(_) => Some(value),
         },
         _ => Some(value),

@@ -1,8 +1,11 @@
 //! What a grain is asked, and what it answers.
 
+use std::sync::Arc;
+
 use crate::alarm::{Alarm, TakenAlarm};
 use crate::credentials::Credentials;
 use crate::fleet_change::FleetStep;
+use crate::history::{Author, Authored};
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version, WallTime};
 use crate::once::{CallAnswer, Once, OnceAnswer};
@@ -157,6 +160,8 @@ pub enum Command {
     FleetStep(Box<FleetStep>),
     /// One of the changes above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<Once>),
+    /// One of the changes above with the author that the twin's history names. Made by [`Command::by`].
+    By(Box<Authored>),
     /// REST DELETE of the twin. What lets its device in stays, for another twin of this id.
     Delete {
         /// Condition.
@@ -387,6 +392,28 @@ pub enum Answer {
 }
 
 impl Command {
+    /// Names the author of a change of `tags` or `desired`. Comes last, around an idempotency key.
+    #[must_use]
+    pub fn by(self, author: Arc<Author>) -> Self {
+        Self::By(Box::new(Authored { author, command: self }))
+    }
+
+    /// The command without its author.
+    pub fn bare(&self) -> &Self {
+        match self {
+            Self::By(authored) => &authored.command,
+            command => command,
+        }
+    }
+
+    /// As [`Command::bare`], to be changed.
+    pub fn bare_mut(&mut self) -> &mut Self {
+        match self {
+            Self::By(authored) => &mut authored.command,
+            command => command,
+        }
+    }
+
     /// Does it change nothing, whatever it meets? Then it needs no room in the log.
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
@@ -403,7 +430,7 @@ impl Command {
     /// May a life of the id begin or end with it? Then it needs the floor.
     pub fn may_begin_or_end(&self) -> bool {
         matches!(
-            self,
+            self.bare(),
             Self::Put { .. }
                 | Self::PutBriefly { .. }
                 | Self::ChangeBoth { may_create: true, .. }
@@ -416,7 +443,7 @@ impl Command {
 
     /// Does it say what lets the device in?
     pub fn registers(&self) -> bool {
-        match self {
+        match self.bare() {
             Self::PutBriefly { credentials, .. } => credentials.is_some(),
             Self::Register(_) | Self::Deregister { .. } => true,
             Self::Once(once) => once.change.registers(),
@@ -426,7 +453,7 @@ impl Command {
 
     /// The site that the twin is to be registered at, which must exist.
     pub fn names_site(&self) -> Option<&SiteId> {
-        match self {
+        match self.bare() {
             Self::Put { site, .. } | Self::PutBriefly { site, .. } => site.as_ref(),
             Self::ChangeBoth { site, may_create: true, .. } => Some(site),
             Self::Once(once) => once.change.names_site(),

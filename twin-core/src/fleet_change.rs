@@ -146,7 +146,7 @@ pub(crate) fn undoing<S: Stamp>(
 }
 
 /// Joins two merge patches, of which the first keeps its nulls.
-fn combine(patch: &mut Value, other: Value) {
+pub(crate) fn combine(patch: &mut Value, other: Value) {
     match (patch, other) {
         (Value::Object(members), Value::Object(others)) => {
             for (key, value) in others {

@@ -15,6 +15,7 @@ pub mod document;
 pub mod event;
 pub mod fleet_change;
 pub mod grain;
+pub mod history;
 pub mod ids;
 pub mod json;
 pub mod limits;

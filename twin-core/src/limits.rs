@@ -71,6 +71,14 @@ pub const REJECTIONS_BYTES_MAX: usize = 16 * 1024;
 pub const ALARMS_MAX: usize = 16;
 /// Bytes of the names and payloads of those alarms; oldest out first as well.
 pub const ALARMS_BYTES_MAX: usize = 16 * 1024;
+/// Changes of `tags` and `desired` that a twin's history keeps, oldest out first.
+pub const HISTORY_ENTRIES_MAX: usize = 32;
+/// Bytes of a history's row as it is stored; oldest out first as well. Each change of the twin writes the whole row.
+pub const HISTORY_BYTES_MAX: usize = 4 * 1024;
+/// Stored bytes of the values that are kept of a section where a change is too large for the history: one such change leaves most others.
+pub const HISTORY_SHORT_VALUES_BYTES_MAX: usize = 256;
+/// Stored bytes of the names of the properties that are left out then.
+pub const HISTORY_SHORT_NAMES_BYTES_MAX: usize = 256;
 /// One part in so many of each budget between a gateway and the disk is kept for alarms, or comes on top for them: the outbox's
 /// bytes, a session's credit, the bytes admitted to a node, its dirty rows, its log, its reserve of disk. An alarm of usual size has
 /// 200 bytes, so the smallest of these shares holds hundreds.

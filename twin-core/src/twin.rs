@@ -22,10 +22,11 @@ use crate::command::{Answer, Command};
 use crate::credentials::{Credentials, Registered};
 use crate::event::{Outbound, OutboundKind};
 use crate::fleet_change::FleetStepDone;
+use crate::history::{Author, HistoryEntry, NewEntry};
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
-use crate::rows::ChangedRows;
+use crate::rows::{ChangedRows, RowKind};
 use crate::view::Audience;
 use crate::will::KeptWill;
 use attach::Attaching;
@@ -72,6 +73,18 @@ pub struct Step {
     pub fleet_step: Option<Box<FleetStepDone>>,
     /// New state of the device's kept will; `None`: as it is.
     pub will: Option<KeptWill>,
+    /// Entry for the twin's history, to be committed with the rows, where `tags` or `desired` changed.
+    pub history: Option<Box<NewEntry>>,
+}
+
+impl Step {
+    /// Names the author in the step's entry for the history.
+    pub(crate) fn by(mut self, author: &Author) -> Self {
+        if let Some(new) = &mut self.history {
+            new.entry.by = author.clone();
+        }
+        self
+    }
 }
 
 /// What a command did, before it is dressed as a [`Step`].
@@ -81,11 +94,13 @@ struct Effect {
     events: Vec<OutboundKind>,
     credentials: Option<Box<Credentials>>,
     will: Option<KeptWill>,
+    /// Changed sections; the rest of the entry is filled in with the step.
+    history: Option<Box<HistoryEntry>>,
 }
 
 impl Effect {
     fn unchanged(answer: Answer) -> Self {
-        Self { answer, changed: ChangedRows::NONE, events: Vec::new(), credentials: None, will: None }
+        Self { answer, changed: ChangedRows::NONE, events: Vec::new(), credentials: None, will: None, history: None }
     }
 
     fn done(changed: impl Into<ChangedRows>) -> Self {
@@ -143,6 +158,7 @@ impl Twin {
             Command::Delete { precondition } => return self.delete(&precondition, context),
             Command::Deregister { precondition } => return self.deregister(&precondition, context),
             Command::FleetStep(step) => return self.fleet_step(*step, context),
+            Command::By(authored) => return self.step(authored.command, context).by(&authored.author),
             _ => {}
         }
         let is_of_device = command.is_of_device();
@@ -155,13 +171,19 @@ impl Twin {
 
     fn step_of(&self, effect: Result<Effect, Refusal>, context: StepContext) -> Step {
         match effect {
-            Ok(Effect { answer, changed, events, credentials, will }) => {
+            Ok(Effect { answer, changed, events, credentials, will, history }) => {
                 let events = self.dress(events, context.now);
                 let life = self.life.as_deref();
                 let registered = credentials.zip(life).map(|(credentials, life)| {
                     Box::new(Registered { incarnation: life.head.incarnation, credentials: *credentials })
                 });
-                Step { answer: Ok(answer), changed, events, delete_floor: None, registered, fleet_step: None, will }
+                let history = history.zip(life).map(|(entry, life)| {
+                    let entry = HistoryEntry { version: life.version(), at: context.now, ..*entry };
+                    let is_first = changed.contains(RowKind::Home);
+                    Box::new(NewEntry { incarnation: life.head.incarnation, is_first, entry })
+                });
+                let (delete_floor, fleet_step) = (None, None);
+                Step { answer: Ok(answer), changed, events, delete_floor, registered, fleet_step, will, history }
             }
             Err(refusal) => refused(refusal),
         }
@@ -198,7 +220,11 @@ impl Twin {
                 let view = self.view(&Audience::BackOffice)?;
                 Ok(Effect { answer: Answer::BothChanged { view, before }, ..effect })
             }
-            Command::Delete { .. } | Command::Deregister { .. } | Command::FleetStep(_) | Command::Once(_) => {
+            Command::Delete { .. }
+            | Command::Deregister { .. }
+            | Command::FleetStep(_)
+            | Command::Once(_)
+            | Command::By(_) => {
                 Err(Refusal::Invalid { message: "a delete, or a change with a key, is a step of its own".to_owned() })
             }
             Command::Read => Ok(Effect::unchanged(self.document_answer(false)?)),
@@ -263,5 +289,6 @@ fn refused(refusal: Refusal) -> Step {
         registered: None,
         fleet_step: None,
         will: None,
+        history: None,
     }
 }

@@ -25,6 +25,7 @@ use twin_transports::server::Submission;
 
 use super::admission::{Admission, Admitted};
 use super::committed_read::or_committed;
+use super::histories::Histories;
 use super::kept_events::KeptEvents;
 use super::leadership::Leadership;
 use super::slots::{Floors, HomeSlotRow};
@@ -412,7 +413,8 @@ impl Host for Cell {
         self.epoch.store(lead.epoch.0, Ordering::Release);
         let begun = self.grains.clock().monotonic();
         let clock = OwnerClock { cell: self.reader.cell(), lineage, term: lead.term };
-        *self.leadership.write() = Some(Arc::new(Leadership { cell, lead, clock, begun }));
+        let histories = Histories::default();
+        *self.leadership.write() = Some(Arc::new(Leadership { cell, lead, clock, begun, histories }));
         self.ready.send_replace(true);
     }
 

@@ -22,6 +22,7 @@ use twin_storage::families::{
 use twin_storage::{GroupReader, RowChange};
 
 use super::cell::Cell;
+use super::histories::Histories;
 use super::wills::WillRow;
 use crate::changes::ChangeTwinRow;
 use crate::directory::certificates::DeviceCertificateRow;
@@ -38,6 +39,8 @@ pub(crate) struct Leadership {
     pub(super) clock: OwnerClock,
     /// When it began, by this clock: all that earlier owners committed was there before.
     pub(super) begun: Duration,
+    /// Rows of twins' histories that are not applied yet.
+    pub(super) histories: Histories,
 }
 
 impl Leadership {
@@ -100,11 +103,39 @@ impl Owner for Leadership {
         self.cell.directory.get()?.closed_to(twin, site)
     }
 
-    fn commit(&self, changes: Vec<Change>, done: Done<Permit>) -> Ticket {
-        let mut rows = Vec::with_capacity(changes.len());
+    fn commit(&self, mut changes: Vec<Change>, done: Done<Permit>) -> Ticket {
+        let histories = self.histories.append(&self.cell.reader, &self.lead, &mut changes);
+        let ticket = self.commit_with(changes, &histories, done);
+        self.histories.committed_as(&self.lead, ticket, histories);
+        ticket
+    }
+
+    fn is_applied(&self, ticket: Ticket) -> bool {
+        self.lead.is_applied(ticket)
+    }
+
+    fn confirm(&self, rests_on_in_flight: bool, done: Done<Permit>) {
+        if rests_on_in_flight && self.lead.is_stalled() {
+            return done.tell(Err(disk_full()));
+        }
+        // What the grain knows is committed unless something of its own is still in flight. Whether this epoch still runs is looked
+        // at after the state was read: had the chain broken before, this state would have to be forgotten.
+        if rests_on_in_flight {
+            self.lead.confirm(done);
+        } else {
+            self.lead.prove(done);
+        }
+    }
+}
+
+impl Leadership {
+    /// Commits changes of twins, and the rows of their histories in the same entry.
+    fn commit_with(&self, changes: Vec<Change>, histories: &[RowChange], done: Done<Permit>) -> Ticket {
+        let mut rows = Vec::with_capacity(changes.len() + histories.len());
+        rows.extend_from_slice(histories);
         let mut events: Vec<Outbound> = Vec::new();
         let mut raise = None;
-        for Change { twin, rows: images, events: outbound, delete_floor, registered, fleet_step, will } in changes {
+        for Change { twin, rows: images, events: outbound, delete_floor, registered, fleet_step, will, .. } in changes {
             rows.extend(images.into_iter().map(|(kind, row)| row_change(kind, &twin, row)));
             rows.extend(outbound.iter().flat_map(life_changes));
             rows.extend(registered.map(|registered| DeviceCertificateRow::change(&twin, *registered)));
@@ -133,23 +164,6 @@ impl Owner for Leadership {
         }
         self.lead.commit(rows, events, done)
     }
-
-    fn is_applied(&self, ticket: Ticket) -> bool {
-        self.lead.is_applied(ticket)
-    }
-
-    fn confirm(&self, rests_on_in_flight: bool, done: Done<Permit>) {
-        if rests_on_in_flight && self.lead.is_stalled() {
-            return done.tell(Err(disk_full()));
-        }
-        // What the grain knows is committed unless something of its own is still in flight. Whether this epoch still runs is looked
-        // at after the state was read: had the chain broken before, this state would have to be forgotten.
-        if rests_on_in_flight {
-            self.lead.confirm(done);
-        } else {
-            self.lead.prove(done);
-        }
-    }
 }
 
 fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
@@ -164,12 +178,15 @@ fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
     RowChange { family, key, value }
 }
 
-/// The listing of a site follows the twins' lives, in the same entry.
+/// The listing of a site follows the twins' lives, and a history ends with its twin, in the same entry.
 fn life_changes(event: &Outbound) -> Vec<RowChange> {
     let key = || site_twin::key(&event.site, &event.twin);
     match event.kind {
         OutboundKind::Created => vec![RowChange::put(Family::SiteTwin, key(), Bytes::from_static(&[1]))],
-        OutboundKind::Deleted { .. } => vec![RowChange::delete(Family::SiteTwin, key())],
+        OutboundKind::Deleted { .. } => vec![
+            RowChange::delete(Family::SiteTwin, key()),
+            RowChange::delete(Family::Cluster, cluster_family::history(&event.twin)),
+        ],
         _ => Vec::new(),
     }
 }

@@ -3,6 +3,7 @@
 mod admission;
 mod cell;
 mod committed_read;
+mod histories;
 mod kept_events;
 mod leadership;
 mod slots;

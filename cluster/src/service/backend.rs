@@ -95,7 +95,7 @@ impl Cluster {
             }
             reply = self.watched(twin.clone(), sender.gateway.clone(), reply);
         }
-        if let Command::ChangeBoth { site, may_create: may_create @ true, .. } = &mut command {
+        if let Command::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
             match self.inner.gates.enter(site).ok().filter(|_| self.enrols(site, twin)) {
                 Some(inside) => reply = inside.until_answered(reply),
                 // A twin that there is may be changed all the same.

@@ -60,7 +60,7 @@ struct State {
 
 /// The site in which a command may make its twin; `None`: it makes none.
 fn makes_in(command: &Command) -> Option<SiteId> {
-    match command {
+    match command.bare() {
         Command::Put { site, .. } | Command::PutBriefly { site, .. } => {
             Some(site.clone().unwrap_or_else(SiteId::default_site))
         }
@@ -72,7 +72,7 @@ fn makes_in(command: &Command) -> Option<SiteId> {
 }
 
 fn may_make(command: &Command) -> bool {
-    match command {
+    match command.bare() {
         Command::Put { .. }
         | Command::PutBriefly { .. }
         | Command::Attach { may_create: true, .. }
@@ -84,7 +84,7 @@ fn may_make(command: &Command) -> bool {
 
 /// A PUT that names no site is for the one that has the id.
 fn name_site(command: &mut Command, claimed_by: &SiteId) {
-    match command {
+    match command.bare_mut() {
         Command::Put { site, .. } | Command::PutBriefly { site, .. } => {
             site.get_or_insert_with(|| claimed_by.clone());
         }

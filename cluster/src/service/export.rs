@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, TwinView};
 use twin_query::Question;
 use twin_storage::families::{Family, site_twin, twin_head};
 
+use super::history::read_histories;
 use super::query::{Beside, TwinRecord};
 use crate::cell::Cell;
 use crate::limits::{EXPORT_PAGE_SITES_MAX, PAGE_TWINS_MAX};
@@ -27,6 +29,8 @@ pub struct ExportQuery {
     pub after: Option<ExportPlace>,
     /// Most twins of the page.
     pub limit: usize,
+    /// Also read the twins' histories.
+    pub with_history: bool,
 }
 
 /// One page of an export, in the order of sites and ids.
@@ -34,6 +38,8 @@ pub struct ExportQuery {
 pub struct ExportPage {
     /// The twins as the back office is shown them. May be none although more come.
     pub twins: Vec<(TwinId, TwinView)>,
+    /// With [`ExportQuery::with_history`], the history of each of the twins. It is read after the twin, and may have later entries.
+    pub histories: Vec<History>,
     /// Where the next page begins; `None`: this was the last.
     pub next: Option<ExportPlace>,
     /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
@@ -69,6 +75,7 @@ pub(crate) fn page(beside: Beside<'_>, query: &ExportQuery) -> Result<ExportPage
     let mut twins = Vec::with_capacity(ids.len());
     let keys: Vec<Bytes> = ids.iter().map(twin_head::key).collect();
     let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins on the disk", error))?;
+    let (mut next, mut unreadable) = (next.map(ExportPlace), None);
     for (id, rows) in ids.iter().zip(&rows) {
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         // Without it the twin was deleted since it was listed.
@@ -79,10 +86,19 @@ pub(crate) fn page(beside: Beside<'_>, query: &ExportQuery) -> Result<ExportPage
         let holds = query.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&record));
         match holds.and_then(|holds| if holds { record.readable(stored.view()).map(Some) } else { Ok(None) }) {
             Ok(view) => twins.extend(view.map(|view| (id.clone(), view))),
-            Err(refusal) => return Ok(ExportPage { twins, next: None, unreadable: Some(refusal) }),
+            Err(refusal) => {
+                (next, unreadable) = (None, Some(refusal));
+                break;
+            }
         }
     }
-    Ok(ExportPage { twins, next: next.map(ExportPlace), unreadable: None })
+    let mut histories = Vec::new();
+    if query.with_history {
+        let read = read_histories(cell.reader(), twins.iter().map(|(id, _)| id))?;
+        // None: the twin was deleted since it was read.
+        histories.extend(read.into_iter().map(|found| found.map(|(_, history)| history).unwrap_or_default()));
+    }
+    Ok(ExportPage { twins, histories, next, unreadable })
 }
 
 /// The rows that a view is made of.

@@ -16,6 +16,7 @@ mod devices;
 mod export;
 mod gateway_keys;
 mod gateway_removal;
+mod history;
 mod hosts;
 mod listing;
 mod moves;

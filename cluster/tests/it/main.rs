@@ -11,6 +11,7 @@ mod durability;
 mod faulty_disk;
 mod forged;
 mod full_disk;
+mod history;
 mod join_tokens;
 mod kept_events;
 mod lead_lost;

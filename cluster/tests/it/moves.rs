@@ -182,6 +182,8 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert_eq!(listed, TWINS);
         let of_seven = document(cells.ask(&site, "label-7", || Command::Read).await);
         assert_eq!(of_seven.desired.as_object().unwrap().get("v"), Some(&Value::from(7)));
+        let history = led(here, async |leads| leads.history(&twin("label-7")).await).await;
+        assert_eq!(history.iter().map(|entry| entry.version).collect::<Vec<_>>(), [of_seven.version]);
         let answer = cells.ask(&site, "gone", || Command::Read).await;
         assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
         // The other cell has nothing of it, and says so to nobody.
@@ -189,6 +191,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), Command::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
+        assert!(other.history(&twin("label-7")).await.is_err_and(|refusal| refusal.retry_after().is_some()));
         assert!(other.site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 

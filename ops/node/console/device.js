@@ -1,4 +1,5 @@
-// A device: what it should have and what it has, side by side; its alarms; and what can be done with it.
+// A device: what it should have and what it has, side by side; its alarms; who changed it; and what can be done with it.
+import { historySection, loadHistory } from './history.js';
 import { Refusal, ask, get, may, path } from './node.js';
 import { facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
@@ -16,13 +17,13 @@ const reasons = {
   rejected: 'The device refuses it.',
 };
 
-/** @type {import('./types.d.ts').Screen<{ twin: import('./types.d.ts').Twin, alarms: import('./types.d.ts').Alarm[] } | null>} */
+/** @type {import('./types.d.ts').Screen<{ twin: import('./types.d.ts').Twin, alarms: import('./types.d.ts').Alarm[], history: import('./types.d.ts').HistoryEntry[] | null } | null>} */
 export const device = {
   every: () => 2_000,
   async load({ id }) {
     try {
-      const [twin, { alarms }] = await Promise.all([get(path`/twins/${id}`), get(path`/twins/${id}/alarms`)]);
-      return { twin, alarms };
+      const [twin, { alarms }, history] = await Promise.all([get(path`/twins/${id}`), get(path`/twins/${id}/alarms`), loadHistory(id)]);
+      return { twin, alarms, history };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -55,6 +56,7 @@ export const device = {
         may('steer') && section('Call a method', caller(visit)),
         section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`])) : h('p', { class: 'soft' }, 'None.')),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
+      data.history && historySection(data.history),
     ];
   },
 };

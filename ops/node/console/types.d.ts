@@ -30,6 +30,12 @@ export type Twin = {
   properties: { desired: Section; reported: Section }; convergence: Record<string, Progress>;
 };
 
+export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
+export type HistoryEntry = {
+  version: number; at: string; tags?: HistoryDiff; desired?: HistoryDiff;
+  by: { token?: string; parent?: string; policy?: string; change?: string; client?: string; certificate?: string };
+};
+
 export type ClusterNode = {
   name: string; state: string; startedAt: string | null; needed: boolean | null; draining: boolean | null; lagEntries: number | null;
   gateways: { connected: number } | null;

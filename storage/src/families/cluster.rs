@@ -7,7 +7,7 @@
 //!
 //! Changes of many twins: what each is, its share of each site, and how far each of its twins is.
 //!
-//! Wills of devices, under keys that releases without them leave out of backups.
+//! Wills of devices and histories of twins, under keys that releases without them leave out of backups.
 //!
 //! Key: one byte says which kind of row it is, and behind it stands whose. Key format version 1.
 //!
@@ -32,6 +32,9 @@ const EVENTS_GONE: u8 = 4;
 const AWS_SESSION: u8 = 0;
 /// See [`AWS_SESSION`].
 const WILL: u8 = 1;
+/// Second byte of histories. This release backs them up; 56b42b77 passes over them in a backup, a restore and a recovery, where it would stop
+/// at another first byte.
+const HISTORY: u8 = 24;
 const ALARM: u8 = 5;
 const SITE_MOVE: u8 = 6;
 const SITE_MARK: u8 = 7;
@@ -92,6 +95,8 @@ pub enum About {
     ChangeTwin(u64, SiteId, TwinId),
     /// The will of a device.
     Will(TwinId),
+    /// The history of a twin.
+    History(TwinId),
 }
 
 /// The cluster's own row.
@@ -225,9 +230,22 @@ pub fn wills() -> Bytes {
     Bytes::from_static(&[EVENTS_GONE, WILL])
 }
 
+/// The row of a twin's history.
+pub fn history(twin: &TwinId) -> Bytes {
+    [&[EVENTS_GONE, HISTORY], twin.as_str().as_bytes()].concat().into()
+}
+
+/// Prefix of the keys of all histories.
+pub fn histories() -> Bytes {
+    Bytes::from_static(&[EVENTS_GONE, HISTORY])
+}
+
 /// Does the row belong to the cluster's present life alone, so that neither backup nor recovery takes it over? In another life terms, and so
 /// the numbers of events, may begin below those that there were; and no site is on its way.
 pub fn is_of_one_life(key: &[u8]) -> bool {
+    if key.starts_with(&[EVENTS_GONE, HISTORY]) {
+        return false;
+    }
     matches!(key.first(), Some(&(EVENT | EVENTS_GONE | ALARM | SITE_MOVE | SITE_MARK | SITE_PART)))
 }
 
@@ -276,10 +294,11 @@ pub fn decode(key: &[u8]) -> Result<About, KeyError> {
             let site = SiteId::new(site).map_err(|why| KeyError::new(FAMILY, key, why))?;
             Ok(About::ChangeTwin(number, site, super::twin_id(FAMILY, twin.as_bytes())?))
         }
+        Some((&EVENTS_GONE, [HISTORY, twin @ ..])) => Ok(About::History(super::twin_id(FAMILY, twin)?)),
         Some((&EVENTS_GONE, [WILL, device @ ..])) => Ok(About::Will(super::twin_id(FAMILY, device)?)),
         _ => {
             let why = "it is neither 00 nor 04, nor 00 or 01 and a twin, nor 02 and a SHA-256, nor 03 or 05 and two numbers, nor 04, 00, a \
-                       SHA-256 and a client id, nor 04, 01 and a twin, nor 06 to 08 and a site, nor 10 to 12 and what belongs to a change";
+                       SHA-256 and a client id, nor 04, 01 or 18 and a twin, nor 06 to 08 and a site, nor 10 to 12 and what belongs to a change";
             Err(KeyError::new(FAMILY, key, why))
         }
     }

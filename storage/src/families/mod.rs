@@ -268,6 +268,15 @@ mod tests {
     }
 
     #[test]
+    fn a_history_is_backed_up_under_a_key_that_the_release_before_passes_over() {
+        let lamp = TwinId::new("lamp-7").expect("a valid id");
+        let key = cluster::history(&lamp);
+        assert_eq!(cluster::decode(&key), Ok(cluster::About::History(lamp)));
+        assert!(Family::Cluster.is_backed_up(&key) && key.starts_with(&cluster::histories()));
+        assert!(key.starts_with(&cluster::events_gone()), "56b42b77 looks at the first byte alone");
+    }
+
+    #[test]
     fn a_foreign_key_is_refused_with_its_family() {
         assert_eq!(home::decode(b"a b").map_err(|e| e.family), Err(Family::Home));
         assert_eq!(site_twin::decode(b"site").map_err(|e| e.family), Err(Family::SiteTwin));

@@ -4,6 +4,7 @@ use super::done::Done;
 use crate::credentials::Registered;
 use crate::event::Outbound;
 use crate::fleet_change::FleetStepDone;
+use crate::history::NewEntry;
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::Floor;
 use crate::once::OwnerTime;
@@ -28,6 +29,8 @@ pub struct Change {
     pub fleet_step: Option<Box<FleetStepDone>>,
     /// New state of the device's kept will, in the same commit; `None`: as it is.
     pub will: Option<KeptWill>,
+    /// Entry that the owner appends to the twin's history, in the same commit.
+    pub history: Option<Box<NewEntry>>,
 }
 
 /// Place of a commit among all that an owner was given. The default is before all of them.

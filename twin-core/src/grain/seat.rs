@@ -93,8 +93,9 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<Change> {
         let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };
         let step = twin.step(Command::CloseCall { call, end: CallEnd::Unknown }, context);
         let rows = twin.encode(step.changed);
-        let (delete_floor, registered, fleet_step, will) = (None, None, None, None);
-        Change { twin: twin.id().clone(), rows, events: step.events, delete_floor, registered, fleet_step, will }
+        let (delete_floor, registered, fleet_step, will, history) = (None, None, None, None, None);
+        let (twin, events) = (twin.id().clone(), step.events);
+        Change { twin, rows, events, delete_floor, registered, fleet_step, will, history }
     };
     stale.into_iter().map(close).collect()
 }
@@ -145,6 +146,10 @@ impl Seat {
         let context = StepContext { now, floor, observed: owner.observed(twin.id()), gateway_away };
         let step = match command {
             Command::Once(once) => twin.step_once(*once, owner.time(), context),
+            Command::By(authored) => match authored.command {
+                Command::Once(once) => twin.step_once(*once, owner.time(), context).by(&authored.author),
+                command => twin.step(command, context).by(&authored.author),
+            },
             command => twin.step(command, context),
         };
         let has_changed =
@@ -157,6 +162,7 @@ impl Seat {
             registered: step.registered,
             fleet_step: step.fleet_step,
             will: step.will,
+            history: step.history,
         });
         self.is_broken = false;
         let mut answer = step.answer;

@@ -13,7 +13,7 @@ use super::reply::Reply;
 use super::seat::{Seat, SeatTaken, Turned};
 use crate::command::Command;
 use crate::event::Outbound;
-use crate::limits::{TURNS_BYTES_MAX, TURNS_MAX};
+use crate::limits::{HISTORY_BYTES_MAX, TURNS_BYTES_MAX, TURNS_MAX};
 use crate::numbers::WallTime;
 use crate::refusal::Refusal;
 
@@ -119,7 +119,7 @@ struct Outcomes<'a, O: Owner> {
     admissions: SmallVec<[O::Admission; 1]>,
     spans: Vec<Span>,
     changes: Vec<Change>,
-    /// Of the changed rows, and of events that are kept.
+    /// Of the changed rows, of events that are kept, and the most that changed histories may have.
     bytes: usize,
     /// Answers to what changed something.
     changed: SmallVec<[Settled; 1]>,
@@ -182,6 +182,7 @@ impl<'a, O: Owner> Outcomes<'a, O> {
         }
         self.bytes += change.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>();
         self.bytes += change.events.iter().map(Outbound::kept_bytes).sum::<usize>();
+        self.bytes += change.history.as_ref().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX);
         self.changes.push(change);
         self.changed.push(settled);
         true

@@ -7,6 +7,7 @@ use crate::convergence::concerns;
 use crate::credentials::{Credentials, Registered};
 use crate::delta::Desired;
 use crate::event::OutboundKind;
+use crate::history::{HistoryEntry, SectionDiff};
 use crate::ids::SiteId;
 use crate::numbers::{Floor, Version, WallTime};
 use crate::path::Path;
@@ -64,8 +65,9 @@ impl Twin {
         let site = site.unwrap_or_else(SiteId::default_site);
         let or_empty = |section: Option<Value>| section.unwrap_or_else(Value::empty_object);
         let life = Life::with_sections(site, context, or_empty(tags), or_empty(desired))?;
+        let effect = Effect { history: life.first_entry(), ..Effect::done(ChangedRows::BORN) };
         self.life = Some(Box::new(life));
-        Ok((Effect::done(ChangedRows::BORN).event(OutboundKind::Created), true))
+        Ok((effect.event(OutboundKind::Created), true))
     }
 
     pub(super) fn delete(&mut self, precondition: &Precondition, context: StepContext) -> Step {
@@ -87,6 +89,7 @@ impl Twin {
             registered: None,
             fleet_step: None,
             will: Some(KeptWill::Gone),
+            history: None,
         }
     }
 
@@ -120,6 +123,15 @@ impl Life {
         Ok(life)
     }
 
+    /// The history's entry for the sections that a new life begins with; `None`: both are empty.
+    fn first_entry(&self) -> Option<Box<HistoryEntry>> {
+        let (tags, desired) = (&self.head.tags, self.desired.section());
+        let tags = (tags.nodes() > 0).then(|| SectionDiff::of_first(tags));
+        let desired = (desired.nodes() > 0).then(|| SectionDiff::of_first(desired));
+        (tags.is_some() || desired.is_some())
+            .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
+    }
+
     /// What became of the twin, in brief.
     pub(super) fn steered(&self, created: bool) -> Answer {
         Answer::Steered {
@@ -149,6 +161,7 @@ impl Life {
         if let Some(change) = desired {
             let is_again = matches!(change.kind, ChangeKind::Again(_));
             let ops = self.desired.section().ops_of(change)?;
+            let old = self.desired.section().clone();
             // The last that can be refused: from here on all is carried out.
             let applied = if is_again { self.desired.apply_again(ops, now) } else { self.desired.apply(ops, now) };
             if let Some(ops) = applied? {
@@ -160,11 +173,13 @@ impl Life {
                 }
                 effect.changed.insert(RowKind::Desired);
                 let (version, gateway) = (section.version(), self.gateway().cloned());
+                effect.history.get_or_insert_default().desired = Some(SectionDiff::of_ops(&old, &ops, version));
                 effect = effect.event(OutboundKind::Desired { version, ops, gateway });
             }
         }
         if let Some((next, ops)) = next_tags {
             let version = next.version();
+            effect.history.get_or_insert_default().tags = Some(SectionDiff::of_ops(&self.head.tags, &ops, version));
             self.head.tags = next;
             effect.changed.insert(RowKind::Head);
             effect = effect.event(OutboundKind::Tags { version, ops });

@@ -3,6 +3,7 @@
 mod arbitrary;
 mod corpus;
 mod delta;
+mod history;
 mod json;
 mod once;
 mod section;

@@ -10,6 +10,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::command::{Answer, Command};
 use twin_core::fleet_change::{FleetStep, FleetWork};
 use twin_core::grain::{Answers, Reply};
+use twin_core::history::Author;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
@@ -35,6 +36,7 @@ impl Cluster {
         let shares = tokio::task::spawn_blocking(move || cluster.change_shares(number)).await;
         let shares = shares.unwrap_or_else(|_| Err(owner_changed()))?;
         let is_same = |now: &ChangeRow| now.hold.is_none() && now.stage == Stage::Changing && now.wave == row.wave;
+        let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.author(&row.by) });
         let mut looks_at = clock.monotonic() + CHANGE_LOOK_INTERVAL;
         for (site, _) in shares.into_iter().filter(|(_, share)| share.wave == row.wave) {
             let mut after = None;
@@ -47,7 +49,7 @@ impl Cluster {
                     if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
                         return Ok(Onward::Next);
                     }
-                    self.change_twins(lead, number, &site, waiting).await?;
+                    self.change_twins(lead, (number, &author), &site, waiting).await?;
                 }
                 if row.plan.rule.halt_rejected.is_some() && !row.is_overruled && clock.monotonic() >= looks_at {
                     let counting = clock.monotonic();
@@ -95,7 +97,13 @@ impl Cluster {
     }
 
     /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency.
-    async fn change_twins(&self, lead: &Lead, change: u64, site: &SiteId, mut waiting: Waiting) -> Result<(), Refusal> {
+    async fn change_twins(
+        &self,
+        lead: &Lead,
+        (change, author): (u64, &Arc<Author>),
+        site: &SiteId,
+        mut waiting: Waiting,
+    ) -> Result<(), Refusal> {
         loop {
             let (sender, mut answers) = mpsc::unbounded_channel();
             let sender: Arc<dyn Answers> = Arc::new(Numbered(sender));
@@ -104,7 +112,7 @@ impl Cluster {
                 Submission {
                     twin: twin.clone(),
                     bytes: work.size_bytes(),
-                    command: Command::FleetStep(Box::new(step)),
+                    command: Command::FleetStep(Box::new(step)).by(Arc::clone(author)),
                     reply: Reply::shared(Arc::clone(&sender), index),
                 }
             });

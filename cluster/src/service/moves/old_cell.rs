@@ -166,7 +166,7 @@ pub(super) fn twin_of(key: &[u8]) -> Result<TwinId, Refusal> {
     Ok(site_twin::decode(key).map_err(|error| unreadable("a site's twin", error))?.1)
 }
 
-const KEYS_OF_TWIN: usize = 8;
+const KEYS_OF_TWIN: usize = 9;
 
 /// Keys of all rows that a twin may have.
 fn keys_of_twin(site: &SiteId, twin: &TwinId) -> [(Family, Bytes); KEYS_OF_TWIN] {
@@ -179,6 +179,7 @@ fn keys_of_twin(site: &SiteId, twin: &TwinId) -> [(Family, Bytes); KEYS_OF_TWIN]
         (Family::TwinAlarms, twin_alarms::key(twin)),
         (Family::Home, home::key(twin)),
         (Family::Cluster, cluster_family::device_certificate(twin)),
+        (Family::Cluster, cluster_family::history(twin)),
     ]
 }
 

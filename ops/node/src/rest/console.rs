@@ -37,6 +37,7 @@ const FILES: &[File] = &files! {
     "cluster.js": SCRIPT;
     "device.js": SCRIPT;
     "frame.js": SCRIPT;
+    "history.js": SCRIPT;
     "node.js": SCRIPT;
     "parts.js": SCRIPT;
     "progress.js": SCRIPT;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use twin_cluster::{Cluster, ExportPage, ExportPlace, ExportQuery};
+use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewError};
@@ -27,6 +28,7 @@ use super::all_cells;
 use super::batch::streamed;
 use super::body::NDJSON;
 use super::health::storage_failed;
+use super::history::EntryBody;
 use super::problem::{ItemProblem, Problem};
 use super::query::Query;
 use super::questions::not_understood;
@@ -59,6 +61,9 @@ pub(crate) struct ExportedTwin {
     /// Plain.
     #[schema(value_type = Object)]
     reported: (),
+    /// With `history=true`: its history up to this version, oldest first.
+    #[schema(value_type = Option<Vec<EntryBody<'_>>>)]
+    history: (),
 }
 
 /// The last line of an export that is whole.
@@ -112,6 +117,7 @@ pub(crate) enum ExportLine<'a> {
         ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
         ("prefix" = Option<String>, Query, description = "Only twins whose ids begin so", max_length = 127, pattern = r"^[A-Za-z0-9\-._%#*?!(),:;=@$'+]*$"),
         ("where" = Option<String>, Query, description = "Only twins for which this condition holds, as behind `WHERE` of `POST /api/v1/query`", max_length = 8192),
+        ("history" = Option<bool>, Query, description = "`true`: each line has the twin's history as well"),
         ("cursor" = Option<String>, Query, description = "Only what comes after this twin: `<site>/<id>`", max_length = 512),
         ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
     ),
@@ -121,7 +127,8 @@ pub(crate) enum ExportLine<'a> {
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["site", "prefix", "where", "cursor", CONSISTENCY])?;
+    let query = Query::read(&request, &["site", "prefix", "where", "history", "cursor", CONSISTENCY])?;
+    let with_history = query.flag("history")?.unwrap_or(false);
     let copy = NodeCopy::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;
     let prefix = query.get("prefix").map(parse_prefix).transpose()?.unwrap_or_default();
@@ -150,7 +157,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(EXPORTS_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };
-    let query = ExportQuery { site, prefix, condition, after, limit: EXPORT_PAGE_TWINS };
+    let query = ExportQuery { site, prefix, condition, after, limit: EXPORT_PAGE_TWINS, with_history };
     // Before the answer begins: a node that cannot read says so with a status.
     let first = match &copy {
         Some(_) => rest.cluster.export_on(query.clone()).await,
@@ -249,9 +256,9 @@ impl Export {
     async fn send_all(&mut self, mut page: ExportPage) -> Result<(), Unread> {
         let mut twins = 0;
         loop {
-            for (twin, view) in &page.twins {
+            for (at, (twin, view)) in page.twins.iter().enumerate() {
                 let from = self.out.len();
-                if let Err(error) = write_twin(twin, view, &mut self.out) {
+                if let Err(error) = write_twin(twin, view, page.histories.get(at), &mut self.out) {
                     self.out.truncate(from);
                     let problem = Problem::internal(format!("twin {twin} cannot be read: {error}"));
                     return self.end(&ExportBroken::new(&problem)).await;
@@ -321,7 +328,7 @@ impl Export {
     }
 }
 
-fn write_twin(twin: &TwinId, view: &TwinView, out: &mut Vec<u8>) -> Result<(), ViewError> {
+fn write_twin(twin: &TwinId, view: &TwinView, history: Option<&History>, out: &mut Vec<u8>) -> Result<(), ViewError> {
     let view = view.open()?;
     let office = view.office()?.ok_or_else(|| ViewError::Record("it is not for the back office".to_owned()))?;
     let (site, version, etag) = (office.site, view.version(), view.steering_etag());
@@ -332,6 +339,12 @@ fn write_twin(twin: &TwinId, view: &TwinView, out: &mut Vec<u8>) -> Result<(), V
     view.write_plain_desired_json(out)?;
     out.extend_from_slice(br#","reported":"#);
     view.write_plain_reported_json(out)?;
+    if let Some(history) = history {
+        let entries = history.entries().map_err(|error| ViewError::Record(error.to_string()))?;
+        let entries: Vec<_> = entries.iter().filter(|entry| entry.version <= version).map(EntryBody::from).collect();
+        out.extend_from_slice(br#","history":"#);
+        serde_json::to_writer(&mut *out, &entries).map_err(|error| ViewError::Record(error.to_string()))?;
+    }
     out.extend_from_slice(b"}\n");
     Ok(())
 }

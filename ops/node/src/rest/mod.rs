@@ -45,6 +45,7 @@ mod forward;
 mod gateways;
 mod guard;
 mod health;
+mod history;
 mod methods;
 mod metrics;
 mod mqtt_devices;

@@ -22,8 +22,8 @@ use super::segments::percent_decode;
 use super::wait::Waits;
 use super::{
     alarms, audit, aws_things, backup, batch, cells, certificates, console_codes, delta, device_keys, devices,
-    document, events, exports, gateways, health, methods, metrics, mqtt_devices, nodes, questions, routes, sections,
-    site_list, site_summary, sites, tokens, twins,
+    document, events, exports, gateways, health, history, methods, metrics, mqtt_devices, nodes, questions, routes,
+    sections, site_list, site_summary, sites, tokens, twins,
 };
 
 #[derive(OpenApi)]
@@ -36,6 +36,7 @@ use super::{
     paths(
         twins::list, twins::get, twins::put, twins::patch, twins::delete, questions::query, batch::update, batch::get, batch::import,
         exports::get, sections::get, sections::put, sections::patch, sections::delete, delta::get, alarms::get, methods::call, events::all,
+        history::get,
         events::of_twin, site_list::list, site_summary::get, sites::delete, sites::get, sites::put, gateways::delete, gateways::end_old_key,
         gateways::post, gateways::rotate, devices::list, devices::post, mqtt_devices::post, device_keys::rotate, aws_things::post,
         aws_things::revoke, cells::list, cells::post, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,
@@ -140,6 +141,7 @@ impl Modify for Parameters {
                 && !path.contains("/methods/")
                 && !path.ends_with("/events")
                 && !path.ends_with("/delta")
+                && !path.ends_with("/history")
                 && !path.ends_with("/alarms");
             let (reads, mut writes) = (item.get.is_some(), operations(item));
             for (at, operation) in writes.iter_mut().enumerate() {

@@ -9,8 +9,8 @@ use super::changes::{list as change_list, routes as changes};
 use super::stale::CONSISTENCY;
 use super::{
     alarms, audit, aws_things, backup, batch, cells, certificates, console, console_codes, delta, device_keys, devices,
-    events, exports, gateways, health, methods, metrics, mqtt_devices, nodes, openapi, questions, sections, site_list,
-    site_summary, sites, tokens, twins,
+    events, exports, gateways, health, history, methods, metrics, mqtt_devices, nodes, openapi, questions, sections,
+    site_list, site_summary, sites, tokens, twins,
 };
 
 /// One path and what can be done there.
@@ -157,6 +157,7 @@ pub(crate) fn api() -> Vec<Endpoint> {
         read("/twins/{id}/reported/{pointer:.*}"),
         Endpoint::at("/twins/{id}/delta").on(Method::GET, web::to(delta::get)).with_copy(),
         Endpoint::at("/twins/{id}/alarms").on(Method::GET, web::to(alarms::get)).with_copy(),
+        Endpoint::at("/twins/{id}/history").on(Method::GET, web::to(history::get)).with_copy(),
         Endpoint::at("/twins/{id}/methods/{name}").on(Method::POST, web::to(methods::call)).changed_by(Scope::Steer),
         Endpoint::at("/twins/{id}/events").on(Method::GET, web::to(events::of_twin)),
         Endpoint::at("/events").on(Method::GET, web::to(events::all)),

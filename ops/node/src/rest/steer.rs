@@ -11,6 +11,7 @@ use utoipa::openapi::path::Operation;
 
 use super::Rest;
 use super::document::answer_write;
+use super::history::author;
 use super::once::{key, once, tell};
 use super::problem::Problem;
 use super::query::Query;
@@ -68,10 +69,10 @@ pub(crate) async fn steer(
     body_bytes: usize,
     how: Steering,
 ) -> Result<HttpResponse, Problem> {
-    let change = how.change(rest, twin, change).await?;
+    let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request, rest));
     // Before the change: what happens to it then is not missed, and where there is no room nothing was done.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
-    let answer = rest.cluster.call(twin, once(change, how.key), REQUEST_BYTES + body_bytes).await?;
+    let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;
     let (document, created, once) = match answer {
         Answer::Document { document, created } => (document, created, None),
         Answer::Once(mut answer) => match answer.document.take() {

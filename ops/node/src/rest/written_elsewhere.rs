@@ -125,7 +125,7 @@ pub(crate) fn in_our_form(value: Value) -> Written {
 pub(crate) fn as_patch(mut value: Value) -> Written {
     let passed_over: &[&'static str] = match &value {
         Value::Object(members) if is_other_form(members) => &["site"],
-        Value::Object(members) if EXPORTED.iter().all(|name| members.contains_key(*name)) => &EXPORTED,
+        Value::Object(members) if EXPORTED.iter().all(|name| members.contains_key(*name)) => &OF_EXPORTS,
         _ => &[],
     };
     let mut passed_over = passed_over.to_vec();
@@ -139,6 +139,8 @@ pub(crate) fn as_patch(mut value: Value) -> Written {
 
 /// Members that each line of an export has, and no patch.
 const EXPORTED: [&str; 4] = ["etag", "reported", "site", "version"];
+/// Members that a line of an export may have, and no patch.
+const OF_EXPORTS: [&str; 5] = ["etag", "history", "reported", "site", "version"];
 
 /// Each line of a hub's bulk export has these; `properties` only where its twin is not empty.
 const OF_A_HUB: [&str; 4] = ["deviceId", "authentication", "eTag", "twinETag"];

@@ -128,6 +128,10 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     // One backup has all of it, and one node can go on with that.
     let restored = folder.path().join("restored");
     let (file, before) = (folder.path().join("all.twinbackup"), answered(|| clients[1].get("twins/2-1"), &[200]));
+    let history = answered(|| clients[0].get("twins/2-1/history"), &[200])["history"].clone();
+    assert_eq!(history[0]["tags"]["patch"], before["tags"]);
+    let exported = || String::from_utf8(clients[2].get("exports?history=true").body).unwrap();
+    until(exported, |lines| lines.matches(r#""by":{"token":"admin"}"#).count() == 16);
     let backup = until(|| clients[2].send("POST", "backup", &[], None), |answer| answer.status == 200).body;
     std::fs::write(&file, backup).unwrap();
     let options =
@@ -140,6 +144,7 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     assert_eq!(pages(&client, "sites?limit=100", "sites"), ["a", "b", "c", "d", "default"]);
     let after = answered(|| client.get("twins/2-1"), &[200]);
     assert_eq!((&after["site"], &after["tags"]), (&before["site"], &before["tags"]));
+    assert_eq!(answered(|| client.get("twins/2-1/history"), &[200])["history"], history);
     assert!(after["version"].as_u64() > before["version"].as_u64(), "{after} follows {before}");
     put(&client, "twins/2-1", &json!({"desired": {"on": true}}));
     put(&client, "twins/new", &json!({"site": "b"}));

@@ -28,6 +28,7 @@ mod gateway;
 mod gateway_removal;
 mod handover;
 mod health;
+mod history;
 mod http;
 mod keys;
 mod lifecycle;

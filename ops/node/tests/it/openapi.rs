@@ -29,6 +29,7 @@ async fn every_described_operation_exists_and_no_other() {
         "/api/v1/twins/{id}/reported",
         "/api/v1/twins/{id}/reported/{pointer}",
         "/api/v1/twins/{id}/alarms",
+        "/api/v1/twins/{id}/history",
         "/api/v1/twins/{id}/delta",
         "/api/v1/twins/{id}/methods/{name}",
         "/api/v1/twins/{id}/events",

@@ -152,6 +152,9 @@ pub(crate) struct ExportArgs {
     /// Only twins for which this condition holds, such as `tags.kind = 'label'`.
     #[arg(long = "where", value_name = "CONDITION")]
     pub(crate) condition: Option<String>,
+    /// Add each twin's history, which an import passes over.
+    #[arg(long)]
+    pub(crate) history: bool,
     /// File to create; an existing file is never overwritten. Without it, standard output.
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,

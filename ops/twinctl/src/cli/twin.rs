@@ -65,6 +65,11 @@ pub(crate) enum Twin {
         #[arg(long, value_name = "N")]
         count: Option<u64>,
     },
+    /// Show who changed tags and desired, and from what to what: the last 32 changes, oldest first.
+    History {
+        /// The twin.
+        id: String,
+    },
     /// List twins.
     Ls {
         /// Only of this site.

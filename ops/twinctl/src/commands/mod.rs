@@ -15,6 +15,7 @@ mod credentials_file;
 mod devices;
 pub(crate) mod doctor;
 mod gateway;
+mod history;
 mod id_list;
 mod node;
 mod query;

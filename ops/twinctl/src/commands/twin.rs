@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use ureq::http::{Method, header};
 
-use super::{body, watch};
+use super::{body, history, watch};
 use crate::api_path::ApiPath;
 use crate::cli::{Conditions, Goal, How, Target, Twin};
 use crate::client::{Answer, Ask, Client, IDEMPOTENCY_KEY};
@@ -77,6 +77,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
             }
             watch::run(client, output, &path, count)
         }
+        Twin::History { id } => history::run(client, output, &id),
         Twin::Ls { site, limit } => list(client, output, site.as_deref(), limit),
         Twin::Call { id, method, payload, timeout, idempotency_key } => {
             let payload: Box<RawValue> = RawValue::from_string(body::read(&payload)?)

@@ -7,6 +7,7 @@ mod changes;
 mod credentials;
 mod damaged;
 mod doctor;
+mod history;
 mod nodes;
 mod object_store;
 mod pipes;

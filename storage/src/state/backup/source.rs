@@ -12,7 +12,7 @@ use super::rows::{RowsChunk, row_bytes};
 use super::tracking::{Read, RowName, Tracking};
 use crate::codec;
 use crate::failure::{DataFile, RESTORE_A_BACKUP, StorageFailure};
-use crate::families::Family;
+use crate::families::{Family, cluster};
 use crate::limits::{
     BACKUP_CHANGED_BYTES_MAX, BACKUP_CHUNK_BYTES, BACKUP_END_BYTES_MAX, BACKUP_END_ROWS_MAX, BACKUP_REREAD_DIVISOR,
     BACKUP_REREAD_ROWS, BACKUP_ROUNDS_MAX, BACKUP_SAMPLE_ROWS, DISK_RETRY_INTERVAL,
@@ -185,7 +185,7 @@ impl Backup {
     pub fn estimate(&self) -> Result<(u64, u64), BackupError> {
         let base = Arc::clone(&self.shared.base.read());
         let (mut rows, mut bytes) = (0, 0);
-        // Of the cluster's family hardly any row is in a backup where there are many.
+        // Of the cluster's family only histories count: hardly any other row is in a backup where there are many.
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Cluster) {
             let count = base.count(family)?;
             let (mut sampled, mut sampled_bytes) = (0, 0);
@@ -197,7 +197,8 @@ impl Backup {
             rows += count;
             bytes += (count * sampled_bytes).checked_div(sampled).unwrap_or(0);
         }
-        Ok((rows, bytes))
+        let (histories, histories_bytes) = estimate_histories(&base)?;
+        Ok((rows + histories, bytes + histories_bytes))
     }
 
     /// The next chunk; `None` after the last. Reads the file: call it off the runtime's threads. After an error there is no more.
@@ -315,6 +316,23 @@ fn encode(covered: &Covered) -> Result<Bytes, BackupError> {
     let encoded =
         codec::encode(covered, 256).map_err(|error| BackupError::File(redb::Error::Corrupted(error.to_string())))?;
     Ok(encoded.into())
+}
+
+/// Estimates rows and bytes of twins' histories from those of the first group that has twins.
+fn estimate_histories(base: &Arc<Base>) -> Result<(u64, u64), BackupError> {
+    let Some((home, _)) = base.range(Family::Home, &[])?.next().transpose()? else { return Ok((0, 0)) };
+    let prefix = [home.value().get(..4).unwrap_or_default(), &cluster::histories()].concat();
+    let (mut sampled, mut sampled_bytes) = (0, 0);
+    for row in base.range(Family::Cluster, &prefix)?.take(BACKUP_SAMPLE_ROWS) {
+        let (key, value) = row?;
+        if !key.value().starts_with(&prefix) {
+            return Ok((sampled, sampled_bytes));
+        }
+        sampled += 1;
+        sampled_bytes += row_bytes(key.value().len().saturating_sub(4), value.value().len());
+    }
+    let count = base.count(Family::Home)?.min(base.count(Family::Cluster)?);
+    Ok((sampled_bytes * count).checked_div(sampled).map_or((0, 0), |bytes| (count, bytes)))
 }
 
 fn rows_chunk(chunk: RowsChunk) -> Option<BackupChunk> {

@@ -1,9 +1,12 @@
 //! What a client asks for, and its answers.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mqtt_proto::QoS;
 use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::command::{Answer, ChangeKind, Command, SectionChange};
+use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
@@ -179,6 +182,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         command: Command,
         bytes: usize,
     ) -> Result<Result<(u64, Change), Refusal>, Ended> {
+        let key = &self.client.key;
+        let (client, certificate) = (Some((*key.id).into()), Some(Bytes::copy_from_slice(&key.certificate)));
+        let command = command.by(Arc::new(Author { client, certificate, ..Author::default() }));
         // Only what was surely not carried out is given again: another client may have changed the thing since.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });
         match self.asking(thing).ask_while(command, bytes, is_busy).await? {

@@ -51,6 +51,7 @@ enum Head {
 struct Wanted {
     prefix: Option<String>,
     condition: Option<String>,
+    history: Option<String>,
     is_stale: bool,
 }
 
@@ -95,7 +96,7 @@ pub(crate) async fn export(
         return Ok(response.body(actix_web::body::None::new()));
     }
     let text = |name| parameters.get(name).map(str::to_owned);
-    let wanted = Wanted { prefix: text("prefix"), condition: text("where"), is_stale };
+    let wanted = Wanted { prefix: text("prefix"), condition: text("where"), history: text("history"), is_stale };
     let after = parameters.get("cursor").and_then(|cursor| cursor.split_once('/'));
     let after = after.map(|(site, twin)| (site.to_owned(), twin.to_owned()));
     let cursor_site_missing = match after.as_ref().and_then(|(site, _)| SiteId::new(site).ok()) {
@@ -227,6 +228,7 @@ impl Lines {
         let parameters = query(&[
             ("prefix", wanted.prefix.as_deref()),
             ("where", wanted.condition.as_deref()),
+            ("history", wanted.history.as_deref()),
             ("cursor", cursor.as_deref()),
             ("consistency", wanted.is_stale.then_some("stale")),
         ]);

@@ -2,12 +2,14 @@
 
 use actix_web::web::{Data, Payload};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use twin_cluster::Cluster;
 use twin_cluster::tokens::{Admin, Scope};
 use twin_core::command::{Answer, Command, Precondition};
 use twin_core::credentials::{Credentials, Proof};
+use twin_core::history::Author;
 use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
@@ -17,6 +19,7 @@ use utoipa::ToSchema;
 use super::super::Rest;
 use super::super::authentication::Authentication;
 use super::super::body::without_reserved;
+use super::super::history::author;
 use super::super::once::once;
 use super::super::problem::Problem;
 use super::super::section_schema::SectionInput;
@@ -55,13 +58,17 @@ pub(crate) struct ImportItem {
     version: Option<u64>,
     /// Ignored.
     etag: Option<String>,
+    /// Ignored: a history says only what this cluster has seen.
+    #[schema(value_type = Option<serde_json::Value>)]
+    history: (),
     /// As the header `Idempotency-Key` of a PUT of the twin: however often the item is sent, it takes effect once in the twin's life. Sent
     /// again after a DELETE, which takes the twin's keys with it, it makes the twin anew.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[!#-\[\]-~]+$")]
     idempotency_key: Option<String>,
 }
 
-const MEMBERS: [&str; 8] = ["id", "site", "tags", "desired", "reported", "version", "etag", "idempotencyKey"];
+const MEMBERS: [&str; 9] =
+    ["id", "site", "tags", "desired", "reported", "version", "etag", "history", "idempotencyKey"];
 
 #[utoipa::path(
     post, path = "/api/v1/imports", tag = "bulk", operation_id = "import",
@@ -89,12 +96,14 @@ pub(crate) async fn import(request: HttpRequest, payload: Payload, rest: Data<Re
     let admin = request.extensions().get::<Admin>().cloned();
     let admin = admin.filter(|admin| admin.scope >= Scope::Operate);
     let take_over = admin.map(|admin| TakeOver::new(&request, &admin, rest.audit.clone()));
-    let import = Import { cluster: rest.cluster.clone(), take_over, served: BTreeSet::new() };
+    let author = author(&request, &rest);
+    let import = Import { cluster: rest.cluster.clone(), author, take_over, served: BTreeSet::new() };
     open(&request, payload, &rest, import, counts)
 }
 
 struct Import {
     cluster: Cluster,
+    author: Arc<Author>,
     /// `None`: the caller may not say what lets devices in.
     take_over: Option<TakeOver>,
     /// Sites whose devices the node serves.
@@ -108,7 +117,8 @@ impl Job for Import {
     const OUTCOME_BYTES_MAX: usize = 0;
 
     fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem> {
-        read(line, |twin, identity| self.credentials(twin, identity))
+        let item = read(line, |twin, identity| self.credentials(twin, identity))?;
+        Ok(item.map(|item| item.by(&self.author)))
     }
 
     /// Makes the node the gateway of a site's devices, where one of them is to sign in.
@@ -191,8 +201,9 @@ fn read(
     if let Some(end) = value.as_object().and_then(|members| members.get("end")) {
         return end_mark(end);
     }
-    let Written { value, identity, ignored, .. } = in_our_form(value);
+    let Written { value, identity, mut ignored, .. } = in_our_form(value);
     let (twin, mut given) = of_twin(value, &MEMBERS, "an item")?;
+    ignored.extend(given.remove("history").map(|_| "history"));
     let key = key_of(&twin, &mut given)?;
     let (credentials, locked_out) = match &identity {
         Some(identity) => credentials(&twin, identity).map_err(|problem| bad(&twin, problem))?,

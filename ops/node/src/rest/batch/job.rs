@@ -1,6 +1,9 @@
 //! What is particular to one kind of batch.
 
+use std::sync::Arc;
+
 use twin_core::command::{Answer, Command};
+use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
@@ -12,6 +15,13 @@ pub(super) struct Item {
     pub(super) twin: TwinId,
     pub(super) command: Command,
     pub(super) remarks: Remarks,
+}
+
+impl Item {
+    /// Names the author of the item's change.
+    pub(super) fn by(self, author: &Arc<Author>) -> Self {
+        Self { command: self.command.by(Arc::clone(author)), ..self }
+    }
 }
 
 /// What the result of an item that was carried out says beside it.

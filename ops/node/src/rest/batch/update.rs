@@ -1,9 +1,12 @@
 //! `POST /api/v1/twins:batchUpdate`: steering many twins.
 
+use std::sync::Arc;
+
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange};
+use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::value::Value;
@@ -12,6 +15,7 @@ use utoipa::ToSchema;
 use super::super::Rest;
 use super::super::body::without_reserved;
 use super::super::conditional::precondition_of_text;
+use super::super::history::author;
 use super::super::once::once;
 use super::super::problem::Problem;
 use super::super::section_schema::SectionInput;
@@ -67,10 +71,10 @@ pub(crate) enum BatchResult<'a> {
 )]
 pub(crate) async fn update(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     let counts = rest.metrics.batches.updates.clone();
-    open(&request, payload, &rest, Update, counts)
+    open(&request, payload, &rest, Update(author(&request, &rest)), counts)
 }
 
-struct Update;
+struct Update(Arc<Author>);
 
 impl Job for Update {
     type Outcome = Steered;
@@ -79,7 +83,7 @@ impl Job for Update {
     const OUTCOME_BYTES_MAX: usize = 0;
 
     fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem> {
-        read(line).map(Some)
+        read(line).map(|item| Some(item.by(&self.0)))
     }
 
     fn settle(&self, answer: Answer) -> Result<Steered, Problem> {

@@ -86,6 +86,7 @@ fn path(arguments: &ExportArgs, cursor: Option<&str>) -> ApiPath {
         ("site", arguments.site.as_deref()),
         ("prefix", arguments.prefix.as_deref()),
         ("where", arguments.condition.as_deref()),
+        ("history", arguments.history.then_some("true")),
         ("cursor", cursor),
     ];
     let given = parameters.into_iter().filter_map(|(key, value)| Some((key, value?)));

@@ -54,7 +54,11 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.follow("label-1");
     browser.shows("2 properties of 2 not there yet");
     let text = browser.text();
-    assert_eq!(text.matches(MARKUP).count(), 4, "title, tags and value are shown as they are: {text}");
+    assert_eq!(
+        text.matches(MARKUP).count(),
+        4 + 3,
+        "title, tags and value are shown as they are, and in the history: {text}"
+    );
     assert_eq!(browser.run("return [document.images.length, window.hit ?? null]"), json!([0, null]));
 
     browser.write("patch", r#"{"a.b": 1}"#);
@@ -111,6 +115,7 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     browser.shows("The store is well");
     browser.run("location.hash = '#/device/lamp'");
     browser.shows("1 property of 1 not there yet");
+    browser.shows("desired/price from none to 1");
     assert_eq!(browser.run("return document.querySelectorAll('main form').length"), 0);
 
     browser.open("about:blank");

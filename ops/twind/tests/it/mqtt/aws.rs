@@ -257,6 +257,13 @@ fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered(
     let (heard, accepted, _) = client.hear();
     assert_eq!((heard, &accepted["state"]), (topic("new", "update/accepted"), &state));
     assert_eq!((&node.reported("new")["on"], &node.twin("new")["site"]), (&json!(true), &json!("default")));
+    // The history names the client for what it desires, and has nothing of what it reports.
+    client.publish(&topic("new", "update"), r#"{"state":{"desired":{"on":false}}}"#);
+    client.hear();
+    let history = node.twind.request("GET", "twins/new/history", None).1["history"].clone();
+    let [entry] = &history.as_array().unwrap()[..] else { panic!("{history}") };
+    assert_eq!(entry["desired"]["patch"], json!({ "on": false }));
+    assert!(entry["by"]["client"].is_string() && entry["by"]["certificate"].as_str().unwrap().len() == 64, "{entry}");
 }
 
 #[test]

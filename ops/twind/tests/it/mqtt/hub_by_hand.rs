@@ -112,6 +112,9 @@ fn a_patch_may_come_as_a_post_and_what_is_desired_again_is_sent_again() {
         versions.push(version);
     }
     assert_eq!(versions[1], versions[0] + 1);
+    let latest = node.twind.request("GET", "twins/lamp-7/history", None).1["history"][2].clone();
+    assert_eq!(latest["by"], json!({ "policy": "office" }), "{latest}");
+    assert_eq!(latest["desired"]["before"], json!({ "restart": true }));
     // Here it is asked for.
     let desire = |query: &str| {
         let patch = Some(json!({ "desired": { "restart": true } }));

@@ -1,0 +1,125 @@
+//! A twin's history: the latest changes of `tags` and `desired`, and who made them.
+//!
+//! A step hands the entry for its change to the owner, which appends it to the twin's [`History`] row in the same commit. The row is no part of
+//! the twin in memory, so that activating a twin for a report does not read it.
+
+mod row;
+mod shorten;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use row::{History, HistoryError};
+
+use crate::command::Command;
+use crate::fleet_change::combine;
+use crate::numbers::{Incarnation, Version, WallTime};
+use crate::op::Op;
+use crate::section::{Node, Object, Section, Stamp};
+use crate::value::Value;
+
+crate::record! {
+    /// Author of a change. Empty where the command named none.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Author {
+        /// Name of the admin token.
+        pub token: Option<Box<str>>,
+        /// Id of the change of many twins that the token or policy began.
+        pub change: Option<Box<str>> = None,
+        /// For a token of the console, name of the admin token that it was derived from.
+        pub parent: Option<Box<str>> = None,
+        /// Name of the policy that signed a request of Azure's service REST.
+        pub policy: Option<Box<str>> = None,
+        /// MQTT client id of a client of AWS's device shadows.
+        pub client: Option<Box<str>> = None,
+        /// SHA-256 of the public key of that client's certificate.
+        pub certificate: Option<Bytes> = None,
+    }
+}
+
+/// A command together with its author.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Authored {
+    /// Author that the history names.
+    pub author: Arc<Author>,
+    /// A command that may change `tags` or `desired`, with or without an idempotency key.
+    pub command: Command,
+}
+
+crate::record! {
+    /// One change of a twin's `tags`, `desired` or both.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct HistoryEntry {
+        /// Version of the whole twin after the change.
+        pub version: u64,
+        /// Time of the change, by the active node's clock.
+        pub at: WallTime,
+        /// Author of the change.
+        pub by: Author,
+        /// Change of `tags`; `None`: they stayed as they were.
+        pub tags: Option<SectionDiff>,
+        /// Change of `desired`, likewise.
+        pub desired: Option<SectionDiff>,
+    }
+}
+
+crate::record! {
+    /// The effective change of one section.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct SectionDiff {
+        /// Version of the section after the change.
+        pub version: Version,
+        /// RFC 7396 merge patch that leads from the old section to the new one.
+        pub patch: Value,
+        /// Merge patch that leads back: the old values, with null where there was none.
+        pub before: Value,
+        /// `Some`: both patches lack top-level properties for want of room. Their names, as many as fit.
+        pub omitted: Option<Vec<Box<str>>>,
+    }
+}
+
+/// An entry on its way from a step into the twin's history.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NewEntry {
+    /// Life of the twin that the entry belongs to.
+    pub incarnation: Incarnation,
+    /// The same step made the twin, so that no stored history need be read.
+    pub is_first: bool,
+    /// The change.
+    pub entry: HistoryEntry,
+}
+
+impl SectionDiff {
+    /// Describes the effective operations that took a section from `old` to `version`.
+    pub(crate) fn of_ops<S: Stamp>(old: &Section<S>, ops: &[Op], version: Version) -> Self {
+        let mut patch = Value::empty_object();
+        for op in ops {
+            let value = match op {
+                Op::Set { value, .. } | Op::Replace { value, .. } => value.clone(),
+                Op::Remove { .. } => Value::Null,
+            };
+            let nest = |value, key: &str| Value::Object(std::iter::once((key.into(), value)).collect());
+            combine(&mut patch, op.path().keys().iter().rev().fold(value, |value, key| nest(value, key)));
+        }
+        Self { version, before: values_under(&patch, Some(old.root())), patch, omitted: None }
+    }
+
+    /// Describes the first version of a new twin's section.
+    pub(crate) fn of_first<S: Stamp>(section: &Section<S>) -> Self {
+        let patch = section.to_value();
+        Self { version: section.version(), before: values_under::<S>(&patch, None), patch, omitted: None }
+    }
+}
+
+/// The values that `old` has at the places that a merge patch touches, as a merge patch.
+fn values_under<S: Stamp>(patch: &Value, old: Option<&Object<S>>) -> Value {
+    let members = patch.as_object().into_iter().flatten().map(|(key, new)| {
+        let value = match (old.and_then(|old| old.node(std::slice::from_ref(key))), new) {
+            (Some(Node::Object(object)), Value::Object(_)) => values_under(new, Some(object)),
+            (node, _) => node.map_or(Value::Null, Node::to_value),
+        };
+        (key.clone(), value)
+    });
+    Value::Object(members.collect())
+}

@@ -1,0 +1,83 @@
+//! The row that holds a twin's history.
+//!
+//! **Invariant:** the row has at most [`HISTORY_ENTRIES_MAX`] entries and [`HISTORY_BYTES_MAX`] bytes, and always the latest entry.
+
+use bytes::Bytes;
+
+use super::{HistoryEntry, NewEntry};
+use crate::limits::{HISTORY_BYTES_MAX, HISTORY_ENTRIES_MAX};
+use crate::numbers::Incarnation;
+use crate::recovery::Raise;
+use crate::rows::{FORMAT, encode};
+
+/// Most bytes of the row beside its entries: format, incarnation, and the lengths of two arrays.
+const ROW_OVERHEAD_BYTES: usize = 14;
+/// Most bytes that say how long an entry is.
+const ENTRY_OVERHEAD_BYTES: usize = 3;
+
+crate::record! {
+    /// The history of one life of a twin.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct History {
+        /// Life of the twin. A release without histories deletes a twin and leaves this row.
+        incarnation: Incarnation,
+        /// Oldest first, each encoded by itself, so that appending decodes none.
+        entries: Vec<Bytes>,
+    }
+}
+
+/// A history that this release cannot read.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryError {
+    /// The row is empty, or was written by a newer release.
+    #[error("the history row is not of format {FORMAT}: upgrade the node")]
+    Format,
+    /// The row or an entry is no record of its kind.
+    #[error("the history row is damaged: {0}")]
+    Damaged(#[from] rmp_serde::decode::Error),
+}
+
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryError> {
+    Ok(rmp_serde::from_slice(bytes.strip_prefix(&[FORMAT]).ok_or(HistoryError::Format)?)?)
+}
+
+impl History {
+    /// Reads the history of a life of a twin from its row. Empty where there is no row, or that of another life.
+    pub fn of_life(incarnation: Incarnation, row: Option<&[u8]>) -> Result<Self, HistoryError> {
+        let stored: Option<Self> = row.map(decode).transpose()?;
+        Ok(stored.filter(|stored| stored.incarnation == incarnation).unwrap_or_default())
+    }
+
+    /// Decodes the entries, oldest first.
+    pub fn entries(&self) -> Result<Vec<HistoryEntry>, HistoryError> {
+        self.entries.iter().map(|entry| decode(entry)).collect()
+    }
+
+    /// Appends an entry, shortened if it alone would not fit, drops the oldest that no longer fit, and gives the row.
+    pub fn append(mut self, NewEntry { incarnation, mut entry, .. }: NewEntry) -> Bytes {
+        const ROOM: usize = HISTORY_BYTES_MAX - ROW_OVERHEAD_BYTES;
+        let weight = |entry: &Bytes| entry.len() + ENTRY_OVERHEAD_BYTES;
+        let mut encoded = encode(&entry);
+        if weight(&encoded) > ROOM {
+            entry.shorten();
+            encoded = encode(&entry);
+        }
+        self.entries.push(encoded);
+        let mut bytes = 0;
+        let fitting = self.entries.iter().rev().take(HISTORY_ENTRIES_MAX).take_while(|entry| {
+            bytes += weight(entry);
+            bytes <= ROOM
+        });
+        let dropped = self.entries.len() - fitting.count();
+        self.entries.drain(..dropped);
+        self.incarnation = incarnation;
+        // Budgets count a row by its length, so it must hold no spare capacity.
+        Bytes::copy_from_slice(&encode(&self))
+    }
+
+    /// Takes a row into a later lineage. Entries keep the versions that clients were told.
+    pub fn raised(row: &[u8], raise: Raise) -> Result<Bytes, HistoryError> {
+        let history: Self = decode(row)?;
+        Ok(encode(&Self { incarnation: Incarnation::new(raise.number(history.incarnation.get())), ..history }))
+    }
+}
