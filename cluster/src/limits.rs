@@ -234,8 +234,10 @@ pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_secs(12 * 3600);
 pub const CONSOLE_TOKENS_MAX: usize = 8;
 /// Most rows of tokens.
 pub const TOKEN_ROWS_MAX: usize = TOKENS_MAX * (1 + CONSOLE_TOKENS_MAX);
-/// Ids on a site's list. Ten gateways with thousands of devices each.
-pub const SITE_DEVICES_MAX: usize = 65_536;
+/// Ids on a site's list: all that a chain has bought, where any may be put up in any store. Each change of a list counts them.
+pub const SITE_DEVICES_MAX: usize = 1_000_000;
+/// How long an entry of a change of a list waits for room in the budgets, once the change is begun: many checkpoints.
+pub const SITE_DEVICES_PATIENCE: Duration = Duration::from_secs(60);
 /// Of them, those that one entry adds or removes.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
 /// How often it is looked whether an old key of a gateway has ended.

@@ -2,8 +2,11 @@
 //!
 //! They are rows of the site's cell. A device on the list is registered by its first attach, as where enrolment is open.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
+use bytes::Bytes;
+use tokio::time::Instant;
+use twin_consensus::refusals::owner_changed;
 use twin_consensus::{Lead, Writing};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -11,7 +14,7 @@ use twin_storage::families::{Family, site_device};
 use twin_storage::{RowChange, Scan};
 
 use super::cluster::Cluster;
-use crate::limits::{SITE_DEVICES_MAX, SITE_DEVICES_PER_ENTRY};
+use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_MAX, SITE_DEVICES_PATIENCE, SITE_DEVICES_PER_ENTRY};
 use crate::refusals::unreadable;
 
 /// What became of a change of a list.
@@ -25,6 +28,16 @@ pub struct DevicesChanged {
     pub total: usize,
 }
 
+/// The effective part of a change of a list.
+struct Difference {
+    /// Number of ids on the list before it.
+    total: usize,
+    /// Ids to add that are not on the list.
+    new: Vec<TwinId>,
+    /// Ids to remove that are on it.
+    old: Vec<TwinId>,
+}
+
 impl Cluster {
     /// Is the id on the site's list?
     pub(crate) fn is_listed(&self, site: &SiteId, twin: &TwinId) -> bool {
@@ -34,23 +47,35 @@ impl Cluster {
 
     /// Adds ids to a site's list and removes others. Both do nothing to an id that is as asked already, so that a change whose outcome
     /// is unknown may be made again. Removing an id leaves a twin that is registered as it is.
+    ///
+    /// The change is checked whole before its first entry, and goes on if the caller leaves.
+    ///
+    /// # Errors
+    /// [`Refusal::OutcomeUnknown`]: the lead was lost or the disk ran full, and a part may be carried out. Any other refusal changed nothing.
     pub async fn change_devices(
         &self,
         site: &SiteId,
         add: &[TwinId],
         remove: &[TwinId],
     ) -> Result<DevicesChanged, Refusal> {
+        let (cluster, site, add, remove) = (self.clone(), site.clone(), add.to_vec(), remove.to_vec());
+        let change = tokio::spawn(async move { cluster.change_list(site, add, remove).await });
+        change.await.unwrap_or(Err(Refusal::OutcomeUnknown))
+    }
+
+    async fn change_list(
+        &self,
+        site: SiteId,
+        add: Vec<TwinId>,
+        remove: Vec<TwinId>,
+    ) -> Result<DevicesChanged, Refusal> {
         // Nothing new comes into a site that is being deleted.
-        let _inside = self.inner.gates.enter(site)?;
-        self.open_site(site).await?;
+        let _inside = self.inner.gates.enter(&site)?;
+        self.open_site(&site).await?;
         let writing = Writing::new(self.inner.cell.lead()?, self.inner.listing_devices.lock().await)?;
-        let (add, remove): (BTreeSet<_>, BTreeSet<_>) = (add.iter().collect(), remove.iter().collect());
-        if let Some(both) = add.intersection(&remove).next() {
-            return Err(Refusal::Invalid { message: format!("{both} is both to be added and to be removed") });
-        }
-        let total = self.listed(site)?;
-        let new: Vec<_> = add.into_iter().filter(|twin| !self.is_listed(site, twin)).collect();
-        let old: Vec<_> = remove.into_iter().filter(|twin| self.is_listed(site, twin)).collect();
+        let (cluster, of) = (self.clone(), site.clone());
+        let compared = tokio::task::spawn_blocking(move || cluster.compare_with_list(&of, add, remove)).await;
+        let Difference { total, new, old } = compared.unwrap_or_else(|_| Err(owner_changed()))?;
         if total + new.len() > SITE_DEVICES_MAX + old.len() {
             let more = new.len();
             let message = format!(
@@ -59,27 +84,82 @@ impl Cluster {
             writing.confirm().await?;
             return Err(Refusal::Invalid { message });
         }
-        let key = |twin: &TwinId| site_device::key(site, twin);
-        let removals = old.iter().map(|twin| RowChange::delete(Family::SiteDevice, key(twin)));
-        let listed = || bytes::Bytes::from_static(&[1]);
-        let additions = new.iter().map(|twin| RowChange::put(Family::SiteDevice, key(twin), listed()));
-        let mut rows: Vec<RowChange> = removals.chain(additions).collect();
-        while !rows.is_empty() {
-            let rest = rows.split_off(rows.len().min(SITE_DEVICES_PER_ENTRY));
-            writing.commit(std::mem::replace(&mut rows, rest)).await?;
+        let listed = Some(Bytes::from_static(&[1]));
+        let row =
+            |twin: &TwinId, value| RowChange { family: Family::SiteDevice, key: site_device::key(&site, twin), value };
+        let (removals, additions) = (old.len(), new.len());
+        for from in (0..removals + additions).step_by(SITE_DEVICES_PER_ENTRY) {
+            let row_at = |at: usize| match at.checked_sub(removals) {
+                None => row(&old[at], None),
+                Some(at) => row(&new[at], listed.clone()),
+            };
+            let rows: Vec<_> = (from..(from + SITE_DEVICES_PER_ENTRY).min(removals + additions)).map(row_at).collect();
+            if from == 0 {
+                writing.commit(rows).await?;
+            } else {
+                self.commit_patiently(writing.lead(), rows).await.map_err(|_| Refusal::OutcomeUnknown)?;
+            }
         }
-        Ok(DevicesChanged { added: new.len(), removed: old.len(), total: total + new.len() - old.len() })
+        Ok(DevicesChanged { added: additions, removed: removals, total: total + additions - removals })
+    }
+
+    /// Walks the site's list once, beside the sorted ids of a change. Blocks.
+    fn compare_with_list(
+        &self,
+        site: &SiteId,
+        mut add: Vec<TwinId>,
+        mut remove: Vec<TwinId>,
+    ) -> Result<Difference, Refusal> {
+        for ids in [&mut add, &mut remove] {
+            ids.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+            ids.dedup();
+        }
+        let find = |ids: &[TwinId], id: &[u8]| ids.binary_search_by(|other| other.as_str().as_bytes().cmp(id)).ok();
+        if let Some(both) = add.iter().find(|twin| find(&remove, twin.as_str().as_bytes()).is_some()) {
+            return Err(Refusal::Invalid { message: format!("{both} is both to be added and to be removed") });
+        }
+        let prefix_bytes = site_device::prefix(site).len();
+        let (mut total, mut is_new, mut old, mut after) = (0, vec![true; add.len()], Vec::new(), None::<Bytes>);
+        loop {
+            let scan = self.scan_devices(site, after.as_deref(), usize::MAX)?;
+            total += scan.rows.len();
+            for (key, _) in &scan.rows {
+                let id = &key[prefix_bytes..];
+                old.extend(find(&remove, id).map(|at| remove[at].clone()));
+                if let Some(at) = find(&add, id) {
+                    is_new[at] = false;
+                }
+            }
+            after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
+            if after.is_none() {
+                let new = add.into_iter().zip(is_new).filter_map(|(twin, is_new)| is_new.then_some(twin)).collect();
+                return Ok(Difference { total, new, old });
+            }
+        }
+    }
+
+    /// Commits rows, and waits where the budgets are used up: a long list fills them faster than checkpoints empty them.
+    async fn commit_patiently(&self, lead: &Lead, rows: Vec<RowChange>) -> Result<(), Refusal> {
+        let give_up_at = Instant::now() + SITE_DEVICES_PATIENCE;
+        loop {
+            match lead.commit_rows(rows.clone()).await {
+                Err(Refusal::Busy { .. })
+                    if Instant::now() < give_up_at && self.pause(Duration::from_millis(RETRY_BUSY_MS)).await => {}
+                committed => return committed,
+            }
+        }
     }
 
     /// Removes a site's whole list, together with the site. Done twice it changes nothing.
     pub(crate) async fn erase_devices(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+        let mut after: Option<Bytes> = None;
         loop {
-            let scan = self.scan_devices(site, None, SITE_DEVICES_PER_ENTRY)?;
-            if scan.rows.is_empty() {
-                return Ok(());
-            }
+            // From the start each scan would walk over all that was deleted since the last checkpoint.
+            let scan = self.scan_devices(site, after.as_deref(), SITE_DEVICES_PER_ENTRY)?;
+            let Some((last, _)) = scan.rows.last() else { return Ok(()) };
+            after = Some(last.clone());
             let gone = scan.rows.into_iter().map(|(key, _)| RowChange::delete(Family::SiteDevice, key));
-            lead.commit_rows(gone.collect()).await?;
+            self.commit_patiently(lead, gone.collect()).await?;
         }
     }
 
@@ -118,18 +198,5 @@ impl Cluster {
     fn scan_devices(&self, site: &SiteId, after: Option<&[u8]>, limit: usize) -> Result<Scan, Refusal> {
         let scan = self.inner.cell.reader().scan(Family::SiteDevice, &site_device::prefix(site), after, limit);
         scan.map_err(|error| unreadable("a site's list", error))
-    }
-
-    fn listed(&self, site: &SiteId) -> Result<usize, Refusal> {
-        let mut count = 0;
-        let mut after: Option<bytes::Bytes> = None;
-        loop {
-            let scan = self.scan_devices(site, after.as_deref(), SITE_DEVICES_MAX)?;
-            count += scan.rows.len();
-            match scan.rows.last() {
-                Some((key, _)) if scan.more => after = Some(key.clone()),
-                _ => return Ok(count),
-            }
-        }
     }
 }

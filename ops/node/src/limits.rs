@@ -25,6 +25,10 @@ pub const STARTING_QUIETLY: Duration = Duration::from_millis(300);
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// A refused body is read to its end up to this size, so that the client sees the answer rather than a reset.
 pub const BODY_DISCARDED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Largest change of a site's list that comes in lines: a million of the longest ids to add, and as many to remove.
+pub const DEVICES_BODY_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Such changes under way. Each is held in memory until it is checked whole: some 100 MB for a million usual ids.
+pub const LONG_LISTS_MAX: usize = 1;
 /// How long a body may take to arrive.
 pub const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request's head may take to arrive.

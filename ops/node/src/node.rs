@@ -211,6 +211,7 @@ impl Node {
                 certificates: Arc::clone(&certificates),
                 observers,
                 batches,
+                long_lists: Arc::new(Semaphore::new(crate::limits::LONG_LISTS_MAX)),
                 exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
                 backups: Arc::new(Backups {
                     source: backups,

@@ -34,8 +34,12 @@ pub(crate) const RECONNECT_DELAY_FIRST: Duration = Duration::from_millis(250);
 pub(crate) const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Entries of the audit log asked for at once.
 pub(crate) const PAGE_AUDIT_MAX: u64 = 1000;
-/// Ids of a site's list sent at once: far below the largest body.
+/// Ids of a site's list in one JSON body, or in one line of a longer change: far below the largest body.
 pub(crate) const DEVICES_SENT_MAX: usize = 4000;
+/// Largest file of ids: a table of a million rows.
+pub(crate) const DEVICES_FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// How much longer than usual a long change of a list may take: a million ids are a thousand commits.
+pub(crate) const DEVICES_PATIENCE: Duration = Duration::from_secs(600);
 /// Sites asked for at once: the node's bound. With ten gateways each an answer has a few MB.
 pub(crate) const PAGE_SITES: u64 = 1000;
 /// How often it is looked whether a site has moved: a small one takes less than a second.

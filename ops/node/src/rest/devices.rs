@@ -9,7 +9,8 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::Rest;
-use super::body::{Accepts, members, read_json};
+use super::body::{Accepts, check_content_type, members, read_json};
+use super::device_lines;
 use super::document::json;
 use super::guard::audit_detail;
 use super::once::keyless;
@@ -17,7 +18,7 @@ use super::problem::Problem;
 use super::query::Query;
 use super::segments::site_id;
 use super::stale::{CONSISTENCY, NodeCopy};
-use crate::limits::{DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
+use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
 
 /// A change of the list.
 #[derive(ToSchema)]
@@ -83,20 +84,44 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
 #[utoipa::path(
     post, path = "/api/v1/sites/{id}/devices", tag = "sites", operation_id = "changeSiteDevices",
     summary = "Adds ids to the site's list and removes others; may be made again",
-    request_body(content = PostBody, content_type = "application/json"),
+    description = "A list has up to a million ids. A change that does not fit into 1 MiB comes as NDJSON, each line a part of it; pointers of \
+                   problems then begin with the line's index. Either way the change is checked whole, and one that is refused changes nothing. \
+                   After a 504 a part of it may be carried out: send it again.",
+    request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
     responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "There is no such site")),
 )]
 pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     Query::read(&request, &[])?;
     keyless(&request, "a change of a site's list (which may be made again: ids that are as asked already stay so)")?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
-    let mut given = members(body.value, &["add", "remove"], "a change of a list")?;
-    let add = ids("add", given.remove("add"))?;
-    let remove = ids("remove", given.remove("remove"))?;
+    let permit = check_content_type(&request, Accepts::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
+    let ListChange { add, remove } = match &permit {
+        Some(permit) => device_lines::read(payload, permit.is_err().then(busy)).await?,
+        None => ListChange::read(read_json(&request, payload, Accepts::Json).await?.value)?,
+    };
     let changed = rest.cluster.change_devices(&site, &add, &remove).await?;
     audit_detail(&request, format!("{} added, {} removed, {} on it", changed.added, changed.removed, changed.total));
     json(StatusCode::OK, &ChangedBody { added: changed.added, removed: changed.removed, total: changed.total })
+}
+
+/// Ids to add to a list, and ids to remove.
+#[derive(Default)]
+pub(super) struct ListChange {
+    pub(super) add: Vec<TwinId>,
+    pub(super) remove: Vec<TwinId>,
+}
+
+impl ListChange {
+    /// Reads a body, or a line of one.
+    pub(super) fn read(value: Value) -> Result<Self, Problem> {
+        let mut given = members(value, &["add", "remove"], "a change of a list")?;
+        Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })
+    }
+}
+
+fn busy() -> Problem {
+    let detail = "another change of a list is coming in lines; nothing was changed, try again later";
+    Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BATCH_RETRY_AFTER)
 }
 
 fn parse(text: &str) -> Result<TwinId, Problem> {

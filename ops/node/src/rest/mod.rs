@@ -33,6 +33,7 @@ mod console;
 mod console_codes;
 mod delta;
 mod device_keys;
+mod device_lines;
 mod devices;
 mod dispatch;
 mod document;
@@ -129,6 +130,8 @@ pub(crate) struct Rest {
     pub(crate) observers: Arc<Semaphore>,
     /// Bounds the batches under way.
     pub(crate) batches: Arc<Semaphore>,
+    /// Bounds the changes of sites' lists that are held in memory, as they came in lines.
+    pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
     /// Bounds what all batches together have under way.

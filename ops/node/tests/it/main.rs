@@ -22,6 +22,7 @@ mod console;
 mod credentials;
 mod credit;
 mod deployment;
+mod device_lists;
 mod events;
 mod exports;
 mod gateway;

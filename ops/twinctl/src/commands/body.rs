@@ -31,15 +31,15 @@ pub(super) fn read_given(path: &str) -> Result<String, Failure> {
     read_bounded(name, given)
 }
 
-/// The same of a text in whatever encoding.
-pub(super) fn read_given_bytes(path: &str) -> Result<Vec<u8>, Failure> {
+/// The same of a text in whatever encoding, up to so many bytes.
+pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, Failure> {
     let name = if path == "-" { "standard input" } else { path };
     let wrong = |why: String| Failure::Usage(format!("{name}: {why}"));
     let given = Given::open(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
     let mut bytes = Vec::new();
-    given.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| wrong(error.to_string()))?;
-    if bytes.len() as u64 > INPUT_BYTES_MAX {
-        return Err(wrong(format!("it has more than {INPUT_BYTES_MAX} bytes")));
+    given.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| wrong(error.to_string()))?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(wrong(format!("it has more than {bytes_max} bytes")));
     }
     Ok(bytes)
 }

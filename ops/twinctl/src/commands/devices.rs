@@ -1,7 +1,7 @@
 //! `twinctl site devices`: the ids that may be attached where a site's enrolment is `list`.
 
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use ureq::http::Method;
 
 use super::body::read_given_bytes;
@@ -9,11 +9,11 @@ use super::id_list::ids_of;
 use crate::api_path::ApiPath;
 use crate::client::{Ask, Client};
 use crate::failure::Failure;
-use crate::limits::DEVICES_SENT_MAX;
+use crate::limits::{DEVICES_FILE_BYTES_MAX, DEVICES_PATIENCE, DEVICES_SENT_MAX};
 use crate::output::{self, Output};
 use crate::table::printable;
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct Changed {
     added: u64,
     removed: u64,
@@ -39,17 +39,10 @@ pub(super) fn devices(
         return list(client, output, path);
     }
     // Both are read before anything is changed.
-    let given = [("remove", remove), ("add", add)].into_iter().filter_map(|(member, file)| Some((member, file?)));
-    let lists = given.map(|(member, file)| Ok((member, ids(file)?))).collect::<Result<Vec<_>, Failure>>()?;
-    let (mut added, mut removed, mut total) = (0, 0, 0);
-    // Made in parts; a part that is made twice changes nothing the second time.
-    for (member, ids) in lists {
-        for part in ids.chunks(DEVICES_SENT_MAX) {
-            let answer = client.ask(Ask::new(Method::POST, path()?).json(json!({ member: part }).to_string()))?;
-            let changed: Changed = answer.read()?;
-            (added, removed, total) = (added + changed.added, removed + changed.removed, changed.total);
-        }
-    }
+    let (mut remove, add) = (remove.map_or(Ok(Vec::new()), ids)?, add.map_or(Ok(Vec::new()), ids)?);
+    // An id that is in both files ends up on the list.
+    remove.retain(|id| add.binary_search(id).is_err());
+    let Changed { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
     if output.json {
         output::line(&json!({ "added": added, "removed": removed, "total": total }).to_string())
     } else {
@@ -57,9 +50,41 @@ pub(super) fn devices(
     }
 }
 
+/// Sends a change in one request, so that the node takes all of it or nothing.
+fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<Changed, Failure> {
+    let post = || Ask::new(Method::POST, path.clone());
+    if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
+        let body: Value = lists.into_iter().filter(|(_, ids)| !ids.is_empty()).collect();
+        return client.ask(post().json(body.to_string()))?.read();
+    }
+    let parts = lists
+        .into_iter()
+        .flat_map(|(member, ids)| ids.chunks(DEVICES_SENT_MAX).map(move |part| json!({ member: part }).to_string()));
+    let send_lines = |lines| client.ask(post().body("application/x-ndjson", lines).wait_longer(DEVICES_PATIENCE));
+    // An empty change first: a refusal that comes before a long body is read would show as a broken connection.
+    match send_lines("{}\n".to_owned()) {
+        Ok(_) => send_lines(parts.map(|part| part + "\n").collect())?.read(),
+        // A node of an earlier release takes no lines, and each part by itself.
+        Err(Failure::Refused(problem)) if problem.status == 415 => {
+            let mut sum = Changed::default();
+            for part in parts {
+                let Changed { added, removed, total } = client.ask(post().json(part))?.read()?;
+                sum = Changed { added: sum.added + added, removed: sum.removed + removed, total };
+            }
+            Ok(sum)
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Reads the ids of a file: sorted, and each once.
 fn ids(file: &str) -> Result<Vec<String>, Failure> {
     let name = if file == "-" { "standard input" } else { file };
-    ids_of(&read_given_bytes(file)?).map_err(|why| Failure::Usage(format!("{name}: {why}")))
+    let bytes = read_given_bytes(file, DEVICES_FILE_BYTES_MAX)?;
+    let mut ids = ids_of(&bytes).map_err(|why| Failure::Usage(format!("{name}: {why}")))?;
+    ids.sort_unstable();
+    ids.dedup();
+    Ok(ids)
 }
 
 fn list(client: &Client, output: Output, path: impl Fn() -> Result<ApiPath, Failure>) -> Result<(), Failure> {

@@ -131,6 +131,23 @@ fn ids_of_a_list_come_from_a_file() {
 }
 
 #[test]
+fn a_long_list_is_one_request_and_goes_in_parts_to_a_node_that_takes_no_lines() {
+    let changed = |added: u32| json("200 OK", &format!(r#"{{"added":{added},"removed":0,"total":5000}}"#));
+    let no_lines = crate::server::problem("415 Unsupported Media Type", "", r#"{"code":"unsupported-media-type"}"#);
+    let server = Server::start([changed(0), changed(5000), no_lines, changed(4000), changed(1000)]);
+    let operator = Operator::new();
+    fs::write(operator.path("ids"), (0..5000).map(|n| format!("l-{n}")).collect::<Vec<_>>().join("\n")).unwrap();
+    for bodies in [&[(1, 0), (2, 5000)][..], &[(1, 0), (1, 4000), (1, 1000)]] {
+        let ran = operator.run(&server.url(), &["site", "devices", "s", "--add", "ids"]);
+        assert_eq!(ran.stdout, "site s: 5000 added, 0 removed, 5000 on the list\n", "{ran:?}");
+        for lines_and_ids in bodies {
+            let body = server.asked().body;
+            assert_eq!((body.lines().count(), body.matches("l-").count()), *lines_and_ids);
+        }
+    }
+}
+
+#[test]
 fn of_a_table_the_column_of_ids_is_taken_and_without_one_nothing_is_asked() {
     let server = Server::start([json("200 OK", r#"{"added":2,"removed":0,"total":2}"#)]);
     let operator = Operator::new();

@@ -1,0 +1,54 @@
+//! Long lists of a site's devices: taken whole, or not at all.
+
+use std::io::Write as _;
+use std::ops::Range;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::http::{Client, Response, read_response};
+use crate::world::World;
+
+const DEVICES: &str = "sites/default/devices";
+
+/// Lines that add or remove the ids of these numbers.
+fn lines(member: &str, numbers: Range<u32>) -> String {
+    let line = |from: u32| {
+        let ids: Vec<String> = (from..numbers.end.min(from + 10_000)).map(|n| n.to_string()).collect();
+        format!("{{\"{member}\":[\"{}\"]}}\n", ids.join("\",\""))
+    };
+    numbers.clone().step_by(10_000).map(line).collect()
+}
+
+/// Sends lines, and waits for the answer as long as `twinctl` does.
+fn send(client: &Client, lines: &str) -> Response {
+    let (mut stream, token, bytes) = (client.connect(), &client.token, lines.len());
+    stream.set_read_timeout(Some(Duration::from_secs(600))).unwrap();
+    let request = format!(
+        "POST /api/v1/{DEVICES} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: Bearer {token}\r\n\
+         Content-Type: application/x-ndjson\r\nContent-Length: {bytes}\r\n\r\n{lines}"
+    );
+    stream.write_all(request.as_bytes()).unwrap();
+    read_response(stream)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_list_is_taken_whole_and_one_that_is_refused_changes_nothing() {
+    let world = World::start().await;
+    let client = world.client();
+    let changed = send(&client, &lines("add", 0..66_000)).expect(200).json();
+    assert_eq!(changed, json!({"added": 66_000, "removed": 0, "total": 66_000}));
+
+    let good = lines("remove", 0..10) + &lines("add", 60_000..80_000);
+    let refused = send(&client, &format!("{good}{{\"add\":[\"a\",\"a b\"]}}\n{good}"));
+    assert_eq!((refused.problem(400).as_str(), &refused.json()["pointer"]), ("bad-id", &json!("/3/add/1")));
+    assert_eq!(send(&client, &format!("{good}{{\"add\":[\"7\"]}}")).problem(400), "invalid");
+    assert_eq!(send(&client, &format!("{good}{{\"add\":[")).problem(400), "malformed-json");
+    assert_eq!(send(&client, &lines("add", 66_000..1_000_001)).problem(400), "invalid", "one more than a million");
+    assert_eq!(client.post(DEVICES, json!({})).expect(200).json()["total"], 66_000);
+
+    let changed = send(&client, &(lines("remove", 0..2000) + &lines("add", 65_000..68_000))).expect(200).json();
+    assert_eq!(changed, json!({"added": 2000, "removed": 2000, "total": 66_000}));
+    assert_eq!(client.post(DEVICES, json!({"add": ["67999", "0"]})).expect(200).json()["added"], 1);
+    world.node.shutdown().await;
+}
