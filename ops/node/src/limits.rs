@@ -194,8 +194,10 @@ pub const ITEM_TEXT_BYTES_MAX: usize = 512;
 pub const AUDIT_FILE_BYTES_MAX: u64 = 2 * 1024 * 1024;
 /// Bytes of an audit file that are read, whatever is in it: a file that is larger is none of ours.
 pub const AUDIT_FILE_READ_BYTES_MAX: u64 = 2 * AUDIT_FILE_BYTES_MAX;
-/// Files of each of its three series: 48 MiB in all.
-pub const AUDIT_FILES_MAX: usize = 8;
+/// Size of the audit log unless the operator gives another: eight files for each of its three series.
+pub const AUDIT_BYTES_DEFAULT: u64 = 48 * 1024 * 1024;
+/// Sizes that the operator may give, in MiB: from two files a series to some 17,000, whose names are listed for each page that is read.
+pub const AUDIT_MIB: std::ops::RangeInclusive<u64> = 12..=102_400;
 /// Longest text in a line: a twin's path, percent-encoded, with room.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
 /// Lines that may wait to be written: more than requests under way at most times, and 2 MB.

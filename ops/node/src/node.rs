@@ -121,7 +121,7 @@ impl Node {
         rejoin::has_begun(&data_dir)?;
         let (stats, budgets, failure) = (storage.stats(), storage.budgets(), storage.failure());
         let token = TokenFile::load(&data_dir)?;
-        let audit = Audit::open(&data_dir, Arc::clone(&clock))
+        let audit = Audit::open(&data_dir, options.audit_bytes_max, Arc::clone(&clock))
             .map_err(|cause| NodeError::Audit { path: data_dir.clone(), cause })?;
         let watch = Watch::new(audit.clone());
         let backups = storage.backups();

@@ -29,6 +29,8 @@ pub struct NodeOptions {
     pub encrypt_state: bool,
     /// Page cache of the state file. What is in it is not read from the disk again.
     pub state_cache_bytes: usize,
+    /// Most bytes of the audit log's files; the oldest go first. Less than 12 MiB counts as that.
+    pub audit_bytes_max: u64,
     /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
     /// Where gateways connect by QUIC. Port 0 lets the system choose.
@@ -106,6 +108,7 @@ impl NodeOptions {
             state_key: None,
             encrypt_state: false,
             state_cache_bytes: twin_storage::limits::CACHE_BYTES,
+            audit_bytes_max: crate::limits::AUDIT_BYTES_DEFAULT,
             http: any,
             quic: any,
             mqtt: None,

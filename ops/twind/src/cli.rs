@@ -107,6 +107,10 @@ pub(crate) struct ServeArgs {
     /// place. Gateways that trust the old one then need new credentials. For one start
     #[arg(long)]
     pub(crate) new_ca: bool,
+    /// Most that the audit log takes on the disk, in MiB, from 12 to 102400; its oldest lines go first
+    #[arg(long, value_name = "MIB", env = "TWIND_AUDIT_LOG_MIB", default_value_t = twin_node::limits::AUDIT_BYTES_DEFAULT >> 20)]
+    #[arg(value_parser = clap::value_parser!(u64).range(twin_node::limits::AUDIT_MIB))]
+    pub(crate) audit_log_mib: u64,
     /// Where the admin REST listens; beyond loopback it is served over TLS
     #[arg(long, value_name = "ADDR", env = "TWIND_HTTP", default_value = HTTP_DEFAULT, value_parser = address)]
     pub(crate) http: SocketAddr,

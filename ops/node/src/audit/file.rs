@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use twin_small_file::read_small_bytes;
 
 use super::line::{Kind, Line};
-use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_FILE_READ_BYTES_MAX, AUDIT_FILES_MAX};
+use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_FILE_READ_BYTES_MAX};
 
 /// The series' newest file, open at its end.
 #[derive(Debug)]
@@ -21,6 +21,8 @@ pub(super) struct Series {
     bytes: u64,
     /// Numbers of the files, oldest first. Never empty.
     numbers: VecDeque<u64>,
+    /// Most files; the oldest go when a new one is begun.
+    files_max: usize,
     /// Something is not synced.
     dirty: bool,
 }
@@ -55,7 +57,7 @@ fn open_file(path: &Path) -> io::Result<File> {
 
 impl Series {
     /// Opens the series, and says which number its last line has.
-    pub(super) fn open(dir: &Path, kind: Kind) -> io::Result<(Self, u64)> {
+    pub(super) fn open(dir: &Path, kind: Kind, files_max: usize) -> io::Result<(Self, u64)> {
         let mut numbers = numbers(dir, kind)?;
         if numbers.is_empty() {
             numbers.push_back(1);
@@ -72,7 +74,7 @@ impl Series {
         if whole < content.len() as u64 {
             file.set_len(whole)?;
         }
-        let series = Self { dir: dir.to_owned(), kind, file, bytes: whole, numbers, dirty: false };
+        let series = Self { dir: dir.to_owned(), kind, file, bytes: whole, numbers, files_max, dirty: false };
         Ok((series, last.map_or(0, |line| line.n)))
     }
 
@@ -111,7 +113,7 @@ impl Series {
         self.numbers.push_back(number);
         // The file's name is durable only with its folder.
         File::open(&self.dir)?.sync_all()?;
-        while self.numbers.len() > AUDIT_FILES_MAX
+        while self.numbers.len() > self.files_max
             && let Some(oldest) = self.numbers.pop_front()
         {
             // One that cannot be removed now is not counted any more, but found at the next start.
@@ -142,6 +144,8 @@ mod tests {
     use super::*;
     use crate::audit::Record;
 
+    const FILES_MAX: usize = 3;
+
     fn line(n: u64) -> Vec<u8> {
         let line = Line { n, at: String::new(), node: None, record: Record::new(Kind::Changes, "x".repeat(400)) };
         let mut bytes = serde_json::to_vec(&line).unwrap();
@@ -152,31 +156,31 @@ mod tests {
     #[test]
     fn a_torn_line_is_cut_off_and_numbers_go_on() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, last) = Series::open(dir.path(), Kind::Changes).unwrap();
+        let (mut series, last) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         assert_eq!(last, 0);
         series.append(&line(1)).unwrap();
         series.append(&line(2)).unwrap();
         series.append(&line(3)[..50]).unwrap();
         drop(series);
-        let (mut series, last) = Series::open(dir.path(), Kind::Changes).unwrap();
+        let (mut series, last) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         assert_eq!(last, 2);
         series.append(&line(3)).unwrap();
         drop(series);
-        assert_eq!(Series::open(dir.path(), Kind::Changes).unwrap().1, 3);
-        assert_eq!(Series::open(dir.path(), Kind::Security).unwrap().1, 0, "another series");
+        assert_eq!(Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 3);
+        assert_eq!(Series::open(dir.path(), Kind::Security, FILES_MAX).unwrap().1, 0, "another series");
     }
 
     #[test]
     fn a_series_has_a_bound_and_keeps_the_newest() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, _) = Series::open(dir.path(), Kind::Changes).unwrap();
+        let (mut series, _) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         let per_file = AUDIT_FILE_BYTES_MAX / line(1).len() as u64;
-        let lines = per_file * (AUDIT_FILES_MAX as u64 + 3);
+        let lines = per_file * (FILES_MAX as u64 + 3);
         for n in 1..=lines {
             series.append(&line(n)).unwrap();
         }
         let files: Vec<_> = newest_first(dir.path(), Kind::Changes).unwrap().collect();
-        assert_eq!(files.len(), AUDIT_FILES_MAX);
+        assert_eq!(files.len(), FILES_MAX);
         for file in &files {
             assert!(fs::metadata(file).unwrap().len() <= AUDIT_FILE_BYTES_MAX);
         }
@@ -186,7 +190,7 @@ mod tests {
     #[test]
     fn on_a_full_disk_a_line_is_refused_and_none_is_torn() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, _) = Series::open(dir.path(), Kind::Changes).unwrap();
+        let (mut series, _) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         series.append(&line(1)).unwrap();
         let real = std::mem::replace(&mut series.file, OpenOptions::new().append(true).open("/dev/full").unwrap());
         let error = series.append(&line(2)).unwrap_err();
@@ -194,6 +198,6 @@ mod tests {
         series.file = real;
         series.append(&line(2)).unwrap();
         drop(series);
-        assert_eq!(Series::open(dir.path(), Kind::Changes).unwrap().1, 2);
+        assert_eq!(Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 2);
     }
 }

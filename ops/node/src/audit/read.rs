@@ -1,8 +1,13 @@
 //! Reading the audit log back, newest first.
+//!
+//! A page needs of the newer files only which of its changes they answer. That is remembered of each file that is no longer written to, so that
+//! reading all pages takes time in proportion to the log.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
 
 use super::file::{content_of, newest_first};
 use super::line::{Kind, Line};
@@ -16,46 +21,143 @@ pub(crate) struct Page {
     pub(crate) next: Option<u64>,
 }
 
-/// The newest lines before a number. Of a change that has its answer the beginning is left out: the answer says it all.
-pub(super) fn read(dir: &Path, kinds: &[Kind], before: u64, limit: usize) -> io::Result<Page> {
-    // Each with its bytes.
-    let mut lines: Vec<(Line, usize)> = Vec::new();
-    for kind in kinds {
-        // One more than wanted, to know whether there are more.
-        of_kind(dir, *kind, before, limit + 1, &mut lines)?;
-    }
-    lines.sort_unstable_by_key(|(line, _)| std::cmp::Reverse(line.n));
-    let mut bytes = 0;
-    let fits = |(_, length): &&(Line, usize)| {
-        bytes += length;
-        bytes <= AUDIT_PAGE_BYTES_MAX
-    };
-    let shown = lines.iter().take(limit).take_while(fits).count();
-    let more = lines.len() > shown;
-    let lines: Vec<Line> = lines.into_iter().take(shown).map(|(line, _)| line).collect();
-    let next = if more { lines.last().map(|line| line.n) } else { None };
-    Ok(Page { lines, next })
+/// Reads pages, and remembers a summary of the files that it has passed.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    /// Summaries of full files, by series.
+    summaries: [HashMap<PathBuf, Summary>; Kind::ALL.len()],
+    #[cfg(test)]
+    files_read: usize,
 }
 
-fn of_kind(dir: &Path, kind: Kind, before: u64, wanted: usize, into: &mut Vec<(Line, usize)>) -> io::Result<()> {
-    let mut answered = HashSet::new();
-    let mut found = 0;
-    for path in newest_first(dir, kind)? {
-        // The oldest goes when a new one is begun.
-        let Some(content) = content_of(&path)? else { continue };
-        // What is no line was torn by a crash or a full disk.
-        let lines = content.rsplit(|byte| *byte == b'\n');
-        let lines = lines.filter_map(|text| Some((serde_json::from_slice::<Line>(text).ok()?, text.len())));
-        for (line, bytes) in lines {
-            answered.extend(line.record.begun);
-            if line.n < before && !answered.contains(&line.n) {
-                into.push((line, bytes));
-                found += 1;
-                if found == wanted {
-                    return Ok(());
+/// The part of a file that concerns pages of older lines.
+#[derive(Debug)]
+struct Summary {
+    /// Number of the file's first line.
+    first: u64,
+    /// Lines of older files whose changes are answered in this one.
+    answered: Vec<u64>,
+}
+
+/// The numbers in a line, which are cheaper to read than all of it.
+#[derive(Deserialize)]
+struct Numbers {
+    n: u64,
+    begun: Option<u64>,
+}
+
+impl Reader {
+    /// The newest lines before a number. Of a change that has its answer the beginning is left out: the answer says it all.
+    pub(super) fn read(&mut self, dir: &Path, kinds: &[Kind], before: u64, limit: usize) -> io::Result<Page> {
+        // Each with its bytes.
+        let mut lines: Vec<(Line, usize)> = Vec::new();
+        for kind in kinds {
+            // One more than wanted, to know whether there are more.
+            self.of_kind(dir, *kind, before, limit + 1, &mut lines)?;
+        }
+        lines.sort_unstable_by_key(|(line, _)| std::cmp::Reverse(line.n));
+        let mut bytes = 0;
+        let fits = |(_, length): &&(Line, usize)| {
+            bytes += length;
+            bytes <= AUDIT_PAGE_BYTES_MAX
+        };
+        let shown = lines.iter().take(limit).take_while(fits).count();
+        let more = lines.len() > shown;
+        let lines: Vec<Line> = lines.into_iter().take(shown).map(|(line, _)| line).collect();
+        let next = if more { lines.last().map(|line| line.n) } else { None };
+        Ok(Page { lines, next })
+    }
+
+    fn of_kind(
+        &mut self,
+        dir: &Path,
+        kind: Kind,
+        before: u64,
+        wanted: usize,
+        into: &mut Vec<(Line, usize)>,
+    ) -> io::Result<()> {
+        let paths: Vec<PathBuf> = newest_first(dir, kind)?.collect();
+        let summaries = &mut self.summaries[kind as usize];
+        summaries.retain(|path, _| paths.last().is_some_and(|oldest| path >= oldest));
+        let (mut answered, mut found) = (HashSet::new(), 0);
+        for (age, path) in paths.into_iter().enumerate() {
+            if let Some(summary) = summaries.get(&path).filter(|summary| summary.first >= before) {
+                answered.extend(&summary.answered);
+                continue;
+            }
+            // The oldest goes when a new one is begun.
+            let Some(content) = content_of(&path)? else { continue };
+            #[cfg(test)]
+            {
+                self.files_read += 1;
+            }
+            let (mut first, mut answered_here) = (u64::MAX, Vec::new());
+            for text in content.rsplit(|byte| *byte == b'\n') {
+                // What is no line was torn by a crash or a full disk.
+                let Ok(Numbers { n, begun }) = serde_json::from_slice(text) else { continue };
+                first = n;
+                answered_here.extend(begun);
+                answered.extend(begun);
+                if n < before
+                    && !answered.contains(&n)
+                    && let Ok(line) = serde_json::from_slice(text)
+                {
+                    into.push((line, text.len()));
+                    found += 1;
+                    if found == wanted {
+                        return Ok(());
+                    }
                 }
             }
+            // The newest file still grows.
+            if age > 0 {
+                summaries.insert(
+                    path,
+                    Summary { first, answered: answered_here.into_iter().filter(|begun| *begun < first).collect() },
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::audit::Record;
+
+    const FILES: u64 = 40;
+    const LINES_OF_FILE: u64 = 10;
+
+    /// Writes a series whose last line answers its first, and whose other lines are changes without an answer.
+    fn write_series(dir: &Path) {
+        for file in 0..FILES {
+            let mut content = Vec::new();
+            for n in file * LINES_OF_FILE + 1..=(file + 1) * LINES_OF_FILE {
+                let begun = (n == FILES * LINES_OF_FILE).then_some(1);
+                let record = Record { begun, ..Record::new(Kind::Changes, "x") };
+                serde_json::to_writer(&mut content, &Line { n, at: String::new(), node: None, record }).unwrap();
+                content.push(b'\n');
+            }
+            std::fs::write(dir.join(format!("changes-{file:010}.jsonl")), content).unwrap();
         }
     }
-    Ok(())
+
+    #[test]
+    fn a_page_reads_a_few_files_however_old_it_is_and_knows_answers_in_those_that_it_skips() {
+        let dir = tempfile::tempdir().unwrap();
+        write_series(dir.path());
+        // The file with the answer is full.
+        std::fs::write(dir.path().join(format!("changes-{FILES:010}.jsonl")), "").unwrap();
+        let (mut reader, mut numbers, mut before) = (Reader::default(), Vec::new(), Some(u64::MAX));
+        while let Some(from) = before {
+            reader.files_read = 0;
+            let page = reader.read(dir.path(), &Kind::ALL, from, 7).unwrap();
+            assert!(reader.files_read <= 4, "{} files for the lines before {from}", reader.files_read);
+            numbers.extend(page.lines.iter().map(|line| line.n));
+            before = page.next;
+        }
+        assert_eq!(numbers, (2..=FILES * LINES_OF_FILE).rev().collect::<Vec<_>>());
+        assert_eq!(Reader::default().read(dir.path(), &Kind::ALL, 3, 7).unwrap().lines.len(), 1, "without summaries");
+    }
 }

@@ -193,7 +193,7 @@ mod tests {
     #[tokio::test]
     async fn a_flood_leaves_few_lines_and_all_is_counted() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), Arc::new(SystemClock::new())).unwrap();
+        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
         let watch = Watch::new(audit.clone());
         for n in 0..10_000 {
             let from = format!("10.0.{}.{}", n / 250 % 250, n % 250);
@@ -214,7 +214,7 @@ mod tests {
     #[tokio::test]
     async fn a_fleet_whose_messages_are_refused_leaves_room_for_others() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), Arc::new(SystemClock::new())).unwrap();
+        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
         let watch = Watch::new(audit.clone());
         for n in 0..2 * AUDIT_SOURCES_MAX {
             let lamp = format!("lamp-{n}");
@@ -230,7 +230,7 @@ mod tests {
     #[tokio::test]
     async fn what_came_after_the_first_says_who_it_was_and_what_was_tried() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), Arc::new(SystemClock::new())).unwrap();
+        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
         let watch = Watch::new(audit.clone());
         let tried = ["GET /a", "POST /tokens", "POST /tokens", "DELETE /sites/s"].map(str::to_owned);
         for target in tried.into_iter().chain((0..20).map(|n| format!("GET /{n}"))) {

@@ -21,8 +21,10 @@ use super::AUDIT_DIR;
 use super::file::Series;
 use super::line::{Kind, Line, Record};
 use super::losses::Losses;
-use super::read::{Page, read};
-use crate::limits::{AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITTEN_TOGETHER_MAX};
+use super::read::{Page, Reader};
+use crate::limits::{
+    AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITTEN_TOGETHER_MAX,
+};
 
 /// A line was not written, and is lost.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +62,7 @@ struct Shared {
     thread: Mutex<Option<JoinHandle<()>>>,
     counts: Arc<Counts>,
     /// One reads at a time: a reader holds a file's bytes.
-    reading: tokio::sync::Mutex<()>,
+    reading: Arc<tokio::sync::Mutex<Reader>>,
 }
 
 #[derive(Default)]
@@ -70,16 +72,17 @@ struct Counts {
 }
 
 impl Audit {
-    /// Opens the log in a data directory and starts its thread.
-    pub(crate) fn open(data_dir: &Path, clock: Arc<dyn Clock>) -> io::Result<Self> {
+    /// Opens the log in a data directory and starts its thread. Each series gets a third of `bytes_max`, in whole files, and at least two.
+    pub(crate) fn open(data_dir: &Path, bytes_max: u64, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let dir = data_dir.join(AUDIT_DIR);
         match fs::DirBuilder::new().mode(0o700).create(&dir) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
+        let files_max = (bytes_max / Kind::ALL.len() as u64 / AUDIT_FILE_BYTES_MAX).max(2) as usize;
         let mut last = 0;
         let mut open = |kind| {
-            let (series, its_last) = Series::open(&dir, kind)?;
+            let (series, its_last) = Series::open(&dir, kind, files_max)?;
             last = last.max(its_last);
             Ok::<_, io::Error>(series)
         };
@@ -89,7 +92,7 @@ impl Audit {
         let (synced_at, losses) = (Duration::ZERO, Losses::default());
         let writer = Writer { dir: dir.clone(), series, last, synced_at, clock, losses, counts: Arc::clone(&counts) };
         let thread = std::thread::Builder::new().name("twinmesh-audit".to_owned()).spawn(move || writer.run(&queue))?;
-        let (thread, reading) = (Mutex::new(Some(thread)), tokio::sync::Mutex::default());
+        let (thread, reading) = (Mutex::new(Some(thread)), Arc::default());
         Ok(Self(Arc::new(Shared { dir, jobs, thread, counts, reading })))
     }
 
@@ -129,9 +132,9 @@ impl Audit {
 
     /// The newest lines before a number, newest first.
     pub(crate) async fn read(&self, kinds: Vec<Kind>, before: u64, limit: usize) -> io::Result<Page> {
-        let _one_at_a_time = self.0.reading.lock().await;
+        let mut reader = Arc::clone(&self.0.reading).lock_owned().await;
         let dir = self.0.dir.clone();
-        let page = tokio::task::spawn_blocking(move || read(&dir, &kinds, before, limit)).await;
+        let page = tokio::task::spawn_blocking(move || reader.read(&dir, &kinds, before, limit)).await;
         page.unwrap_or_else(|died| Err(io::Error::other(died)))
     }
 
@@ -251,7 +254,7 @@ mod tests {
     use twin_core::numbers::WallTime;
 
     fn open(dir: &Path) -> Audit {
-        Audit::open(dir, Arc::new(ManualClock::new(WallTime::new(1_000)))).unwrap()
+        Audit::open(dir, crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(ManualClock::new(WallTime::new(1_000)))).unwrap()
     }
 
     #[tokio::test]
@@ -278,6 +281,24 @@ mod tests {
         assert_eq!(page.lines.iter().map(|line| line.n).collect::<Vec<_>>(), [10, 8, 5, 2]);
         assert_eq!(page.lines[3].at, "1970-01-01T00:00:01.000Z");
         audit.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_series_keeps_as_many_files_as_the_size_of_the_log_allows() {
+        for (mib, files) in [(12, 2), (20, 3), (600, 11)] {
+            let dir = tempfile::tempdir().unwrap();
+            let folder = dir.path().join(AUDIT_DIR);
+            fs::create_dir(&folder).unwrap();
+            let full = "x".repeat(AUDIT_FILE_BYTES_MAX as usize - 1) + "\n";
+            for number in 1..=10 {
+                let content = if number == 10 { &full } else { "" };
+                fs::write(folder.join(format!("steering-{number:010}.jsonl")), content).unwrap();
+            }
+            let audit = Audit::open(dir.path(), mib << 20, Arc::new(ManualClock::new(WallTime::new(1)))).unwrap();
+            audit.write(Record::new(Kind::Steering, "begins a file")).await.unwrap();
+            audit.stop().await;
+            assert_eq!(crate::audit::file::newest_first(&folder, Kind::Steering).unwrap().count(), files);
+        }
     }
 
     #[tokio::test]
