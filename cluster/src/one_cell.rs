@@ -60,7 +60,9 @@ impl IntoOneCell {
                 (row.cell == from && !is_gone).then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
-                cluster::About::DeviceCertificate(device) => self.has(from, &device).then_some(value),
+                cluster::About::DeviceCertificate(twin) | cluster::About::History(twin) => {
+                    self.has(from, &twin).then_some(value)
+                }
                 cluster::About::AwsCertificate(_) => self.certificate(from, value)?,
                 // A change and its waves are in the first cell, the rows of its twins with their sites.
                 cluster::About::Cluster | cluster::About::Change(_) | cluster::About::ChangeSite(..) => {

@@ -4,6 +4,7 @@ mod admission;
 mod among_cells;
 mod cell;
 mod committed_read;
+mod histories;
 mod kept_events;
 mod leadership;
 mod slots;

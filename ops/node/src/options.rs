@@ -33,6 +33,8 @@ pub struct NodeOptions {
     pub state_cache_bytes: usize,
     /// Event streams that may be open at a time; [`OBSERVERS_MAX`] at most.
     pub observers_max: usize,
+    /// Most bytes of the audit log's files; the oldest go first. Less than 12 MiB counts as that.
+    pub audit_bytes_max: u64,
     /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
     /// Where gateways connect by QUIC. Port 0 lets the system choose.
@@ -111,6 +113,7 @@ impl NodeOptions {
             encrypt_state: false,
             state_cache_bytes: twin_storage::limits::CACHE_BYTES,
             observers_max: OBSERVERS_MAX,
+            audit_bytes_max: crate::limits::AUDIT_BYTES_DEFAULT,
             http: any,
             quic: any,
             mqtt: None,

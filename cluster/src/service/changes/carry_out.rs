@@ -9,7 +9,8 @@ use twin_consensus::Lead;
 use twin_core::command::{Answer, Command};
 use twin_core::fleet_change::{FleetStep, FleetWork};
 use twin_core::grain::{Answers, Reply};
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::history::Author;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, site_twin};
@@ -25,6 +26,7 @@ use crate::rows::encode;
 /// An order to change the next twins of a site that wait.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::service) struct SiteStep {
+    pub(super) id: ChangeId,
     pub(super) change: ChangeRow,
     pub(super) site: SiteId,
     /// Key up to which no twin of the site waits; `None`: any may.
@@ -82,7 +84,8 @@ impl Cluster {
     /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency. Refused where some still
     /// wait afterwards.
     async fn change_twins(&self, lead: &Lead, step: &SiteStep, waiting: Waiting) -> Result<(), Refusal> {
-        let SiteStep { change, site, .. } = step;
+        let SiteStep { id, change, site, .. } = step;
+        let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.author(&change.by) });
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn Answers> = Arc::new(Numbered(sender));
         let of_plan = || FleetWork::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
@@ -93,7 +96,7 @@ impl Cluster {
             Submission {
                 twin: twin.clone(),
                 bytes,
-                command: Command::FleetStep(Box::new(step)),
+                command: Command::FleetStep(Box::new(step)).by(Arc::clone(&author)),
                 reply: Reply::shared(Arc::clone(&sender), index),
             }
         });

@@ -33,6 +33,7 @@ mod console;
 mod console_codes;
 mod delta;
 mod device_keys;
+mod device_lines;
 mod devices;
 mod dispatch;
 mod document;
@@ -45,6 +46,7 @@ mod forward;
 mod gateways;
 mod guard;
 mod health;
+mod history;
 mod methods;
 mod metrics;
 mod mqtt_devices;
@@ -135,6 +137,8 @@ pub(crate) struct Rest {
     pub(crate) batches: Arc<Semaphore>,
     /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.
     pub(crate) split_batches: Arc<Semaphore>,
+    /// Bounds the changes of sites' lists that are held in memory, as they came in lines.
+    pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
     /// Bounds what all batches together have under way.
