@@ -232,8 +232,8 @@ pub const TOKENS_MAX: usize = 256;
 pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_secs(12 * 3600);
 /// Consoles that one admin token may be signed in to: some people who share it, with some devices each. The oldest ends where there are more.
 pub const CONSOLE_TOKENS_MAX: usize = 8;
-/// Most rows of tokens.
-pub const TOKEN_ROWS_MAX: usize = TOKENS_MAX * (1 + CONSOLE_TOKENS_MAX);
+/// Most tokens that are limited to a site, beside [`TOKENS_MAX`]: one for each store of a large chain.
+pub const SITE_TOKENS_MAX: usize = 10_000;
 /// Ids on a site's list. Ten gateways with thousands of devices each.
 pub const SITE_DEVICES_MAX: usize = 65_536;
 /// Of them, those that one entry adds or removes.

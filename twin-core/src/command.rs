@@ -157,6 +157,13 @@ pub enum Command {
     FleetStep(Box<FleetStep>),
     /// One of the changes above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<Once>),
+    /// Another command, for a caller who is limited to one site. Checked by [`Twin::unwrap_in_site`](crate::twin::Twin::unwrap_in_site).
+    InSite {
+        /// The caller's site.
+        site: SiteId,
+        /// The command for a twin of that site.
+        command: Box<Self>,
+    },
     /// REST DELETE of the twin. What lets its device in stays, for another twin of this id.
     Delete {
         /// Condition.
@@ -389,6 +396,9 @@ pub enum Answer {
 impl Command {
     /// Does it change nothing, whatever it meets? Then it needs no room in the log.
     pub fn is_read(&self) -> bool {
+        if let Self::InSite { command, .. } = self {
+            return command.is_read();
+        }
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
     }
 
@@ -420,6 +430,7 @@ impl Command {
             Self::PutBriefly { credentials, .. } => credentials.is_some(),
             Self::Register(_) | Self::Deregister { .. } => true,
             Self::Once(once) => once.change.registers(),
+            Self::InSite { command, .. } => command.registers(),
             _ => false,
         }
     }
@@ -430,6 +441,7 @@ impl Command {
             Self::Put { site, .. } | Self::PutBriefly { site, .. } => site.as_ref(),
             Self::ChangeBoth { site, may_create: true, .. } => Some(site),
             Self::Once(once) => once.change.names_site(),
+            Self::InSite { command, .. } => command.names_site(),
             _ => None,
         }
     }

@@ -11,6 +11,7 @@ mod both;
 mod calls;
 mod device;
 mod fleet_step;
+mod in_site;
 mod life;
 mod once;
 mod read;
@@ -201,6 +202,7 @@ impl Twin {
             Command::Delete { .. } | Command::Deregister { .. } | Command::FleetStep(_) | Command::Once(_) => {
                 Err(Refusal::Invalid { message: "a delete, or a change with a key, is a step of its own".to_owned() })
             }
+            Command::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
             Command::Read => Ok(Effect::unchanged(self.document_answer(false)?)),
             Command::View { audience } => Ok(Effect::unchanged(self.view_answer(&audience)?)),
             Command::ReadDelta { since } => Ok(Effect::unchanged(Answer::Delta(self.life()?.desired.delta(since)))),

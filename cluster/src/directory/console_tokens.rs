@@ -11,7 +11,8 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, token as token_family};
 
 use super::directory::Directory;
-use super::tokens::{Admin, NewToken, TokenError, TokenRow, hash, secret, token_text, view};
+use super::site_tokens::text_hash;
+use super::tokens::{Admin, NewToken, TokenError, TokenRow, removal, secret, token_text, view};
 use crate::limits::{CONSOLE_TOKEN_LIFE, CONSOLE_TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::encode;
@@ -58,16 +59,22 @@ impl Directory {
         let row = TokenRow {
             created_at: now,
             scope: admin.scope,
-            hash: hash(&text),
+            hash: text_hash(&text, parent.site.as_ref()),
             expires_at: Some(parent.expires_at.map_or(ends, |end| end.min(ends))),
             policy: None,
             parent: Some(ParentToken { name: admin.name.clone(), hash: parent.hash }),
+            site: parent.site,
         };
-        let mut changes: Vec<RowChange> =
-            ended.iter().map(|name| RowChange::delete(Family::Token, token_family::key(name))).collect();
+        let mut changes: Vec<RowChange> = ended.iter().map(removal).collect();
         changes.push(RowChange::put(Family::Token, token_family::key(&name), encode(&row)));
         writing.commit(changes).await?;
         Ok(NewToken { view: view(name, &row, now), text })
+    }
+
+    /// Deletes the console's tokens that were derived from this one.
+    pub(super) fn console_tokens_removal(&self, parent: &TokenName) -> Result<Vec<RowChange>, Refusal> {
+        let is_derived = |row: &TokenRow| row.parent.as_ref().is_some_and(|of| of.name == *parent);
+        Ok(self.tokens(PREFIX)?.iter().filter(|(_, row)| is_derived(row)).map(|(name, _)| removal(name)).collect())
     }
 
     /// The tokens that are to go, and the row of the admin token.
@@ -83,9 +90,10 @@ impl Directory {
         let not_found = || TokenError::NotFound { name: admin.name.clone() };
         let parent = self.token(&admin.name)?.filter(|_| self.still_admits(admin, now)).ok_or_else(not_found)?;
         let (mut ended, mut same) = (Vec::new(), Vec::new());
-        for (name, row) in self.tokens()? {
+        for (name, row) in self.tokens(PREFIX)? {
             let Some(of) = &row.parent else { continue };
-            if row.has_ended(now) || !self.holds(of, now)? {
+            // Other parents are not looked up: there may be thousands, and revoking one deletes its consoles' tokens.
+            if row.has_ended(now) || of.name == admin.name && of.hash != parent.hash {
                 ended.push(name);
             } else if of.name == admin.name {
                 same.push((row.created_at, name));

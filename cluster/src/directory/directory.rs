@@ -25,6 +25,7 @@ use super::cells::in_another_cell;
 use super::rows::{CellRow, ClusterRow, NodeRow, SiteRow};
 use super::sealed_sites::SealedSites;
 use super::site_rows::SiteCount;
+use super::site_tokens::CachedTokenCounts;
 use super::sites::{Enrolment, SiteChange, SiteMade};
 use super::tokens_read::TokensRead;
 use crate::FIRST_CELL;
@@ -56,6 +57,7 @@ pub(crate) struct Directory {
     pub(super) site_count: SiteCount,
     pub(super) session_bytes: SessionBytes,
     pub(crate) tokens_read: TokensRead,
+    pub(super) token_counts: CachedTokenCounts,
 }
 
 impl Directory {
@@ -87,6 +89,7 @@ impl Directory {
             site_count: SiteCount::default(),
             session_bytes: SessionBytes::default(),
             tokens_read: TokensRead::default(),
+            token_counts: CachedTokenCounts::default(),
         })
     }
 
@@ -277,6 +280,7 @@ impl Directory {
             RowChange::delete(Family::Site, site_family::key(site)),
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster)),
         ];
+        rows.extend(self.site_tokens_removal(site)?);
         if self.has_further_cells() {
             rows.push(RowChange::delete(Family::Cluster, cluster_family::site_move(site)));
         }

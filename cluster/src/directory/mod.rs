@@ -16,6 +16,7 @@ mod scopes;
 mod sealed_sites;
 mod site_moves;
 mod site_rows;
+mod site_tokens;
 mod sites;
 pub mod tokens;
 mod tokens_read;

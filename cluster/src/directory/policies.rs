@@ -40,6 +40,6 @@ impl Directory {
         if row.has_ended(now) {
             return Err(NotAdmitted::Expired { name });
         }
-        Ok((Admin { name, scope: row.scope, hash: row.hash }, policy.site.clone()))
+        Ok((Admin { name, scope: row.scope, site: None, hash: row.hash }, policy.site.clone()))
     }
 }

@@ -17,6 +17,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::digest::{SHA256, digest};
 use ring::rand::SecureRandom;
 use subtle::ConstantTimeEq as _;
+use twin_consensus::Lead;
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::numbers::WallTime;
 use twin_core::record;
@@ -30,7 +31,8 @@ use super::directory::{Directory, unreadable};
 use super::policies::PolicyRow;
 use super::rows::ClusterRow;
 pub use super::scopes::Scope;
-use crate::limits::{TOKEN_KEYS_MAX, TOKEN_ROWS_MAX, TOKENS_MAX};
+use super::site_tokens::{TokenCounts, text_hash};
+use crate::limits::{SITE_TOKENS_MAX, TOKEN_KEYS_MAX, TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
 
@@ -49,7 +51,7 @@ record! {
         pub created_at: WallTime,
         /// What it may do.
         pub scope: Scope,
-        /// SHA-256 of the token's text; of a policy's, of its key.
+        /// SHA-256 of the token's text, behind a prefix where it has a site; of a policy's, of its key.
         pub hash: [u8; 32],
         /// From then on it is refused; `None`: never.
         pub expires_at: Option<WallTime>,
@@ -57,6 +59,8 @@ record! {
         pub policy: Option<PolicyRow> = None,
         /// Admin token with which this one ends; `None`: this is no token of the console.
         pub parent: Option<ParentToken> = None,
+        /// The only site that it reaches; `None`: all.
+        pub site: Option<SiteId> = None,
     }
 }
 
@@ -83,6 +87,8 @@ pub struct TokenView {
     pub policy_site: Option<SiteId>,
     /// Admin token with which this one ends; `None`: this is no token of the console.
     pub console_of: Option<TokenName>,
+    /// The only site that it reaches; `None`: all.
+    pub site: Option<SiteId>,
 }
 
 /// A token that is to be made.
@@ -96,6 +102,8 @@ pub struct TokenWanted {
     pub lives_for: Option<Duration>,
     /// It is to be the policy of an Azure back office, whose new devices belong to this site.
     pub policy_site: Option<SiteId>,
+    /// The only site that it is to reach; `None`: all. Not for a policy, nor with [`Scope::Operate`].
+    pub site: Option<SiteId>,
 }
 
 /// A new token. Its text is here and nowhere else.
@@ -114,6 +122,8 @@ pub struct Admin {
     pub name: TokenName,
     /// What it may do.
     pub scope: Scope,
+    /// The only site that it reaches; `None`: all.
+    pub site: Option<SiteId>,
     pub(super) hash: [u8; 32],
 }
 
@@ -157,6 +167,9 @@ pub enum TokenError {
     /// As many as there may be.
     #[error("a cluster has at most {TOKENS_MAX} tokens: revoke those that are not used")]
     TooMany,
+    /// As many tokens of sites as there may be.
+    #[error("a cluster has at most {SITE_TOKENS_MAX} tokens of sites: revoke those that are not used")]
+    TooManyOfSites,
     /// The directory says no.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -173,7 +186,13 @@ pub(super) fn view(name: TokenName, row: &TokenRow, now: WallTime) -> TokenView 
     let TokenRow { created_at, scope, expires_at, .. } = *row;
     let policy_site = row.policy.as_ref().map(|policy| policy.site.clone());
     let console_of = row.parent.as_ref().map(|parent| parent.name.clone());
-    TokenView { name, scope, created_at, expires_at, expired: row.has_ended(now), policy_site, console_of }
+    let site = row.site.clone();
+    TokenView { name, scope, created_at, expires_at, expired: row.has_ended(now), policy_site, console_of, site }
+}
+
+/// Deletes a token's row.
+pub(super) fn removal(name: &TokenName) -> RowChange {
+    RowChange::delete(Family::Token, token_family::key(name))
 }
 
 /// A token's text. None of its key's characters is a dot.
@@ -195,37 +214,50 @@ impl Directory {
         self.tokens_read.row(name, || self.reader().applied(), read)
     }
 
-    pub(super) fn tokens(&self) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
-        let scan = self.reader().scan(Family::Token, &[], None, TOKEN_ROWS_MAX).map_err(unreadable)?;
-        scan.rows
-            .iter()
-            .map(|(key, value)| {
-                Ok((token_family::decode(key).map_err(unreadable)?, decode("token", value).map_err(unreadable)?))
-            })
-            .collect()
+    /// The tokens whose names begin with `prefix`, by name.
+    pub(super) fn tokens(&self, prefix: &str) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
+        let (mut tokens, mut after) = (Vec::new(), None);
+        loop {
+            let scan = self.reader().scan(Family::Token, prefix.as_bytes(), after.as_deref(), usize::MAX);
+            let scan = scan.map_err(unreadable)?;
+            for (key, value) in &scan.rows {
+                tokens.push((
+                    token_family::decode(key).map_err(unreadable)?,
+                    decode("token", value).map_err(unreadable)?,
+                ));
+            }
+            match scan.rows.into_iter().last() {
+                Some((key, _)) if scan.more => after = Some(key),
+                _ => return Ok(tokens),
+            }
+        }
     }
 
     /// **Invariant:** whatever is wrong with the token, the same is computed: one hash, one row looked for, one comparison that takes
     /// as long wherever it fails. An attacker learns nothing from the time but whether a name is taken, and names are no secret.
     pub(crate) fn admit(&self, text: &str, now: WallTime) -> Result<Admin, NotAdmitted> {
-        let given = hash(text);
         let name = claimed(text);
         let row = name.as_ref().map(|name| self.token(name)).transpose().map_err(NotAdmitted::Unavailable)?.flatten();
+        let given = text_hash(text, row.as_ref().and_then(|row| row.site.as_ref()));
         let holds = bool::from(row.as_ref().map_or([0; 32], |row| row.hash).ct_eq(&given));
         match (name, row) {
             (Some(name), Some(row)) if holds => {
                 if row.has_ended(now) {
                     return Err(NotAdmitted::Expired { name });
                 }
-                if let Some(parent) = &row.parent
-                    && !self.holds(parent, now).map_err(NotAdmitted::Unavailable)?
-                {
+                if self.is_orphan(&row, now).map_err(NotAdmitted::Unavailable)? {
                     return Err(NotAdmitted::Unknown);
                 }
-                Ok(Admin { name, scope: row.scope, hash: given })
+                Ok(Admin { name, scope: row.scope, site: row.site, hash: given })
             }
             _ => Err(NotAdmitted::Unknown),
         }
+    }
+
+    /// Has the token ended with its site, or with the token that it was derived from?
+    fn is_orphan(&self, row: &TokenRow, now: WallTime) -> Result<bool, Refusal> {
+        let has_parent = row.parent.as_ref().map_or(Ok(true), |parent| self.holds(parent, now))?;
+        Ok(!has_parent || self.has_lost_site(row)?)
     }
 
     /// What `find` gives. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is cut off has
@@ -242,10 +274,7 @@ impl Directory {
     /// Does it still hold?
     pub(crate) fn still_admits(&self, admin: &Admin, now: WallTime) -> bool {
         match self.token(&admin.name) {
-            Ok(Some(row)) => {
-                let is_orphan = row.parent.as_ref().is_some_and(|parent| self.holds(parent, now) == Ok(false));
-                row.hash == admin.hash && !row.has_ended(now) && !is_orphan
-            }
+            Ok(Some(row)) => row.hash == admin.hash && !row.has_ended(now) && self.is_orphan(&row, now) != Ok(true),
             Ok(None) => false,
             // What cannot be read now was read before.
             Err(_) => true,
@@ -254,7 +283,12 @@ impl Directory {
 
     /// All tokens, by name.
     pub(crate) fn token_views(&self, now: WallTime) -> Result<Vec<TokenView>, Refusal> {
-        Ok(self.tokens()?.into_iter().map(|(name, row)| view(name, &row, now)).collect())
+        Ok(self.tokens("")?.into_iter().map(|(name, row)| view(name, &row, now)).collect())
+    }
+
+    /// One token; `None`: there is none of this name.
+    pub(crate) fn token_view(&self, name: &TokenName, now: WallTime) -> Result<Option<TokenView>, Refusal> {
+        Ok(self.token(name)?.map(|row| view(name.clone(), &row, now)))
     }
 
     /// Makes a token, with secrets from `random`.
@@ -265,49 +299,47 @@ impl Directory {
         random: &dyn SecureRandom,
         once: Option<KeyedChange>,
     ) -> Result<NewToken, TokenError> {
-        let TokenWanted { name, scope, lives_for, policy_site } = wanted;
-        let named = name.clone();
-        let make = || {
-            let key = secret(random)?;
-            let (text, hash, policy) = if let Some(site) = policy_site {
-                (STANDARD.encode(key), hash(key), Some(PolicyRow { key, site }))
-            } else {
-                let text = token_text(&named, &key);
-                let hash = hash(&text);
-                (text, hash, None)
-            };
-            let expires_at = lives_for.map(|lives_for| now.plus(lives_for));
-            Ok((TokenRow { created_at: now, scope, hash, expires_at, policy, parent: None }, text))
-        };
-        self.add_token(name, make, now, once).await
-    }
-
-    async fn add_token(
-        &self,
-        name: TokenName,
-        row: impl FnOnce() -> Result<(TokenRow, String), Refusal>,
-        now: WallTime,
-        once: Option<KeyedChange>,
-    ) -> Result<NewToken, TokenError> {
+        let TokenWanted { name, scope, lives_for, policy_site, site } = wanted;
+        if site.is_some() && (scope == Scope::Operate || policy_site.is_some()) {
+            let message = "a token of a site has scope read or steer, and is no policy".to_owned();
+            return Err(Refusal::Invalid { message }.into());
+        }
         let writing = self.writing().await?;
-        let spent = newest(&writing, self.room_for(&name, once)).await?;
-        let (row, text) = row()?;
+        let (spent, counts) = newest(&writing, self.room_for(writing.lead(), &name, site.as_ref(), once)).await?;
+        let key = secret(random)?;
+        let (text, hash, policy) = if let Some(site) = policy_site {
+            (STANDARD.encode(key), hash(key), Some(PolicyRow { key, site }))
+        } else {
+            let text = token_text(&name, &key);
+            let hash = text_hash(&text, site.as_ref());
+            (text, hash, None)
+        };
+        let expires_at = lives_for.map(|lives_for| now.plus(lives_for));
+        let row = TokenRow { created_at: now, scope, hash, expires_at, policy, parent: None, site };
         let mut changes: Vec<RowChange> = spent.into_iter().collect();
         changes.push(RowChange::put(Family::Token, token_family::key(&name), encode(&row)));
         writing.commit(changes).await?;
+        self.token_counts.keep(writing.lead(), counts);
         Ok(NewToken { view: view(name, &row, now), text })
     }
 
-    /// Refuses a token that can't be made. Gives the row that remembers the key that it is made with, if it has one.
-    fn room_for(&self, name: &TokenName, once: Option<KeyedChange>) -> Result<Option<RowChange>, TokenError> {
+    /// Refuses a token that can't be made. Gives the row that remembers the key that it is made with, if it has one, and the numbers of
+    /// tokens with it.
+    fn room_for(
+        &self,
+        lead: &Lead,
+        name: &TokenName,
+        site: Option<&SiteId>,
+        once: Option<KeyedChange>,
+    ) -> Result<(Option<RowChange>, TokenCounts), TokenError> {
         let spent = once.map(|once| self.spend(name, once)).transpose()?;
         if self.token(name)?.is_some() {
             return Err(TokenError::Exists { name: name.clone() });
         }
-        if self.tokens()?.iter().filter(|(_, row)| row.parent.is_none()).count() >= TOKENS_MAX {
-            return Err(TokenError::TooMany);
+        if let Some(site) = site {
+            self.check_token_site(site)?;
         }
-        Ok(spent)
+        Ok((spent, self.take_token_counts(lead)?.with_one_more(site.is_some())?))
     }
 
     /// The row that remembers the key of a token that is made. Refused where it made a token before, also one that was revoked since.
@@ -328,18 +360,17 @@ impl Directory {
     pub(crate) async fn revoke_token(&self, name: &TokenName) -> Result<(), TokenError> {
         let writing = self.writing().await?;
         newest(&writing, self.may_revoke(name)).await?;
-        Ok(writing.commit(vec![RowChange::delete(Family::Token, token_family::key(name))]).await?)
+        let mut changes = self.console_tokens_removal(name)?;
+        changes.push(removal(name));
+        self.token_counts.clear();
+        Ok(writing.commit(changes).await?)
     }
 
     fn may_revoke(&self, name: &TokenName) -> Result<(), TokenError> {
-        if self.token(name)?.is_none() {
-            return Err(TokenError::NotFound { name: name.clone() });
-        }
+        let row = self.token(name)?.ok_or_else(|| TokenError::NotFound { name: name.clone() })?;
         // A policy makes none.
         let lasting = |row: &TokenRow| row.scope == Scope::Operate && row.expires_at.is_none() && row.policy.is_none();
-        let tokens = self.tokens()?;
-        let others = tokens.iter().any(|(other, row)| other != name && lasting(row));
-        if !others && tokens.iter().any(|(other, row)| other == name && lasting(row)) {
+        if lasting(&row) && !self.tokens("")?.iter().any(|(other, row)| other != name && lasting(row)) {
             return Err(TokenError::Last { name: name.clone() });
         }
         Ok(())
@@ -355,8 +386,16 @@ impl Directory {
             return writing.confirm().await;
         }
         let name = TokenName::new(FIRST_TOKEN).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
-        let row =
-            TokenRow { created_at: now, scope: Scope::Operate, hash, expires_at: None, policy: None, parent: None };
+        let row = TokenRow {
+            created_at: now,
+            scope: Scope::Operate,
+            hash,
+            expires_at: None,
+            policy: None,
+            parent: None,
+            site: None,
+        };
+        self.token_counts.clear();
         writing
             .commit(vec![
                 RowChange::put(Family::Token, token_family::key(&name), encode(&row)),
@@ -370,7 +409,7 @@ impl Directory {
     }
 
     pub(crate) fn was_handed_over(&self) -> Result<bool, Refusal> {
-        Ok(self.cluster()?.handed_over.is_some() || !self.tokens()?.is_empty())
+        Ok(self.cluster()?.handed_over.is_some() || !self.tokens("")?.is_empty())
     }
 }
 

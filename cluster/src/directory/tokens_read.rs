@@ -86,7 +86,15 @@ mod tests {
     }
 
     fn row(scope: Scope) -> TokenRow {
-        TokenRow { created_at: WallTime::new(1), scope, hash: [7; 32], expires_at: None, policy: None, parent: None }
+        TokenRow {
+            created_at: WallTime::new(1),
+            scope,
+            hash: [7; 32],
+            expires_at: None,
+            policy: None,
+            parent: None,
+            site: None,
+        }
     }
 
     /// What was read shows the moment before the reading, not of the one behind it.

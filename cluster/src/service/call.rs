@@ -63,6 +63,10 @@ impl Cluster {
         call: MethodCall,
         once: KeyedChange,
     ) -> Result<KeyedAnswer, Refusal> {
+        if self.site_limit().is_some() {
+            // Joining a call that is under way asks no twin, which alone checks the site.
+            self.call(twin, Command::ReadAlarms, 0).await?;
+        }
         let (mut outcome, joined) = match self.inner.methods.join(twin, &once)? {
             Joined::UnderWay(outcome) => (outcome, true),
             Joined::First(place) => {

@@ -52,7 +52,7 @@ impl Cluster {
     pub(super) fn part_of(&self, cell: CellId) -> Option<Self> {
         match cell {
             cell if cell == self.inner.id => Some(self.clone()),
-            FIRST_CELL => self.inner.node.first_cell.get()?.upgrade().map(|inner| Self { inner }),
+            FIRST_CELL => self.inner.node.first_cell.get()?.upgrade().map(Self::of),
             cell => self.further_cell(cell),
         }
     }

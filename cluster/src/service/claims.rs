@@ -67,6 +67,7 @@ fn makes_in(command: &Command) -> Option<SiteId> {
         Command::Attach { sender, may_create: true, .. } => Some(sender.gateway.site.clone()),
         Command::ChangeBoth { site, may_create: true, .. } => Some(site.clone()),
         Command::Once(once) => makes_in(&once.change),
+        Command::InSite { site, command } => makes_in(command).filter(|named| named == site),
         _ => None,
     }
 }
@@ -78,6 +79,7 @@ fn may_make(command: &Command) -> bool {
         | Command::Attach { may_create: true, .. }
         | Command::ChangeBoth { may_create: true, .. } => true,
         Command::Once(once) => may_make(&once.change),
+        Command::InSite { site, command } => command.names_site() == Some(site) && may_make(command),
         _ => false,
     }
 }
@@ -97,7 +99,8 @@ impl Cluster {
     /// Refuses a command for a twin that belongs to another cell. One that makes it in a site of this cell may take the id over.
     pub(super) fn check_claim(&self, twin: &TwinId, command: &mut Command) -> Result<(), Refusal> {
         let registry = &self.inner.node.registry;
-        if !registry.has_further_cells() {
+        // A caller who is limited to a site of this cell has no twin in another one, and does not learn of any.
+        if !registry.has_further_cells() || matches!(command, Command::InSite { .. }) {
             return Ok(());
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };

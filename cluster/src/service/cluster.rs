@@ -55,9 +55,16 @@ pub(crate) struct Inner {
 #[derive(Clone)]
 pub struct Cluster {
     pub(crate) inner: Arc<Inner>,
+    /// The only site whose twins this handle reaches, see [`Cluster::limited_to`]; `None`: all.
+    pub(super) site_limit: Option<SiteId>,
 }
 
 impl Cluster {
+    /// The handle to all twins of a cell.
+    pub(super) const fn of(inner: Arc<Inner>) -> Self {
+        Self { inner, site_limit: None }
+    }
+
     /// Can nobody else lead?
     pub async fn is_alone(&self) -> bool {
         match self.raft() {

@@ -22,6 +22,7 @@ impl Cluster {
         if !command.is_read() {
             return Err(Refusal::Invalid { message: "a copy can only be read".to_owned() });
         }
+        let command = self.within_limit(command)?;
         let mut loaded = load(self.inner.cell.reader(), twin).await?;
         let now = self.inner.node.clock.wall();
         let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };

@@ -69,7 +69,7 @@ pub(crate) async fn end_old_keys(inner: Weak<Inner>, stop: CancellationToken) {
             _ = ticks.tick() => {}
         }
         let Some(inner) = inner.upgrade() else { return };
-        let cluster = Cluster { inner };
+        let cluster = Cluster::of(inner);
         for gateway in cluster.inner.sessions.end_expired(cluster.inner.node.clock.wall()) {
             cluster.inner.methods.link_lost(&gateway);
         }

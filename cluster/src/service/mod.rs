@@ -29,6 +29,7 @@ mod questions;
 mod removals;
 mod replica;
 mod site_counts;
+mod site_limit;
 mod site_removal;
 mod sites;
 mod start;

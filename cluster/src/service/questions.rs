@@ -132,7 +132,7 @@ impl Cluster {
 pub(super) async fn answer(cluster: Weak<Inner>, question: Vec<u8>) -> Vec<u8> {
     let Some(inner) = cluster.upgrade() else { return encoded::<()>(&Err(owner_changed())) };
     match rmp_serde::from_slice(&question) {
-        Ok(question) => Cluster { inner }.answer(question).await,
+        Ok(question) => Cluster::of(inner).answer(question).await,
         Err(error) => encoded::<()>(&Err(Refusal::Invalid { message: error.to_string() })),
     }
 }

@@ -103,7 +103,7 @@ impl Cluster {
             tasks,
             stop,
         });
-        let cluster = Self { inner: replicated.on(node, route) };
+        let cluster = Self::of(replicated.on(node, route));
         let _only_here = cluster.inner.node.first_cell.set(Arc::downgrade(&cluster.inner));
         cluster.serve(roster)?;
         if is_sole_voter(&cluster.raft_at_start()?).await {
@@ -134,7 +134,7 @@ impl Cluster {
         let replica = Replica { number: node.membership.own.replica, founders, peers: peers.clone() };
         let roster = node.membership.roster();
         let replicated = stored.start(replica, (budgets, &node.options), roster.clone()).await?;
-        let cell = Self { inner: replicated.on(node.clone(), self.inner.route.beside(peers.clone())) };
+        let cell = Self::of(replicated.on(node.clone(), self.inner.route.beside(peers.clone())));
         let raft = cell.raft_at_start()?;
         match peers {
             Some(peers) => {

@@ -1,5 +1,6 @@
 //! Admin tokens, as REST asks for them.
 
+use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
@@ -75,7 +76,14 @@ impl Cluster {
     /// All tokens, by name.
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Refusal> {
         self.inner.node.registry.confirm_committed().await?;
-        self.inner.node.registry.token_views(self.inner.node.clock.wall())
+        let (registry, now) = (self.inner.node.registry.clone(), self.inner.node.clock.wall());
+        tokio::task::spawn_blocking(move || registry.token_views(now)).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+
+    /// One token; `None`: there is none of this name.
+    pub async fn token(&self, name: &TokenName) -> Result<Option<TokenView>, Refusal> {
+        self.inner.node.registry.confirm_committed().await?;
+        self.inner.node.registry.token_view(name, self.inner.node.clock.wall())
     }
 
     /// Removes a token: the next request that shows it is refused.

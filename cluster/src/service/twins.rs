@@ -31,7 +31,11 @@ impl Cluster {
     /// returns, on whichever thread has it. Commands for one twin are carried out in the order of the calls.
     ///
     /// [`Refusal::Busy`] comes before this returns, and then nothing was done.
-    pub fn submit(&self, twin: &TwinId, mut command: Command, bytes: usize, reply: Reply) {
+    pub fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+        let mut command = match self.within_limit(command) {
+            Ok(command) => command,
+            Err(refusal) => return reply.send(Err(refusal)),
+        };
         if let Err(refusal) = self.check_claim(twin, &mut command) {
             return reply.send(Err(refusal));
         }
@@ -42,7 +46,7 @@ impl Cluster {
 
     /// Gives many commands to their twins at once, in their order, at less cost: as [`Cluster::submit`] for each.
     pub fn submit_all(&self, mut batch: Vec<Submission>) {
-        if self.has_further_cells() {
+        if self.has_further_cells() || self.site_limit.is_some() {
             for Submission { twin, command, bytes, reply } in batch {
                 self.submit(&twin, command, bytes, reply);
             }

@@ -155,6 +155,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         scope: Scope::Operate,
         lives_for: None,
         policy_site: None,
+        site: None,
     };
     make_site(&three, |_| true, &store, 1).await;
     surely(async || cluster.add_gateway(&store, &known, None).await).await;

@@ -1,5 +1,5 @@
 // An answer: the devices behind a number, or behind any question.
-import { Refusal, ask, may } from './node.js';
+import { Refusal, ask, may, ownStore } from './node.js';
 import { asked, count, h, link, many, notice, section, table, to } from './parts.js';
 
 const ROWS_SHOWN = 50;
@@ -68,7 +68,7 @@ export const answer = {
       return typeof value === 'string' ? value : typeof value === 'number' ? count(value) : JSON.stringify(value);
     };
     return [heading, form,
-      sites && may('steer') && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
+      sites && may('steer') && !ownStore() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
       sites && sites.length > 1 && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], sites.slice(0, ROWS_SHOWN).map(({ site, devices }) =>
         [link(to('store', site), site), link(asked(`site = '${site}' AND (${question})`), count(devices))]))),
       section(sites ? 'Devices' : 'Answer', table('Answer', columns.map((column, at) => [column, at > 1 ? 'wide' : '']), rows.map(row => columns.map(column => cell(row, column))))),

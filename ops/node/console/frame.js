@@ -1,6 +1,6 @@
 // The frame: addresses, the top bar, and what is shown while a node does not answer.
-import { Refusal, may, signOut, signedIn } from './node.js';
-import { h, link, nodes, notice, say, updateChildren, when } from './parts.js';
+import { Refusal, may, ownStore, signOut, signedIn } from './node.js';
+import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
 import { search } from './search.js';
 import { openLink, signInForm } from './sign-in.js';
 import { stores } from './stores.js';
@@ -15,6 +15,8 @@ import { changes } from './changes.js';
 
 /** @type {Record<string, Screen>} */
 const screens = { stores, store, changes, change, device, cluster, ask: answer };
+/** The screens for the token of a store. */
+const STORE_SCREENS = ['store', 'device', 'ask'];
 const RETRY_MS = 1_000;
 /** A node takes over from another within some two seconds, which nobody needs to be told. */
 const SILENT_MS = 5_000;
@@ -45,8 +47,8 @@ function bar(name) {
   const signed = signedIn();
   nav.hidden = searching.hidden = !signed;
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
-  updateChildren(nav, nodes(!signed ? [] : [entry('stores', 'Stores'), entry('changes', 'Changes'), may('operate') && entry('cluster', 'Cluster'),
-    h('button', { title: `Signed in as ${signed.name}, scope ${signed.scope}`, onclick: leave }, 'Sign out')]));
+  updateChildren(nav, nodes(!signed ? [] : [ownStore() ? entry('stores', 'My store') : [entry('stores', 'Stores'), entry('changes', 'Changes')], may('operate') && entry('cluster', 'Cluster'),
+    h('button', { title: `Signed in as ${signed.name}, scope ${signed.scope}${signed.site ? `, for ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
 }
 
 function leave() {
@@ -58,13 +60,17 @@ function leave() {
 /** Shows what the address says. */
 async function open() {
   clearTimeout(timer);
+  const own = ownStore();
+  if (own && /^(#\/?(stores(\?.*)?)?)?$/.test(location.hash)) history.replaceState(null, '', to('store', own));
   const [path, query] = location.hash.slice(2).split('?');
   const [name = '', id = ''] = path.split('/').map(part => { try { return decodeURIComponent(part); } catch { return part; } });
   const opened = { id, query: new URLSearchParams(query), data: undefined, again: refresh };
   visit = opened;
-  screen = screens[name || 'stores'];
+  const isOutside = own && (!STORE_SCREENS.includes(name) || name === 'store' && id !== own);
+  screen = isOutside || !Object.hasOwn(screens, name || 'stores') ? undefined : screens[name || 'stores'];
   bar(name || 'stores');
   if (!signedIn()) return show(signInForm(open));
+  if (isOutside) return show([h('h1', { class: 'id' }, `This sign-in is for ${own} alone`), h('p', link(to('store', own), 'Go to the store'))]);
   if (!screen) return show([h('h1', `There is no page “${name}”`), h('p', link('#/stores', 'Go to the stores'))]);
   page.replaceChildren(h('h1', { class: 'soft' }, 'Asking the node…'));
   await refresh();

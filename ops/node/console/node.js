@@ -72,6 +72,9 @@ export const signedIn = () => token;
 /** May the token do what needs this scope? @param {import('./types.d.ts').Scope} scope */
 export const may = scope => token !== null && SCOPES.indexOf(token.scope) >= SCOPES.indexOf(scope);
 
+/** The only store that the token reaches; undefined: it reaches all. */
+export const ownStore = () => token?.site;
+
 /** Signs in, if the node takes the token. @param {string} text */
 export async function signIn(text) {
   secret = text;

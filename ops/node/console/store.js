@@ -56,7 +56,7 @@ export const store = {
       kind ? h('div', { class: 'reason' }, mark(kind), h('div', h('p', h('strong', says)), h('p', todo), device && h('p', link(to('device', device), `Open ${device}`))))
         : h('p', { class: 'lead' }, site.gateways.length ? 'All is well: every gateway is connected, and nothing waits for long.' : 'No gateway yet.'),
       site.gateways.length > 0 ? section('What waits where', picture(site))
-        : notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Start it with that file, and it shows up here.'),
+        : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Start it with that file, and it shows up here.'),
       h('div', { class: 'even' },
         section('Devices', facts([
           ['In this store', counts ? count(counts.total) : 'being counted'],

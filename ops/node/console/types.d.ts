@@ -1,7 +1,7 @@
 // What the screens read of the REST's answers, and how a screen is made. For `tsc`, which CI runs; browsers never see this file.
 
 export type Scope = 'read' | 'steer' | 'operate';
-export type Token = { name: string; scope: Scope; expiresAt: string | null };
+export type Token = { name: string; scope: Scope; site?: string; expiresAt: string | null };
 
 export type Alarm = { deviceId: string; name: string; severity: string; at: string };
 export type TwinCounts = {

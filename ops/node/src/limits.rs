@@ -87,6 +87,8 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
 /// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast.
 pub const OBSERVERS_MAX: usize = 256;
+/// Tokens of sites get an event stream or an export while less than one in so many places is taken: the rest is the back office's.
+pub const SITE_TOKENS_SHARE: usize = 2;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);

@@ -130,6 +130,19 @@ impl Seat {
             let message = "the twin's grain is being replaced".into();
             return Turned { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
         };
+        let command = match command {
+            Command::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
+                Ok(command) => command,
+                // While the caller's site moves, its twins may be missing here.
+                Err(refusal) => {
+                    return Turned {
+                        answer: Err(owner.closed(twin.id(), Some(&site)).unwrap_or(refusal)),
+                        change: None,
+                    };
+                }
+            },
+            command => command,
+        };
         if let Some(refusal) = owner.closed(twin.id(), twin.site()) {
             return Turned { answer: Err(refusal), change: None };
         }

@@ -49,10 +49,11 @@ impl Cluster {
 
     async fn ask_here<A: Send + 'static>(
         &self,
-        ask: Ask,
+        mut ask: Ask,
         is_active: bool,
         answer: fn(&GroupReader, &Ask, Beside<'_>, &CancellationToken) -> Result<A, AskError>,
     ) -> Result<A, AskError> {
+        ask.site = self.site_limit().cloned().or(ask.site);
         self.has_site(ask.site.as_ref())?;
         let place = if is_wide(&ask.question.reach(), ask.site.as_ref()) {
             let place = timeout(QUESTION_WAIT, self.inner.node.scans.clone().acquire_owned()).await;

@@ -26,6 +26,7 @@ use super::problem::Problem;
 use super::query::names;
 use super::request_log::observe;
 use super::routes::{API, Endpoint, api, open};
+use super::site_tokens::confine;
 use crate::metrics::RouteMetrics;
 
 /// The service of a route, as actix-web makes it.
@@ -245,6 +246,11 @@ async fn answer(
         let response = not_found(&request);
         return Ok(request.into_response(response));
     };
+    if let Some(admin) = &admin
+        && let Err(problem) = confine(leads, place, admin, &mut request)
+    {
+        return Ok(request.into_response(problem.response()));
+    }
     let way = place.way(request.method());
     if way.is_ok()
         && place.names_node

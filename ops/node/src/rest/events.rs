@@ -181,7 +181,9 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
 pub(crate) async fn of_twin(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     let query = Query::read(&request, &["path"])?;
     let twin = twin_id(&request)?;
-    let filter = Filter::of_twin(Some(twin.clone()), &query)?;
+    let mut filter = Filter::of_twin(Some(twin.clone()), &query)?;
+    // The id may have been another site's before, and may be again.
+    filter.site = rest.cluster.site_limit().cloned();
     let Some(place) = take_place(&request, &rest)? else {
         document_of(&rest, &twin, Command::Read, 0).await?;
         return Ok(head().finish());

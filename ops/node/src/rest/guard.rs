@@ -127,12 +127,13 @@ pub(crate) fn unaudited(error: &crate::audit::AuditError) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
 }
 
-/// An answer that goes on and on ends when its token does.
+/// An answer that goes on and on ends when its token does, or when the token's site has left the cell that answers.
 fn while_admitted(response: ServiceResponse, admin: Admin, rest: &Data<Rest>) -> ServiceResponse {
     if !matches!(response.response().body().size(), BodySize::Stream) {
         return response;
     }
-    let rest = rest.clone();
+    // That of the request is of its cell, and limited to the site of its token.
+    let rest = response.request().app_data::<Data<Rest>>().unwrap_or(rest).clone();
     response.map_body(|_, body| {
         let checked_at = rest.clock.monotonic();
         BoxBody::new(WhileAdmitted { body, admin, rest, checked_at })
@@ -162,7 +163,7 @@ impl MessageBody for WhileAdmitted {
         let now = self.rest.clock.monotonic();
         if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
             self.checked_at = now;
-            if !self.rest.cluster.still_admits(&self.admin) {
+            if !self.rest.cluster.still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
                 tracing::info!(token = %self.admin.name, "a stream ends with its token");
                 return Poll::Ready(None);
             }

@@ -2,6 +2,7 @@
 //!
 //! - [`routes`] is the table of routes, each with the scope that it needs; [`dispatch`] finds a request's; [`strangers`], [`auth`],
 //!   [`guard`] and [`request_log`] stand before it;
+//! - [`site_tokens`] lists the routes that take the token of a site, and limits them to it;
 //! - [`segments`], [`query`], [`body`] and [`conditional`] read a request, each refusing what it does not understand;
 //! - [`steer`] carries out changes of a twin, [`once`] those that have an idempotency key, [`wait`] those whose caller waits for the device;
 //! - [`document`] and [`ops_json`] write twins and changes, [`problem`] every error;
@@ -65,6 +66,7 @@ mod server;
 mod site_bodies;
 mod site_list;
 mod site_summary;
+mod site_tokens;
 mod sites;
 mod stale;
 mod starting;

@@ -23,6 +23,7 @@ use super::dispatch::Place;
 use super::forward::{CELL_HEADER, FromStandby, OfAllCells, OfCell, OfCluster};
 use super::problem::Problem;
 use super::segments::{percent_decode, site_id, twin_id};
+use super::site_tokens::cell_of_token;
 
 /// The query parameter that says it, of requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";
@@ -48,6 +49,11 @@ pub(crate) async fn of_cell(
     place: &Place,
     request: &mut ServiceRequest,
 ) -> Result<Data<Rest>, Problem> {
+    if sent_on_for(request).is_none()
+        && let Some(cell) = cell_of_token(rest, place, request).await?
+    {
+        return Ok(on_cell(rest, Some(cell), request));
+    }
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
         None if is_for_all(rest, place, request)? => None,

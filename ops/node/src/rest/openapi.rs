@@ -225,7 +225,10 @@ impl Modify for Problems {
                 if path.starts_with("/api/v1") {
                     befall.extend([
                         ("401", "The token is missing or wrong, or has ended"),
-                        ("403", "The token's scope is not enough"),
+                        (
+                            "403",
+                            "The token's scope is not enough, or it is a site's and this is not limited to that site",
+                        ),
                         ("429", "A budget is used up; try again as Retry-After says"),
                         (
                             "503",

@@ -13,9 +13,8 @@ impl Query {
     /// Reads the request's parameters; only those `known` are allowed.
     pub(crate) fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, Problem> {
         let mut parameters: Vec<(String, String)> = Vec::new();
-        for pair in request.query_string().split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let (name, value) = (percent_decode(&name.replace('+', " "))?, percent_decode(&value.replace('+', " "))?);
+        for (_, parameter) in self::parameters(request.query_string()) {
+            let (name, value) = parameter?;
             if !known.contains(&name.as_str()) {
                 let allowed = if known.is_empty() {
                     "it takes none".to_owned()
@@ -70,6 +69,15 @@ impl Query {
             }
         }
     }
+}
+
+/// The parameters of a query: each as it was sent, and its name and value decoded.
+pub(super) fn parameters(query: &str) -> impl Iterator<Item = (&str, Result<(String, String), Problem>)> {
+    let decoded = |pair: &str| {
+        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+        Ok((percent_decode(&name.replace('+', " "))?, percent_decode(&value.replace('+', " "))?))
+    };
+    query.split('&').filter(|pair| !pair.is_empty()).map(move |pair| (pair, decoded(pair)))
 }
 
 /// Is there a parameter of that name, with a value? What the value says is looked at later.

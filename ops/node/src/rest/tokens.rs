@@ -63,6 +63,9 @@ pub(crate) struct PostBody {
     /// it registers.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     azure_site: Option<String>,
+    /// Limits the token to the twins of this site; it ends with the site. Not with scope `operate`, nor with `azureSite`.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: Option<String>,
 }
 
 /// A token, without the token.
@@ -87,6 +90,10 @@ pub(crate) struct TokenBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     console_of: Option<String>,
+    /// The only site that the token reaches; left out where it reaches all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    site: Option<String>,
 }
 
 /// A new token.
@@ -124,6 +131,7 @@ impl From<TokenView> for TokenBody {
             expired: token.expired,
             azure_site: token.policy_site.map(|site| site.to_string()),
             console_of: token.console_of.map(|name| name.to_string()),
+            site: token.site.map(|site| site.to_string()),
         }
     }
 }
@@ -135,7 +143,9 @@ impl From<TokenError> for Problem {
             TokenError::Exists { .. } => Self::new(StatusCode::CONFLICT, "token-exists", detail),
             TokenError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, "token-not-found", detail),
             TokenError::Last { .. } => Self::new(StatusCode::CONFLICT, "last-token", detail),
-            TokenError::TooMany => Self::new(StatusCode::CONFLICT, "too-many-tokens", detail),
+            TokenError::TooMany | TokenError::TooManyOfSites => {
+                Self::new(StatusCode::CONFLICT, "too-many-tokens", detail)
+            }
             TokenError::Refused(refusal) => refusal.into(),
         }
     }
@@ -148,7 +158,7 @@ impl From<TokenError> for Problem {
 pub(crate) async fn shown(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     Query::read(&request, &[])?;
     let admin = admitted(&rest, &request)?;
-    let own = rest.cluster.tokens().await?.into_iter().find(|token| token.name == admin.name);
+    let own = rest.cluster.token(&admin.name).await?;
     json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
 }
 
@@ -168,32 +178,32 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     responses(
         (status = 201, description = "The token, shown once", body = NewTokenBody),
         (status = 404, description = "There is no such site"),
-        (status = 409, description = "The name is taken, or there are as many tokens as there may be"),
+        (status = 409, description = "The name is taken, the site is being deleted, or there are as many tokens as there may be"),
     ),
 )]
 pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
     Query::read(&request, &[])?;
     let body = read_json(&request, payload, Accepts::Json).await?;
-    let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite"], "a new token")?;
+    let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
     let name = parse_token(text(&given, "name", "what the token shall be called")?).map_err(|p| p.at("/name"))?;
     let scope = text(&given, "scope", "what it may do: \"read\", \"steer\" or \"operate\"")?;
     let scope = Scope::from_text(scope)
         .ok_or_else(|| Problem::rule("not-a-scope", "/scope", "scope is \"read\", \"steer\" or \"operate\""))?;
     let lives_for = life(given.get("expiresInSeconds"))?;
     let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
-    let policy_site = match given.get("azureSite") {
-        None | Some(Value::Null) => None,
-        Some(_) => {
-            let site = text(&given, "azureSite", "the site of the devices that a policy registers")?;
-            Some(parse_site(site).map_err(|problem| problem.at("/azureSite"))?)
-        }
-    };
+    let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
+    if site.is_some() && (scope == Scope::Operate || policy_site.is_some()) {
+        let detail = "a token of a site has scope \"read\" or \"steer\", and no azureSite";
+        return Err(Problem::rule("token-of-site", "/site", detail));
+    }
+    let limited = site.as_ref().map(|site| format!(", site {site}"));
     let mut asked = vec![name.as_str(), scope.as_str(), &ends];
     asked.extend(policy_site.as_ref().map(SiteId::as_str));
+    asked.extend(limited.as_deref());
     let once = keyed(&request, "token 1", &asked)?;
     let what = if policy_site.is_some() { "policy" } else { "token" };
-    audit_detail(&request, format!("{what} {name}, scope {}, {ends}", scope.as_str()));
-    let made = rest.cluster.add_token(TokenWanted { name, scope, lives_for, policy_site }, once).await?;
+    audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
+    let made = rest.cluster.add_token(TokenWanted { name, scope, lives_for, policy_site, site }, once).await?;
     let body = NewTokenBody::from(made);
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
@@ -224,6 +234,14 @@ fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, Probl
         Some(_) => Err(Problem::rule("not-a-string", format!("/{name}"), format!("{name} is a string"))),
         None => Err(Problem::rule("missing-member", format!("/{name}"), format!("{name} is missing: {what}"))),
     }
+}
+
+/// The site that a member names, if it is given.
+fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, Problem> {
+    if matches!(given.get(name), None | Some(Value::Null)) {
+        return Ok(None);
+    }
+    parse_site(text(given, name, "the id of a site")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
 }
 
 fn life(given: Option<&Value>) -> Result<Option<Duration>, Problem> {

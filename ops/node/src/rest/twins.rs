@@ -28,6 +28,7 @@ use super::query::Query;
 use super::questions::{ask_fleet, not_understood, write_page};
 use super::section_schema::SectionInput;
 use super::segments::{parse_site, twin_id};
+use super::site_tokens::{site_of_put, without_other_site};
 use super::stale::{CONSISTENCY, NodeCopy};
 use super::steer::{Steering, steer};
 use super::written_elsewhere::{OfTwin, as_patch, in_our_form, of_twin, tell_ignored};
@@ -39,7 +40,7 @@ use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUES
 #[serde(deny_unknown_fields)]
 #[schema(as = TwinPut)]
 pub(crate) struct PutBody {
-    /// The site that the device belongs to; `default` if a new twin names none.
+    /// The site that the device belongs to; if a new twin names none, that of the token or `default`.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
     /// Absent: empty.
@@ -223,8 +224,9 @@ pub(super) async fn put_with(request: HttpRequest, body: JsonBody, rest: &Rest) 
         Some(value) => value,
     };
     let (tags, desired) = (section("tags"), section("desired"));
-    let command = Command::Put { site, tags, desired, precondition };
-    let answer = steer(rest, &twin, command, body.bytes, how).await.map_err(at_site)?;
+    let command = Command::Put { site: site_of_put(rest, site)?, tags, desired, precondition };
+    let answer = steer(rest, &twin, command, body.bytes, how).await;
+    let answer = answer.map_err(|problem| at_site(without_other_site(rest, problem)))?;
     Ok(tell_ignored(answer, &ignored))
 }
 

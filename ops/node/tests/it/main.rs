@@ -41,6 +41,7 @@ mod questions;
 mod renewal;
 mod sections;
 mod site_removal;
+mod site_tokens;
 mod sites;
 mod takeover;
 mod tokens;

@@ -19,6 +19,6 @@ pub(crate) use backup::{Backup, BackupFetch};
 pub(crate) use change::{Change, Start as ChangeStart};
 pub(crate) use gateway::{Gateway, GatewayCertificate};
 pub(crate) use site::{Enrolment, MoveArgs, OnConflict, Site, Uplink};
-pub(crate) use token::Token;
+pub(crate) use token::{Scope, Token};
 pub(crate) use top::{Cell, Cli, Command, Connection, ExportArgs, Node};
 pub(crate) use twin::{Conditions, Goal, How, Target, Twin};

@@ -14,9 +14,12 @@ pub(crate) enum Token {
     Add {
         /// Its name, for people and the audit log.
         name: String,
-        /// What it may do.
+        /// What it may do; with --site steer unless given.
+        #[arg(long, required_unless_present = "site")]
+        scope: Option<Scope>,
+        /// Limit it to the twins of this site; it ends with the site.
         #[arg(long)]
-        scope: Scope,
+        site: Option<String>,
         /// When it ends: 30m, 12h, 90d; never unless given.
         #[arg(long, value_name = "TIME", value_parser = life, allow_hyphen_values = true)]
         expires_in: Option<u64>,

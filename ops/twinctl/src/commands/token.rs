@@ -7,11 +7,11 @@ use ureq::http::Method;
 
 use super::credentials_file::CredentialsFile;
 use crate::api_path::ApiPath;
-use crate::cli::Token;
+use crate::cli::{Scope, Token};
 use crate::client::{Ask, Client};
 use crate::failure::Failure;
 use crate::output::{self, Output};
-use crate::table::Table;
+use crate::table::{Table, printable};
 
 #[derive(Deserialize)]
 pub(super) struct NewToken {
@@ -34,15 +34,21 @@ struct TokenView {
     expired: bool,
     azure_site: Option<String>,
     console_of: Option<String>,
+    site: Option<String>,
 }
 
 /// Carries out `twinctl token ...`.
 pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(), Failure> {
     match command {
-        Token::Add { name, scope, expires_in, out } => {
+        Token::Add { name, scope, site, expires_in, out } => {
             let file = CredentialsFile::create(&out)?;
-            let scope = scope.as_str();
-            let body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
+            let scope = scope.unwrap_or(Scope::Steer).as_str();
+            let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
+            let mut shown = json!({ "name": name, "scope": scope, "file": out.display().to_string() });
+            // Only where it is given: nodes of earlier releases refuse the member.
+            if let Some(site) = site.as_deref() {
+                (body["site"], shown["site"]) = (site.into(), site.into());
+            }
             let answer = client.ask(Ask::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret: it goes to the file, and into no message.
             let Some(made) = serde_json::from_str::<NewToken>(&answer.body).ok().filter(|made| !made.token.is_empty())
@@ -56,9 +62,9 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
                 ))
             })?;
             if output.json {
-                output::line(&json!({ "name": name, "scope": scope, "file": out.display().to_string() }).to_string())
+                output::line(&shown.to_string())
             } else {
-                output::line(&format!("token {name}: scope {scope}, in {}", out.display()))
+                output::line(&format!("token {name}: scope {}, in {}", of_site(scope, site.as_deref()), out.display()))
             }
         }
         Token::List => {
@@ -72,12 +78,13 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
                 let token: TokenView =
                     serde_json::from_str(token.get()).map_err(|error| answer.not_understood(error.to_string()))?;
                 let ends = token.expires_at.unwrap_or_else(|| "never".to_owned());
+                let scope = of_site(&token.scope, token.site.as_deref());
                 table.row([
                     token.name,
                     match (token.azure_site, token.console_of) {
-                        (Some(_), _) => format!("{} (Azure policy)", token.scope),
-                        (None, Some(asked)) => format!("{} (console, by {asked})", token.scope),
-                        (None, None) => token.scope,
+                        (Some(_), _) => format!("{scope} (Azure policy)"),
+                        (None, Some(asked)) => format!("{scope} (console, by {asked})"),
+                        (None, None) => scope,
                     },
                     token.created_at.unwrap_or_else(|| "-".to_owned()),
                     if token.expired { format!("{ends} (over)") } else { ends },
@@ -90,4 +97,9 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
             if output.json { Ok(()) } else { output::line(&format!("token {name}: revoked")) }
         }
     }
+}
+
+/// A scope, with the site that it is limited to.
+fn of_site(scope: &str, site: Option<&str>) -> String {
+    site.map_or_else(|| scope.to_owned(), |site| format!("{scope} at site {}", printable(site)))
 }

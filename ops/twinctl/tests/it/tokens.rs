@@ -29,6 +29,19 @@ fn a_token_goes_to_a_file_that_is_a_token_file_and_nowhere_else() {
 }
 
 #[test]
+fn the_token_of_a_site_steers_unless_it_is_told_otherwise() {
+    let list =
+        r#"{"tokens":[{"name":"ci","scope":"steer","site":"s","createdAt":"t","expiresAt":null,"expired":false}]}"#;
+    let server = Server::start([json("201 Created", MADE), json("200 OK", list)]);
+    let operator = Operator::new();
+    let ran = operator.run(&server.url(), &["token", "add", "ci", "--site", "s", "--out", "ci.token"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "token ci: scope steer at site s, in ci.token\n"), "{ran:?}");
+    assert_eq!(server.asked().body, r#"{"expiresInSeconds":null,"name":"ci","scope":"steer","site":"s"}"#);
+    assert!(operator.run(&server.url(), &["token", "list"]).stdout.contains("ci     steer at site s  t"));
+    assert_eq!(operator.run(&server.url(), &["token", "add", "x", "--out", "x.token"]).code, 2, "others need a scope");
+}
+
+#[test]
 fn tokens_are_listed_and_revoked() {
     let list = r#"{"tokens":[{"name":"admin","scope":"operate","createdAt":"t1","expiresAt":null,"expired":false},
         {"name":"ci","scope":"read","createdAt":"t2","expiresAt":"t3","expired":true}]}"#;

@@ -31,6 +31,15 @@ fn furnish(three: &Three) {
     );
 }
 
+/// The link that `twinctl console` prints for a token.
+fn link_of(node: &Twind, token: &str) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), token).unwrap();
+    let mut twinctl = Command::new(built("twinctl"));
+    twinctl.args(["console", "--url", node.ready["http"].as_str().unwrap(), "--token-file"]).arg(file.path());
+    String::from_utf8(twinctl.output().unwrap().stdout).unwrap().trim().to_owned()
+}
+
 #[test]
 fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_node_is_killed() {
     let Some(browser) = Browser::start() else { return };
@@ -96,13 +105,9 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     let node = Twind::start(&dir.path().join("data"));
     assert_eq!(node.request("PUT", "twins/lamp", Some(json!({ "desired": { "price": 1 } }))).0, 201);
     let (_, desk) = node.request("POST", "tokens", Some(json!({ "name": "desk", "scope": "read" })));
-    let token = dir.path().join("desk.token");
-    std::fs::write(&token, desk["token"].as_str().unwrap()).unwrap();
-    let mut twinctl = Command::new(built("twinctl"));
-    twinctl.args(["console", "--url", node.ready["http"].as_str().unwrap(), "--token-file"]).arg(&token);
-    let link = String::from_utf8(twinctl.output().unwrap().stdout).unwrap();
+    let link = link_of(&node, desk["token"].as_str().unwrap());
 
-    browser.open(link.trim());
+    browser.open(&link);
     browser.shows("The store is well");
     assert_eq!(browser.run("return location.hash"), "#/stores", "the address forgets the code");
     assert!(!browser.text().contains("Cluster"), "{}", browser.text());
@@ -114,8 +119,39 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     assert_eq!(browser.run("return document.querySelectorAll('main form').length"), 0);
 
     browser.open("about:blank");
-    browser.open(link.trim());
+    browser.open(&link);
     browser.shows("This link was used before");
+}
+
+#[test]
+fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
+    let Some(browser) = Browser::start() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let node = Twind::start(&dir.path().join("data"));
+    for site in ["kassel", "lyon"] {
+        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        let label = json!({ "site": site, "tags": { "kind": "label" } });
+        assert_eq!(node.request("PUT", &format!("twins/label-{site}"), Some(label)).0, 201);
+    }
+    let manager = json!({ "name": "manager", "scope": "steer", "site": "kassel" });
+    let token = node.request("POST", "tokens", Some(manager)).1["token"].take();
+
+    browser.open(&link_of(&node, token.as_str().unwrap()));
+    browser.follow("label-kassel");
+    browser.write("patch", r#"{"price": 2.49}"#);
+    browser.press("Set it");
+    browser.shows("1 property of 1 not there yet");
+    browser.write("field", "tags.kind = 'label'\n");
+    browser.shows("1 device in 1 store");
+    let text = browser.text();
+    assert!(!text.contains("Change") && !text.contains("lyon"), "{text}");
+    browser.run("location.hash = '#/store/lyon'");
+    browser.shows("This sign-in is for kassel alone");
+    browser.run("location.hash = '#/device/label-lyon'");
+    browser.shows("No device is called label-lyon");
+    browser.follow("My store");
+    browser.shows("Its devices");
+    assert_eq!(browser.run("return location.hash"), "#/store/kassel");
 }
 
 #[test]

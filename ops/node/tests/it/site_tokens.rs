@@ -1,0 +1,265 @@
+//! Tokens of sites: the twins of one site, and nothing else.
+
+use std::cell::{Cell, RefCell};
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use twin_cluster::limits::TOKENS_MAX;
+
+use crate::cells::{answered, leader, put, refused, three};
+use crate::http::{Client, Response, read_chunk};
+use crate::looks::{PATIENCE, until};
+use crate::world::World;
+
+/// Makes a token of a site under a name that no lost answer has taken.
+fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
+    let tries = Cell::new(0);
+    let add = || {
+        let name = format!("{site}-{scope}-{}", tries.replace(tries.get() + 1));
+        admin.post("tokens", json!({ "name": name, "scope": scope, "site": site }))
+    };
+    Client { addr: admin.addr, token: answered(add, &[201])["token"].as_str().unwrap().to_owned() }
+}
+
+/// Signs in to the console with a code of this token.
+fn console_of(client: &Client) -> Client {
+    let exchange = || {
+        let code = answered(|| client.send("POST", "console:invite", &[], None), &[201]);
+        let (json, body) = ([("Content-Type", "application/json")], json!({ "code": code["code"] }).to_string());
+        client.send_bare("POST", "/console/token", &json, Some(body.as_bytes()))
+    };
+    Client { addr: client.addr, token: answered(exchange, &[201])["token"].as_str().unwrap().to_owned() }
+}
+
+/// Two sites with a twin each, and a token that steers the first.
+async fn two_stores() -> (World, Client, Client) {
+    let world = World::start().await;
+    let admin = world.client();
+    for (site, twin) in [("kassel", "ours"), ("lyon", "theirs")] {
+        admin.put(&format!("sites/{site}"), json!({})).expect(201);
+        admin.put(&format!("twins/{twin}"), json!({ "site": site, "desired": { "price": 1 } })).expect(201);
+    }
+    let manager = token_of(&admin, "kassel", "steer");
+    (world, admin, manager)
+}
+
+fn text(response: &Response) -> String {
+    String::from_utf8_lossy(&response.body).into_owned()
+}
+
+/// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
+const LIMITED: [&str; 17] = [
+    "listTwins",
+    "query",
+    "export",
+    "observe",
+    "getTwin",
+    "putTwin",
+    "patchTwin",
+    "deleteTwin",
+    "getDelta",
+    "getAlarms",
+    "callMethod",
+    "observeTwin",
+    "summarizeSites",
+    "getSite",
+    "listSiteDevices",
+    "getOwnToken",
+    "inviteToConsole",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothing_of_others() {
+    let (world, admin, manager) = two_stores().await;
+    let (before, page) = (admin.get("twins/theirs").expect(200).json(), console_of(&manager));
+    let description = admin.get("/openapi.json").expect(200).json();
+    let mut walked = 0;
+    for (path, item) in description["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with("/api/")) {
+        for (method, operation) in item.as_object().unwrap() {
+            let id = operation["operationId"].as_str().unwrap();
+            let body = match id {
+                "query" => json!({ "query": "SELECT * FROM devices" }),
+                _ => json!({}),
+            };
+            let body = operation.get("requestBody").map(|_| body.to_string());
+            let ask = |client: &Client, name: &str| {
+                let real = path.replace("{id}", name).replace("{name}", "x").replace("{pointer}", "price");
+                let real = if id == "getDelta" { format!("{real}?since=0") } else { real };
+                let json = [("Content-Type", "application/json")];
+                client.send(&method.to_uppercase(), &real, &json, body.as_ref().map(String::as_bytes))
+            };
+            for client in [&manager, &page] {
+                if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
+                    let own = if path.contains("/twins/{id}") { "ours" } else { "kassel" };
+                    assert_eq!(ask(client, own).problem(403), "outside-site", "{id}");
+                } else if id == "putTwin" {
+                    let taken = ask(client, "theirs");
+                    assert!(taken.problem(409) == "other-site" && !text(&taken).contains("lyon"), "{}", text(&taken));
+                } else if path.contains("/twins/{id}") {
+                    let (theirs, none) = (ask(client, "theirs"), ask(client, "nobody"));
+                    assert_eq!(theirs.problem(404), "twin-not-found", "{id}");
+                    assert_eq!(text(&theirs).replace("theirs", "nobody"), text(&none), "{id}");
+                } else if path.contains("/sites/{id}") {
+                    ask(client, "kassel").expect(200);
+                    assert_eq!(ask(client, "lyon").problem(403), "outside-site", "{id}");
+                    assert_eq!(text(&ask(client, "lyon")), text(&ask(client, "nowhere")), "{id}");
+                } else if !["observe", "inviteToConsole"].contains(&id) {
+                    let shown = text(&ask(client, "").expect(200));
+                    assert!(shown.contains("kassel") && !shown.contains("lyon"), "{id}: {shown}");
+                }
+            }
+            walked += 1;
+        }
+    }
+    assert!(walked > 60, "{walked}");
+    assert_eq!(admin.get("twins/theirs").json(), before);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
+    let (world, admin, manager) = two_stores().await;
+    let key = [("Idempotency-Key", "k")];
+    manager.json("PATCH", "twins/ours", &key, json!({ "desired": { "price": 2 } })).expect(200);
+    assert_eq!(manager.get("twins/ours/desired/price?consistency=stale").expect(200).json(), 2);
+    assert_eq!(manager.post("twins/ours/methods/blink", json!({})).problem(409), "not-connected");
+    assert_eq!(manager.put("twins/new", json!({})).expect(201).json()["site"], "kassel");
+    manager.delete("twins/new").expect(204);
+    for twin in ["new", "ours", "theirs"] {
+        assert_eq!(manager.put(&format!("twins/{twin}"), json!({ "site": "lyon" })).problem(403), "outside-site");
+    }
+    assert_eq!(token_of(&admin, "kassel", "read").put("twins/ours", json!({})).problem(403), "insufficient-scope");
+
+    // Neither a key that the twin remembers nor a condition tells that it is there.
+    let patch = json!({ "desired": { "price": 3 } });
+    admin.json("PATCH", "twins/theirs", &key, patch.clone()).expect(200);
+    for headers in [key, [("If-Match", "\"1\"")]] {
+        manager.json("PATCH", "twins/theirs", &headers, patch.clone()).problem(404);
+    }
+    manager.json("POST", "twins/theirs/methods/blink", &key, json!({})).problem(404);
+    manager.put("twins/theirs?again=true", json!({})).problem(404);
+    manager.get("twins/theirs?consistency=stale").problem(404);
+
+    for path in ["twins", "exports", "events", "sites:summary"] {
+        for query in ["site=lyon", "site=kassel&site=lyon", "s%69te=lyon", "site=nowhere"] {
+            assert_eq!(manager.get(&format!("{path}?{query}")).problem(403), "outside-site", "{path}?{query}");
+        }
+    }
+    for query in ["site=", "site", "cursor=lyon/a", "cell=first", "consistency=stale", "where=site%3D'lyon'"] {
+        for path in ["twins", "exports"] {
+            let shown = text(&manager.get(&format!("{path}?{query}")));
+            assert!(!shown.contains("theirs"), "{path}?{query}: {shown}");
+        }
+    }
+    for (condition, twins) in [("IS_DEFINED(site)", 1), ("site = 'lyon'", 0), ("deviceId IN ['theirs', 'ours']", 1)] {
+        let question = json!({ "query": format!("SELECT COUNT() AS n FROM devices WHERE {condition}") });
+        for path in ["query", "query?consistency=stale"] {
+            assert_eq!(manager.post(path, question.clone()).expect(200).json()["items"][0]["n"], twins, "{condition}");
+        }
+    }
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_meanwhile() {
+    let (world, admin, manager) = two_stores().await;
+    let streams = [manager.observe("events"), manager.observe("twins/ours/events")];
+    admin.patch("twins/theirs", json!({ "tags": { "a": 1 } })).expect(200);
+    for site in ["lyon", "kassel"] {
+        admin.delete("twins/ours").expect(204);
+        admin.put("twins/ours", json!({ "site": site })).expect(201);
+    }
+    for mut events in streams {
+        for kind in ["deleted", "created"] {
+            let (told, event) = events.next();
+            assert_eq!((told.as_str(), &event["site"]), (kind, &json!("kassel")), "{event}");
+        }
+    }
+    let _open: Vec<_> = (0..twin_node::limits::OBSERVERS_MAX / 2).map(|_| admin.observe("events")).collect();
+    assert_eq!(manager.get("events").problem(429), "busy", "the rest is the back office's");
+    admin.observe("events");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_end_with_their_site_and_take_no_room_of_others() {
+    let (world, admin, manager) = two_stores().await;
+    let add = |body: Value| admin.post("tokens", body);
+    assert_eq!(add(json!({ "name": "x", "scope": "read", "site": "none" })).problem(404), "site-not-found");
+    add(json!({ "name": "x", "scope": "operate", "site": "lyon" })).problem(422);
+    add(json!({ "name": "x", "scope": "read", "site": "lyon", "azureSite": "lyon" })).problem(422);
+    for n in 0..TOKENS_MAX {
+        add(json!({ "name": format!("a-{n}"), "scope": "read", "site": "lyon" })).expect(201);
+    }
+    assert_eq!(admin.delete("tokens/admin").problem(409), "last-token");
+    add(json!({ "name": "ci", "scope": "read" })).expect(201);
+
+    let page = console_of(&manager);
+    assert_eq!(page.get("token").expect(200).json()["site"], "kassel");
+    let events = manager.observe("events");
+    for site in ["kassel", "lyon"] {
+        answered(|| admin.delete(&format!("sites/{site}?cascade=true")), &[204, 404]);
+    }
+    admin.put("sites/kassel", json!({})).expect(201);
+    for client in [&manager, &page] {
+        assert_eq!(client.get("twins").problem(401), "unauthorized", "a later site of that id is another one");
+    }
+    assert_eq!(admin.get("tokens").json()["tokens"].as_array().unwrap().len(), 2);
+    let events = RefCell::new(events);
+    until(|| events.borrow_mut().line(), String::is_empty);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_several_cells_any_node_shows_it_its_site_alone() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let admin = &clients[0];
+    // 400: it was added, and the answer was lost.
+    answered(|| admin.post("cells", json!({ "name": "berlin", "near": "n2", "preview": true })), &[201, 400]);
+    leader(admin, "berlin");
+    let sites = [("kassel", "berlin"), ("potsdam", "berlin"), ("lyon", "first")];
+    for (site, cell) in sites {
+        put(admin, &format!("sites/{site}"), &json!({ "place": { "cell": cell } }));
+        put(admin, &format!("twins/of-{site}"), &json!({ "site": site }));
+    }
+    for site in ["kassel", "lyon"] {
+        let page = console_of(&token_of(admin, site, "steer"));
+        for node in &clients {
+            let manager = Client { addr: node.addr, token: page.token.clone() };
+            assert_eq!(answered(|| manager.get("token"), &[200])["site"], site);
+            answered(|| manager.patch(&format!("twins/of-{site}"), json!({ "tags": { "a": 1 } })), &[200]);
+            assert_eq!(put(&manager, &format!("twins/new-{site}"), &json!({}))["site"], site);
+            let question = json!({ "query": "SELECT site, COUNT() AS n FROM devices GROUP BY site" });
+            let asked = answered(|| manager.post("query", question.clone()), &[200]);
+            assert_eq!(asked["items"], json!([{ "site": site, "n": 2 }]));
+            assert_eq!(answered(|| manager.get("twins"), &[200])["twins"].as_array().unwrap().len(), 2);
+            assert_eq!(answered(|| manager.get("sites:summary"), &[200])["sites"].as_array().unwrap().len(), 1);
+            until(|| manager.open("GET", "events").0, |status| *status == 200);
+            for path in ["sites", "cells", "sites/potsdam"] {
+                assert_eq!(refused(|| manager.get(path), 403), "outside-site", "{path}");
+            }
+            for (other, _) in sites.iter().filter(|(other, _)| *other != site) {
+                let path = format!("twins/of-{other}");
+                assert_eq!(refused(|| manager.get(&path), 404), "twin-not-found");
+                assert_eq!(refused(|| manager.delete(&path), 404), "twin-not-found");
+                let taken = answered(|| manager.put(&path, json!({})), &[409]);
+                assert!(!taken.to_string().contains(other), "{taken}");
+            }
+        }
+    }
+
+    let manager = token_of(admin, "kassel", "read");
+    let opened = || Some(manager.open("GET", "events")).filter(|(status, ..)| *status == 200);
+    let (.., mut events) = until(opened, Option::is_some).unwrap();
+    let moved = || put(admin, "sites/kassel", &json!({ "place": { "cell": "first" } }))["place"].take();
+    until(moved, |place| place["cell"] == "first");
+    let begun = Instant::now();
+    while read_chunk(&mut events).is_some() {
+        assert!(begun.elapsed() < PATIENCE, "the stream goes on in a cell where nothing happens to the site");
+    }
+    answered(|| manager.get("twins/of-kassel"), &[200]);
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
