@@ -121,7 +121,7 @@ impl Gateways {
         &self,
         gateway: &GatewayId,
         product_key: String,
-        key: NewKey,
+        (key, title): (NewKey, String),
         now: WallTime,
         random: &(dyn SecureRandom + Sync),
         once: Option<KeyedChange>,
@@ -140,6 +140,7 @@ impl Gateways {
                 ending: None,
                 keys,
                 loses_twins: false,
+                title,
                 ..before
             },
             None => GatewayRow {
@@ -155,6 +156,7 @@ impl Gateways {
                 by_certificate: false,
                 keys,
                 loses_twins: false,
+                title,
             },
         };
         row.set_key(key);
@@ -251,6 +253,14 @@ impl Gateways {
         } else {
             writing.confirm().await?;
         }
+        Ok(row)
+    }
+
+    /// Gives a gateway another title. Gives the row.
+    pub(crate) async fn set_title(&self, gateway: &GatewayId, title: String) -> Result<GatewayRow, Refusal> {
+        let writing = self.lock(gateway).await?;
+        let row = GatewayRow { title, ..self.known(&writing, gateway).await? };
+        put(&writing, gateway, &row).await?;
         Ok(row)
     }
 
@@ -409,6 +419,7 @@ mod tests {
             by_certificate: false,
             keys: UsedKeys::default(),
             loses_twins: false,
+            title: String::new(),
         }
     }
 

@@ -35,6 +35,8 @@ record! {
         pub keys: UsedKeys = UsedKeys::default(),
         /// It was removed, and the twins that it served last are being deleted.
         pub loses_twins: bool = false,
+        /// Title for people; empty: they call it by its name.
+        pub title: String = String::new(),
     }
 }
 

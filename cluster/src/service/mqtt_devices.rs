@@ -189,7 +189,11 @@ impl Cluster {
         self.open_site(site).await?;
         let gateway = GatewayId { site: site.clone(), name: name.clone() };
         let (now, random) = (self.inner.node.clock.wall(), &*self.inner.node.options.random);
-        let added = self.inner.gateways.add(&gateway, product_key.to_owned(), NewKey::Secret, now, random, None).await;
+        let added = self
+            .inner
+            .gateways
+            .add(&gateway, product_key.to_owned(), (NewKey::Secret, String::new()), now, random, None)
+            .await;
         drop(inside);
         match added {
             Err(Refusal::GatewayExists { .. }) => {

@@ -69,6 +69,8 @@ pub struct SitePage {
 pub struct GatewayView {
     /// Its name.
     pub name: GatewayName,
+    /// Title for people; empty: they call it by its name.
+    pub title: String,
     /// When its credentials were made.
     pub created_at: WallTime,
     /// Has it a session now?
@@ -234,6 +236,7 @@ impl Cluster {
         let gateway = GatewayId { site: site.clone(), name };
         self.inner.sessions.look(&gateway, |session, heard| GatewayView {
             name: gateway.name.clone(),
+            title: row.title.clone(),
             created_at: row.created_at,
             connected: session.is_some(),
             peer: session.map(|session| session.hello.peer.clone()),
@@ -259,15 +262,16 @@ impl Cluster {
         name: &GatewayName,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {
-        self.add_gateway_with(site, name, NewKey::Secret, once).await
+        self.add_gateway_with(site, name, NewKey::Secret, String::new(), once).await
     }
 
-    /// The same with a secret or a certificate.
+    /// The same with a secret or a certificate, and a title for people, which may be empty.
     pub async fn add_gateway_with(
         &self,
         site: &SiteId,
         name: &GatewayName,
         key: NewKey,
+        title: String,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {
         // Closing the gate waits for this commit as for all others, also where its caller has gone.
@@ -276,9 +280,23 @@ impl Cluster {
         let product_key = self.inner.node.registry.cluster()?.product_key;
         let gateway = GatewayId { site: site.clone(), name: name.clone() };
         let (now, random) = (self.inner.node.clock.wall(), &*self.inner.node.options.random);
-        let secret = self.inner.gateways.add(&gateway, product_key.clone(), key, now, random, once).await?;
+        let secret = self.inner.gateways.add(&gateway, product_key.clone(), (key, title), now, random, once).await?;
         drop(inside);
         Ok(NewGateway { site: site.clone(), name: name.clone(), product_key, secret })
+    }
+
+    /// Gives a gateway a title for people; empty: none.
+    ///
+    /// # Errors
+    /// [`Refusal::SiteNotFound`], [`Refusal::GatewayNotFound`].
+    pub async fn set_gateway_title(
+        &self,
+        site: &SiteId,
+        name: &GatewayName,
+        title: String,
+    ) -> Result<GatewayView, Refusal> {
+        let row = self.inner.gateways.set_title(&self.gateway_of(site, name).await?, title).await?;
+        Ok(self.gateway_view(site, name.clone(), &row))
     }
 
     /// Removes a gateway's credentials and ends its session.

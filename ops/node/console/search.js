@@ -1,8 +1,10 @@
-// One field for a store's name, a device's id or a question. It says what Enter will do before it is pressed.
-import { get } from './node.js';
+// One field for a store's or a gateway's title, a device's id or a question. It says what Enter will do before it is pressed.
+import { get, path } from './node.js';
 import { asked, h, to } from './parts.js';
 
 const SHOWN_MAX = 7;
+/** Gateways are looked for by the node, once somebody has stopped typing for so long. */
+const TYPING_MS = 200;
 
 /** @param {HTMLFormElement} form */
 export function search(form) {
@@ -10,8 +12,10 @@ export function search(form) {
   let list = [];
   /** @type {import('./types.d.ts').SiteSummary[]} */
   let sites = [];
-  let at = 0;
-  const field = h('input', { type: 'search', id: 'field', placeholder: 'Store, device or question', 'aria-label': 'Search for a store or a device, or ask a question',
+  /** Gateways whose title holds what was typed. @type {[string, string, string][]} */
+  let gateways = [];
+  let at = 0, typing = 0;
+  const field = h('input', { type: 'search', id: 'field', placeholder: 'Store, gateway, device or question', 'aria-label': 'Search for a store, a gateway or a device, or ask a question',
     autocomplete: 'off', spellcheck: 'false', role: 'combobox', 'aria-expanded': 'false', 'aria-controls': 'found', 'aria-autocomplete': 'list' });
   const found = h('ul', { id: 'found', role: 'listbox', 'aria-label': 'Found', hidden: true });
   const close = () => {
@@ -22,6 +26,7 @@ export function search(form) {
   const go = (/** @type {[string, string, string]} */ [, , href]) => {
     close();
     field.value = '';
+    gateways = [];
     location.hash = href;
   };
   const open = () => {
@@ -40,12 +45,27 @@ export function search(form) {
     const rank = (/** @type {import('./types.d.ts').SiteSummary} */ site) => Number(site.id.toLowerCase() !== word && site.title?.toLowerCase() !== word);
     const stores = !word ? [] : sites.filter(site => `${site.title ?? ''} ${site.id}`.toLowerCase().includes(word)).sort((a, b) => rank(a) - rank(b));
     list = stores.slice(0, SHOWN_MAX).map(site => ['Store', site.title ? `${site.title}, ${site.id}` : site.id, to('store', site.id)]);
+    list.push(...gateways.slice(0, SHOWN_MAX));
     if (/[=<>(]|^select\b/i.test(text)) list.unshift(['Ask', text, asked(text)]);
     else if (text) list.push(['Device', text, to('device', text)]);
     at = 0;
     open();
   };
-  field.addEventListener('input', look);
+  const lookForGateways = async () => {
+    const text = field.value.trim();
+    /** @type {import('./types.d.ts').SiteSummary[]} */
+    const holders = text ? (await get(path`/sites:summary?gatewayTitle=${text}`).catch(() => ({ sites: [] }))).sites : [];
+    if (!holders.length || text !== field.value.trim() || document.activeElement !== field) return;
+    gateways = holders.flatMap(site => (site.gatewaysFound ?? []).map(({ name, title }) =>
+      /** @type {[string, string, string]} */ (['Gateway', `${title}, ${name} in ${site.title ?? site.id}`, to('store', site.id)])));
+    look();
+  };
+  field.addEventListener('input', () => {
+    gateways = [];
+    look();
+    clearTimeout(typing);
+    typing = setTimeout(lookForGateways, TYPING_MS);
+  });
   field.addEventListener('focus', async () => {
     // Without an answer there are still devices to go to.
     sites = (await get('/sites:summary').catch(() => ({ sites }))).sites;

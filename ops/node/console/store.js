@@ -119,6 +119,6 @@ function picture({ uplink, gateways }) {
       const waits = status && (status.oldestMessageMs ?? 0) > UNDER_WAY_MS ? `, ${many(status.backlogMessages, 'report')} ${status.backlogMessages === 1 ? 'waits' : 'wait'}` : '';
       const note = !connected ? `away${gateway.lastSeen ? ` since ${when(gateway.lastSeen)}` : ''}${waits}` : `${status ? many(status.devices, 'device') : 'connected'}${waits}`;
       return s('g', s('path', { class: connected ? 'way' : 'way broken', d: `M${trunk} ${y}H${names - 6}` }),
-        text(names, y + 4, one && gateway.name === uplink.holder ? 'strong' : '', gateway.name), text(names + (narrow ? 100 : 170), y + 4, connected && !waits ? 'soft' : '', note));
+        text(names, y + 4, one && gateway.name === uplink.holder ? 'strong' : '', gateway.name), text(names + (narrow ? 100 : 170), y + 4, connected && !waits ? 'soft' : '', gateway.title ? `${gateway.title}: ${note}` : note));
     }));
 }

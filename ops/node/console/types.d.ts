@@ -10,12 +10,12 @@ export type TwinCounts = {
 };
 export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
-  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null;
+  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; gatewaysFound?: { name: string; title: string }[];
 };
 export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[] };
 
 export type Gateway = {
-  name: string; connected: boolean; lastSeen: string | null; link: string | null;
+  name: string; title?: string | null; connected: boolean; lastSeen: string | null; link: string | null;
   status: { devices: number; backlogMessages: number; oldestMessageMs: number | null; roundTripMs: number | null } | null;
 };
 export type Uplink = {

@@ -283,8 +283,10 @@ pub const CHANGE_LINES_AT_ONCE: usize = 512;
 /// Faults of a list that are named. All are counted.
 pub const CHANGE_FAULTS_SHOWN_MAX: usize = 100;
 
-/// Characters of a site's title: more than fit into a line of the console.
+/// Characters of a site's or a gateway's title: more than fit into a line of the console.
 pub const TITLE_CHARS_MAX: usize = 100;
+/// Sites that a search for a gateway's title gives, of each cell: more than the console's search field lists.
+pub const SITES_FOUND_MAX: usize = 20;
 
 /// How long an answer of all cells waits for sites that are changing their cells: each takes some moments.
 pub const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/gateways`: making, replacing and revoking credentials.
+//! `/api/v1/sites/{id}/gateways`: making, replacing and revoking credentials, and titles.
 
 use std::time::Duration;
 
@@ -17,12 +17,14 @@ use utoipa::ToSchema;
 
 use super::Rest;
 use super::body::{Accepts, JSON, members, read_json};
+use super::document::json;
 use super::guard::audit_detail;
 use super::once::{keyed, keyless};
 use super::problem::Problem;
 use super::query::Query;
 use super::segments::{gateway_name, parse_gateway, site_id};
-use super::sites::{RemovalBody, removed};
+use super::site_bodies::GatewayBody;
+use super::sites::{RemovalBody, removed, title};
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
 
 /// What POST takes.
@@ -34,6 +36,9 @@ pub(crate) struct PostBody {
     /// The gateway's name in its site.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
+    /// Title for people.
+    #[schema(max_length = 100, example = "above aisle 6")]
+    title: Option<String>,
     /// PEM text of a certificate of the gateway's own; with it no secret is made. What is kept is the SHA-256 of its public key: who
     /// signed it and what names it has is not looked at, and one that is renewed for the same key needs no word here. Its key is ECDSA
     /// P-256 or P-384, Ed25519, or RSA of 2048 to 8192 bits. Of several the first counts. Never send a private key.
@@ -83,7 +88,7 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     Query::read(&request, &[])?;
     let site = site_id(&request)?;
     let body = read_json(&request, payload, Accepts::Json).await?;
-    let given = members(body.value, &["name", "certificate"], "a new gateway")?;
+    let given = members(body.value, &["name", "title", "certificate"], "a new gateway")?;
     let name = match given.get("name") {
         Some(Value::String(text)) => parse_gateway(text).map_err(|problem| problem.at("/name"))?,
         Some(_) => return Err(Problem::rule("not-a-string", "/name", "name is a string")),
@@ -93,10 +98,45 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
     let said = said(key);
-    let once = keyed(&request, "gateway 1", &[&said])?;
+    let title = given.get("title").map(title).transpose()?.unwrap_or_default();
+    // Without a title the fingerprint is that of earlier releases.
+    let asked: &[&str] = if title.is_empty() { &[&said] } else { &[&said, &title] };
+    let once = keyed(&request, "gateway 1", asked)?;
     audit_detail(&request, format!("gateway {name}{said}"));
-    let made = rest.cluster.add_gateway_with(&site, &name, key, once).await?;
+    let made = rest.cluster.add_gateway_with(&site, &name, key, title, once).await?;
     shown_once(&rest, made)
+}
+
+/// What PATCH takes.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = GatewayPatch)]
+pub(crate) struct PatchBody {
+    /// Title for people; null or empty: they call the gateway by its name.
+    #[schema(required, max_length = 100, example = "above aisle 6")]
+    title: Option<String>,
+}
+
+#[utoipa::path(
+    patch, path = "/api/v1/sites/{id}/gateways/{name}", tag = "sites", operation_id = "patchGateway",
+    summary = "Gives a gateway a title for people",
+    params(("name" = String, Path, description = "The gateway's name", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+    responses(
+        (status = 200, description = "The gateway", body = GatewayBody),
+        (status = 404, description = "There is no such site, or no such gateway in it"),
+    ),
+)]
+pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "a gateway's title (which may be set again)")?;
+    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let given = members(read_json(&request, payload, Accepts::MergePatch).await?.value, &["title"], "a gateway")?;
+    let missing = || Problem::rule("missing-member", "/title", "title is missing: a text, or null for none");
+    let title = title(given.get("title").ok_or_else(missing)?)?;
+    audit_detail(&request, format!("title {title:?}"));
+    json(StatusCode::OK, &GatewayBody::from(rest.cluster.set_gateway_title(&site, &name, title).await?))
 }
 
 /// By a certificate, if one is given. One that has ended is refused, as no session would ever be opened with it. One that has not begun

@@ -41,7 +41,7 @@ use super::{
         aws_things::revoke, cells::list, cells::post, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
-        health::healthz, health::readyz, metrics::metrics, openapi_json,
+        gateways::patch, health::healthz, health::readyz, metrics::metrics, openapi_json,
     ),
     components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
     modifiers(&Sections, &Parameters, &Keys, &Waits, &Problems, &Token, &Scopes),

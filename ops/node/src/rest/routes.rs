@@ -168,7 +168,9 @@ pub(crate) fn api() -> Vec<Endpoint> {
             .on(Method::DELETE, web::to(sites::delete))
             .with_copy(),
         Endpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
-        Endpoint::at("/sites/{id}/gateways/{name}").on(Method::DELETE, web::to(gateways::delete)),
+        Endpoint::at("/sites/{id}/gateways/{name}")
+            .on(Method::PATCH, web::to(gateways::patch))
+            .on(Method::DELETE, web::to(gateways::delete)),
         Endpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),
         Endpoint::at("/sites/{id}/gateways/{name}/keys/old").on(Method::DELETE, web::to(gateways::end_old_key)),
         Endpoint::at("/sites/{id}/devices")

@@ -198,6 +198,8 @@ pub(crate) struct SiteBody {
 #[schema(as = Gateway)]
 pub(crate) struct GatewayBody {
     name: String,
+    /// Title for people; null: they call the gateway by its name.
+    title: Option<String>,
     /// When its credentials were made.
     #[schema(format = DateTime)]
     created_at: Option<String>,
@@ -321,6 +323,7 @@ impl From<GatewayView> for GatewayBody {
     fn from(gateway: GatewayView) -> Self {
         Self {
             name: gateway.name.to_string(),
+            title: Some(gateway.title).filter(|title| !title.is_empty()),
             created_at: time(gateway.created_at),
             connected: Some(gateway.connected),
             peer: gateway.peer,

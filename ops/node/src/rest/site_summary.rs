@@ -21,7 +21,7 @@ use super::document::{json, render, time};
 use super::problem::Problem;
 use super::query::Query;
 use super::segments::parse_site;
-use crate::limits::{SITES_PART, SUMMARY_INTERVAL};
+use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL, TITLE_CHARS_MAX};
 
 /// Every site in a few numbers.
 #[derive(Serialize, ToSchema)]
@@ -61,6 +61,24 @@ pub(crate) struct SiteSummaryBody {
     /// The site's numbers of twins; null: they are being counted.
     #[schema(required)]
     twins: Option<TwinCountsBody>,
+    /// With `gatewayTitle`: the gateways that were found.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    gateways_found: Vec<GatewayTitleBody>,
+    /// The gateways that have a title. Kept for searches: those of a whole chain are too many to send to each viewer.
+    #[serde(skip)]
+    titled: Arc<[GatewayTitleBody]>,
+}
+
+/// A gateway that has a title.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = GatewayTitle)]
+pub(crate) struct GatewayTitleBody {
+    name: String,
+    title: String,
+    /// The title in lower case.
+    #[serde(skip)]
+    folded: String,
 }
 
 /// The twins of a site in a few numbers.
@@ -131,6 +149,11 @@ impl SiteSummaryBody {
         let away = || site.gateways.iter().filter(|gateway| !gateway.connected);
         let heard = away().filter_map(|gateway: &GatewayView| gateway.last_seen);
         let is_cut_off = away().count() == site.gateways.len();
+        let titled = |gateway: &GatewayView| GatewayTitleBody {
+            name: gateway.name.to_string(),
+            title: gateway.title.clone(),
+            folded: gateway.title.to_lowercase(),
+        };
         let statuses = || site.gateways.iter().filter_map(|gateway| gateway.status);
         Self {
             id: site.id.to_string(),
@@ -142,7 +165,15 @@ impl SiteSummaryBody {
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
             twins: counts.map(|counts| counts.of_sites.get(&site.id).map(Into::into).unwrap_or_default()),
+            gateways_found: Vec::new(),
+            titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),
         }
+    }
+
+    /// The site with those of its gateways whose title holds `folded`, a text in lower case; `None`: it has none.
+    fn with_gateways_found(&self, folded: &str) -> Option<Self> {
+        let found: Vec<_> = self.titled.iter().filter(|gateway| gateway.folded.contains(folded)).cloned().collect();
+        (!found.is_empty()).then(|| Self { gateways_found: found, ..self.clone() })
     }
 }
 
@@ -242,30 +273,46 @@ impl Latest {
 #[utoipa::path(
     get, path = "/api/v1/sites:summary", tag = "sites", operation_id = "summarizeSites", summary = "Each site in a few numbers",
     description = "For screens that show all sites. It is computed at most every 10 seconds, once for all who ask, and only while somebody does.",
-    params(("site" = Option<String>, Query, description = "Only this one", max_length = 64, pattern = "^[A-Za-z0-9._-]*$")),
+    params(
+        ("site" = Option<String>, Query, description = "Only this one", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("gatewayTitle" = Option<String>, Query, description = "Only sites with a gateway whose title holds this text, in any case: the first 20 of each cell", max_length = 100),
+    ),
     responses(
         (status = 200, description = "The summary, some seconds old", body = SummaryBody<'_>),
         (status = 404, description = "There is no such site"),
     ),
 )]
 pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["site"])?;
+    let query = Query::read(&request, &["site", "gatewayTitle"])?;
     let only = query.get("site").map(parse_site).transpose()?;
+    let sought = query.get("gatewayTitle");
+    if sought.is_some_and(|text| text.chars().count() > TITLE_CHARS_MAX) {
+        let detail =
+            format!("query parameter \"gatewayTitle\" has at most {TITLE_CHARS_MAX} characters, as a title has");
+        return Err(Problem::bad_request("bad-parameter", detail).with_limit(TITLE_CHARS_MAX as u64));
+    }
     if rest.is_for_all_cells {
-        return summarize_sites(&request, &rest).await;
+        return summarize_sites(&request, &rest, sought).await;
     }
     let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
     let mut latest = summary.0.lock().await;
     summary.count(&mut latest, &rest);
     latest.look(&rest).await?;
-    let Some(only) = only else {
-        return Ok(HttpResponse::Ok().content_type(JSON).body(latest.body.clone()));
+    let one;
+    let sites = match only {
+        None if sought.is_none() => return Ok(HttpResponse::Ok().content_type(JSON).body(latest.body.clone())),
+        None => &latest.sites[..],
+        Some(only) => {
+            one = match latest.sites.binary_search_by(|site| site.id.as_str().cmp(only.as_str())) {
+                Ok(at) => [latest.sites[at].clone()],
+                // One that was made since, or there is none.
+                Err(_) => [SiteSummaryBody::new(&rest.cluster.site(&only).await?, latest.counts.as_deref())],
+            };
+            &one[..]
+        }
     };
-    let found = latest.sites.binary_search_by(|site| site.id.as_str().cmp(only.as_str()));
-    if let Ok(at) = found {
-        return json(StatusCode::OK, &latest.body_of(&latest.sites[at..=at]));
-    }
-    // One that was made since, or there is none.
-    let site = SiteSummaryBody::new(&rest.cluster.site(&only).await?, latest.counts.as_deref());
-    json(StatusCode::OK, &latest.body_of(&[site]))
+    let Some(folded) = sought.map(str::to_lowercase) else { return json(StatusCode::OK, &latest.body_of(sites)) };
+    let found: Vec<_> =
+        sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect();
+    json(StatusCode::OK, &latest.body_of(&found))
 }

@@ -164,8 +164,8 @@ async fn is_placed(rest: &Rest, site: &SiteId, asked: Option<CellId>) -> Result<
     Ok(())
 }
 
-/// Title that a site is to have for people.
-fn title(given: &Value) -> Result<String, Problem> {
+/// Title that a site or a gateway is to have for people.
+pub(super) fn title(given: &Value) -> Result<String, Problem> {
     let refused = |detail: String| Problem::rule("title", "/title", detail);
     let title = match given {
         Value::Null => return Ok(String::new()),

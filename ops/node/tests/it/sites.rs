@@ -97,6 +97,36 @@ async fn a_gateways_credentials_are_shown_once_and_revoked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_keeps_its_title_and_is_found_by_it() {
+    let world = World::start().await;
+    let client = world.client();
+    client.put("sites/kassel", json!({})).expect(201);
+    client.post("sites/kassel/gateways", json!({"name": "g1", "title": "at the till"})).expect(201);
+    client.post("sites/kassel/gateways", json!({"name": "g2"})).expect(201);
+    let set = |name: &str, body| client.patch(&format!("sites/kassel/gateways/{name}"), body);
+    assert_eq!(set("g2", json!({"title": " Über Aisle 6 "})).expect(200).json()["title"], "Über Aisle 6");
+    assert_eq!(set("g3", json!({"title": "x"})).problem(404), "gateway-not-found");
+    for bad in [json!({}), json!({"title": 1}), json!({"title": "a\nb"}), json!({"title": "x".repeat(101)})] {
+        set("g2", bad).problem(422);
+    }
+    client.post("sites/kassel/gateways/g2/keys", json!({})).expect(201);
+
+    let world = world.restart().await;
+    let client = world.client();
+    let found = client.get("sites:summary?gatewayTitle=%C3%BCber+aisle").expect(200).json()["sites"].take();
+    assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
+    assert_eq!(found[0]["gatewaysFound"], json!([{"name": "g2", "title": "Über Aisle 6"}]));
+    assert_eq!(client.get("sites:summary?gatewayTitle=till&site=default").expect(200).json()["sites"], json!([]));
+    let title = |at: usize| client.get("sites/kassel").expect(200).json()["gateways"][at]["title"].take();
+    assert_eq!(title(0), "at the till");
+    client.patch("sites/kassel/gateways/g1", json!({"title": null})).expect(200);
+    client.delete("sites/kassel/gateways/g2").expect(204);
+    client.post("sites/kassel/gateways", json!({"name": "g2"})).expect(201);
+    assert!(title(0).is_null() && title(1).is_null(), "a later gateway of that name may hang elsewhere");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_node_shows_itself_and_its_groups() {
     let world = World::start().await;
     let nodes = world.client().get("nodes").expect(200).json();

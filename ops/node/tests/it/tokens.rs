@@ -228,6 +228,7 @@ fn expected(operation: &str) -> &'static str {
         "putSite",
         "deleteSite",
         "addGateway",
+        "patchGateway",
         "removeGateway",
         "rotateGateway",
         "endOldGatewayKey",

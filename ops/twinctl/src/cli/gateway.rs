@@ -31,11 +31,26 @@ pub(crate) enum Gateway {
         /// Its name within the site.
         #[arg(long)]
         name: String,
+        /// Title for people, such as "above aisle 6".
+        #[arg(long)]
+        title: Option<String>,
         /// File to create (mode 0600); an existing file is never overwritten.
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
         #[command(flatten)]
         certificate: GatewayCertificate,
+    },
+    /// Give a gateway a title for people.
+    Set {
+        /// Its site.
+        #[arg(long)]
+        site: String,
+        /// Its name within the site.
+        #[arg(long)]
+        name: String,
+        /// Title for people, such as "above aisle 6"; "" for none.
+        #[arg(long)]
+        title: String,
     },
     /// Revoke a gateway's credentials; its session ends at once.
     Rm {

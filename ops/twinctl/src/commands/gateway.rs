@@ -34,13 +34,25 @@ struct Gateways {
 /// Carries out `twinctl gateway ...`.
 pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(), Failure> {
     match command {
-        Gateway::Add { site, name, out, certificate } => {
+        Gateway::Add { site, name, title, out, certificate } => {
             let mut body = json!({ "name": name });
+            if let Some(title) = title {
+                body["title"] = title.into();
+            }
             put_certificate(&mut body, &certificate)?;
             let file = CredentialsFile::create(&out)?;
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?;
             let answer = client.ask(Ask::new(Method::POST, path).json(body.to_string()))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
+        }
+        Gateway::Set { site, name, title } => {
+            let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
+            let answer = client.ask(Ask::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
+            if output.json {
+                return output::line(&answer.body);
+            }
+            let title = if title.trim().is_empty() { "no title".to_owned() } else { printable(title.trim()) };
+            output::line(&format!("gateway {}/{}: {title}", printable(&site), printable(&name)))
         }
         Gateway::Rotate { site, name, out, overlap, certificate } => {
             let mut body = json!({ "overlapSeconds": overlap });

@@ -47,6 +47,7 @@ struct UplinkView {
 #[serde(rename_all = "camelCase")]
 struct GatewayView {
     name: String,
+    title: Option<String>,
     connected: bool,
     peer: Option<String>,
     link: Option<String>,
@@ -232,7 +233,7 @@ pub(crate) fn gateway_table(site: &SiteView) -> String {
         let told =
             |get: &dyn Fn(&GatewayStatus) -> Option<String>| status.and_then(get).unwrap_or_else(|| "-".to_owned());
         table.row([
-            gateway.name.clone(),
+            gateway.title.as_ref().map_or_else(|| gateway.name.clone(), |title| format!("{} ({title})", gateway.name)),
             match (gateway.connected, &gateway.link) {
                 (true, Some(link)) => link.clone(),
                 // Nodes of earlier releases do not say.

@@ -59,6 +59,22 @@ fn tokens_are_listed_and_revoked() {
 }
 
 #[test]
+fn a_gateways_title_is_set_and_listed() {
+    let gateway = r#"{"name":"g","title":"above aisle 6","connected":false}"#;
+    let site = format!(r#"{{"id":"s","enrolment":"open","cell":1,"epoch":1,"gateways":[{gateway}]}}"#);
+    let server = Server::start([json("200 OK", gateway), json("200 OK", &site)]);
+    let operator = Operator::new();
+    let ran =
+        operator.run(&server.url(), &["gateway", "set", "--site", "s", "--name", "g", "--title", "above aisle 6"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "gateway s/g: above aisle 6\n"), "{ran:?}");
+    let asked = server.asked();
+    assert_eq!(asked.line, "PATCH /api/v1/sites/s/gateways/g");
+    assert_eq!(asked.body, r#"{"title":"above aisle 6"}"#);
+    let listed = operator.run(&server.url(), &["gateway", "ls", "--site", "s"]);
+    assert!(listed.stdout.contains("g (above aisle 6)  down"), "{listed:?}");
+}
+
+#[test]
 fn a_gateway_is_rotated_into_a_new_file() {
     let credentials =
         r#"{"version":1,"site":"s","name":"g","productKey":"p","secret":"c2VjcmV0","ca":"PEM","serverName":"n"}"#;

@@ -201,8 +201,13 @@ fn all_sites(
 }
 
 /// `GET /api/v1/sites:summary`.
-pub(crate) async fn summarize_sites(request: &HttpRequest, rest: &Rest) -> Result<HttpResponse, Problem> {
-    let (answers, _) = ask_each(rest, request, &get("/sites:summary", &[], false)).await?;
+pub(crate) async fn summarize_sites(
+    request: &HttpRequest,
+    rest: &Rest,
+    gateway_title: Option<&str>,
+) -> Result<HttpResponse, Problem> {
+    let (answers, _) =
+        ask_each(rest, request, &get("/sites:summary", &[("gatewayTitle", gateway_title)], false)).await?;
     let (mut at, mut counted_at) = (Vec::new(), Vec::new());
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {

@@ -22,7 +22,7 @@ fn furnish(three: &Three) {
     };
     put("PUT", "sites/kassel", json!({ "enrolment": "open" }));
     put("PUT", "sites/lyon", json!({ "enrolment": "open" }));
-    put("POST", "sites/kassel/gateways", json!({ "name": "gw-01" }));
+    put("POST", "sites/kassel/gateways", json!({ "name": "gw-01", "title": "above aisle 6" }));
     let tags = json!({ "title": MARKUP, "aisle": MARKUP });
     put(
         "PUT",
@@ -60,6 +60,12 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.shows("1 of 2 stores needs somebody");
     browser.follow("kassel");
     browser.shows("Its only gateway is away");
+    browser.follow("Stores");
+    browser.write("field", "Aisle 6");
+    browser.shows("above aisle 6, gw-01 in kassel");
+    browser.write("field", "\n");
+    browser.shows("What waits where");
+    browser.shows("above aisle 6");
     browser.follow("label-1");
     browser.shows("2 properties of 2 not there yet");
     let text = browser.text();
