@@ -3,10 +3,12 @@ import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { states } from './change.js';
 import { count, h, link, many, notice, section, table, to, when } from './parts.js';
+import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 
 /** A change in waves goes on where so many of the devices that answered have it, and stops where more refuse it. */
 const APPLIED_PERCENT = 98, REJECTED_PERCENT = 2;
+const RULE = { next: { appliedPercent: APPLIED_PERCENT }, halt: { rejectedPercent: REJECTED_PERCENT } };
 
 /** @type {import('./types.d.ts').Screen<{ changes: import('./types.d.ts').Change[] }>} */
 export const changes = {
@@ -18,7 +20,7 @@ export const changes = {
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Made', 'n wide']], all.map(one =>
         [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], states[one.state], count(one.twins), when(one.madeAt)]))
         : notice('Begin with one store', 'A change brings a price, a template or a setting to many devices, store by store, and stops by itself when devices refuse it.')),
-      may('steer') && section('A new one', beginning(query.get('where') ?? '')))];
+      may('steer') && h('div', section('A new one, from a question', beginning(query.get('where') ?? '')), section('A new one, from a price list', priceListForm(RULE))))];
   },
 };
 
@@ -56,7 +58,7 @@ function beginning(where) {
       const inWaves = pace.value === 'waves' && first && sites.length > 1;
       await ask('POST', '/changes', {
         id: id.value, where: condition.value, desired: JSON.parse(patch.value),
-        ...(inWaves && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], next: { appliedPercent: APPLIED_PERCENT }, halt: { rejectedPercent: REJECTED_PERCENT } }),
+        ...(inWaves && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE }),
       });
       location.hash = to('change', id.value);
     } catch (refusal) {
@@ -69,5 +71,5 @@ function beginning(where) {
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },
     h('label', { for: 'where' }, 'Which devices'), condition, h('label', { for: 'set' }, 'What they get'), patch, h('label', { for: 'change-id' }, 'Its name'), id,
     h('label', { for: 'pace' }, 'How'), pace, wrong, found, h('div', { class: 'buttons' }, look, begin),
-    h('p', { class: 'soft' }, `In waves it goes on once ${APPLIED_PERCENT} % of the devices that answered have it, and pauses where more than ${REJECTED_PERCENT} % refuse it. A price list from a spreadsheet: `, h('code', 'twinctl change start NAME --from prices.csv')));
+    h('p', { class: 'soft' }, `In waves it goes on once ${APPLIED_PERCENT} % of the devices that answered have it, and pauses where more than ${REJECTED_PERCENT} % refuse it.`));
 }

@@ -129,5 +129,4 @@ const silence = refusal => notice(
 search(searching);
 addEventListener('hashchange', start);
 document.addEventListener('visibilitychange', refresh);
-addEventListener('resize', () => { if (visit?.data !== undefined && screen) show(screen.draw(visit)); });
 start();

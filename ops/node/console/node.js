@@ -25,7 +25,7 @@ export class Refusal extends Error {
 }
 
 /**
- * Sends a request below /api/v1 and reads its answer as JSON.
+ * Sends a request below /api/v1 and reads its answer as JSON. The body is sent as JSON, a `Blob` as it is.
  * @param {string} method @param {string} path @param {unknown} [body] @param {number} [timeoutMs]
  * @returns {Promise<any>}
  */
@@ -36,13 +36,13 @@ export const ask = (method, path, body, timeoutMs) => send(method, `/api/v1${pat
  * @returns {Promise<any>}
  */
 async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_MS) {
-  if (body !== undefined) headers['Content-Type'] = 'application/json';
+  if (body !== undefined) headers['Content-Type'] = body instanceof Blob ? body.type : 'application/json';
   // With a key the nodes themselves send a change again whose answer was lost, and it takes effect once.
   if (method === 'PATCH') headers['Idempotency-Key'] = crypto.randomUUID();
   let answer, text;
   try {
     answer = await fetch(address, {
-      method, headers, body: body === undefined ? undefined : JSON.stringify(body),
+      method, headers, body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
       cache: 'no-store', credentials: 'omit', redirect: 'error', signal: AbortSignal.timeout(timeoutMs),
     });
     text = await answer.text();

@@ -1,14 +1,11 @@
 // A store: its gateways, who holds the uplink and why, what waits where, and its devices.
 import { Refusal, get, may, path } from './node.js';
-import { count, facts, h, link, many, mark, notice, s, section, state, table, to, when } from './parts.js';
+import { picture } from './store-picture.js';
+import { asked, count, facts, h, link, mark, notice, section, state, table, to, when } from './parts.js';
 import { name, trouble } from './trouble.js';
 import { convergence } from './progress.js';
 
 const DEVICES_SHOWN = 25;
-const ROW_PX = 30;
-const UNDER_WAY_MS = 5_000;
-/** Below this width names and numbers stand under each other. */
-const NARROW_PX = 700;
 
 /** Why a gateway holds the uplink, as the REST names it. @type {Record<string, string>} */
 const reasons = {
@@ -48,18 +45,18 @@ export const store = {
       return [h('h1', { class: 'id' }, `No store is called ${id}`), notice('What to do', link(to('stores'), 'Look through all stores'),
         may('operate') && ['Or make it: ', h('code', `twinctl site set ${id}`)])];
     }
-    const { site, summary, twins } = data, { uplink } = site, counts = summary.twins;
+    const { site, summary, twins } = data, { uplink, place } = site, counts = summary.twins;
     // What the node says of the gateways now, and of the devices some seconds ago.
     const { kind, says, todo, device } = trouble({ ...summary, gateways: site.gateways.length, connected: site.gateways.filter(gateway => gateway.connected).length });
     return [
       h('h1', { class: 'id' }, name(summary), summary.title && [' ', h('small', id)]),
-      kind ? h('div', { class: 'reason' }, mark(kind), h('div', h('p', h('strong', says)), h('p', todo), device && h('p', link(to('device', device), `Open ${device}`))))
+      kind ? h('div', { class: 'reason' }, mark(kind), h('div', h('p', h('strong', says)), h('p', todo), away(site), device && h('p', link(to('device', device), `Open ${device}`))))
         : h('p', { class: 'lead' }, site.gateways.length ? 'All is well: every gateway is connected, and nothing waits for long.' : 'No gateway yet.'),
-      site.gateways.length > 0 ? section('What waits where', picture(site))
+      site.gateways.length > 0 ? section('What waits where', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Start it with that file, and it shows up here.'),
       h('div', { class: 'even' },
         section('Devices', facts([
-          ['In this store', counts ? count(counts.total) : 'being counted'],
+          ['In this store', counts ? link(asked(`site = '${id}'`), count(counts.total)) : 'being counted'],
           ['Lack something that they should have', count(counts?.unapplied ?? 0)],
           ['Of them, for more than 15 minutes', leads(counts?.late, counts?.lateDeviceId)],
           ['Refuse a value', leads(counts?.rejected, counts?.rejectedDeviceId)],
@@ -72,11 +69,23 @@ export const store = {
           ['Why', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway asked for it yet'],
           ['Chosen', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? `, but ${lacks[uplink.proxyLacks] ?? uplink.proxyLacks}` : ''}` : 'none: any may hold it'],
           ['Links', count(uplink.connections)],
+        ])),
+        place && section('Place', facts([
+          ['Cell', may('operate') ? link(to('cluster'), place.cell) : place.cell, place.node ? `, led by ${place.node}` : ', which no node leads now'],
+          ['Since', place.since ? when(place.since) : 'it was made'],
+          ...place.reason ? [['Why', place.reason]] : [],
+          ...place.moving ? [['On its way to', place.moving]] : [],
         ]))),
       section('Its devices', ...devices(id, query, twins)),
     ];
   },
 };
+
+/** Which gateways are away and where they hang, unless all are. @param {import('./types.d.ts').Site} site */
+function away({ gateways }) {
+  const names = gateways.filter(gateway => !gateway.connected).map(({ name, title }) => title ? `${name} (${title})` : name);
+  return names.length > 0 && names.length < gateways.length && h('p', `Away: ${names.join(', ')}.`);
+}
 
 /** A number of devices, with one of them. @param {number} [n] @param {string | null} [device] */
 const leads = (n = 0, device) => device ? [`${count(n)}: `, link(to('device', device), device), n > 1 && ' and others'] : count(n);
@@ -93,32 +102,4 @@ function devices(id, query, { twins, next }) {
     })),
     h('p', query.has('after') && [link(to('store', id), 'From the beginning'), ' '], next && link(`${to('store', id)}?after=${encodeURIComponent(next)}`, `The next ${DEVICES_SHOWN}`)),
   ];
-}
-
-/** @param {number} x @param {number} y @param {string} look @param {...string} content */
-const text = (x, y, look, ...content) => s('text', { x, y, class: look }, ...content);
-
-/** From the node over who holds the uplink to the gateways, with what waits in each. @param {import('./types.d.ts').Site} site */
-function picture({ uplink, gateways }) {
-  const width = /** @type {HTMLElement} */ (document.getElementById('page')).clientWidth - 32;
-  const narrow = width < NARROW_PX, one = uplink.mode === 'one', height = gateways.length * ROW_PX + 8;
-  const holder = gateways.find(gateway => gateway.name === uplink.holder), cut = one ? !holder?.connected : !gateways.some(gateway => gateway.connected);
-  const middle = Math.max(40, height / 2), trip = holder?.status?.roundTripMs;
-  const boxed = (/** @type {number} */ x, /** @type {string} */ title, /** @type {string} */ under) => s('g', s('rect', { x: x + .5, y: middle - 25.5, width: 170, height: 50, class: 'box' }), text(x + 12, middle - 5, 'strong', title), text(x + 12, middle + 13, 'soft', under));
-  const trunk = narrow ? 6 : one ? 480 : 230, names = trunk + 26;
-  return s('svg', { class: 'picture', width, height: Math.max(height, 84), role: 'group', 'aria-label': 'Gateways, and what waits in each' },
-    !narrow && [boxed(0, 'Cluster', `${many(uplink.connections, 'link')} from here`),
-      one && [s('path', { class: cut ? 'way broken' : 'way', d: `M170 ${middle}H280` }),
-        text(190, middle - 9, cut ? 'strong' : 'soft', cut ? 'no way' : trip == null ? '' : `${Math.round(trip)} ms`),
-        boxed(280, uplink.holder ?? 'Nobody', 'holds the uplink'), s('path', { class: 'way', d: `M450 ${middle}H${trunk}` })],
-      !one && s('path', { class: cut ? 'way broken' : 'way', d: `M170 ${middle}H${trunk}` })],
-    s('path', { class: 'way', d: `M${trunk} ${ROW_PX / 2}V${(gateways.length - .5) * ROW_PX}` }),
-    gateways.map((gateway, at) => {
-      const y = (at + .5) * ROW_PX, { status, connected } = gateway;
-      // What is on its way does not wait.
-      const waits = status && (status.oldestMessageMs ?? 0) > UNDER_WAY_MS ? `, ${many(status.backlogMessages, 'report')} ${status.backlogMessages === 1 ? 'waits' : 'wait'}` : '';
-      const note = !connected ? `away${gateway.lastSeen ? ` since ${when(gateway.lastSeen)}` : ''}${waits}` : `${status ? many(status.devices, 'device') : 'connected'}${waits}`;
-      return s('g', s('path', { class: connected ? 'way' : 'way broken', d: `M${trunk} ${y}H${names - 6}` }),
-        text(names, y + 4, one && gateway.name === uplink.holder ? 'strong' : '', gateway.name), text(names + (narrow ? 100 : 170), y + 4, connected && !waits ? 'soft' : '', gateway.title ? `${gateway.title}: ${note}` : note));
-    }));
 }

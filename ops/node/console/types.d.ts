@@ -21,7 +21,8 @@ export type Gateway = {
 export type Uplink = {
   mode: 'each' | 'one'; proxy: string | null; proxyLacks: string | null; holder: string | null; since: string | null; why: string | null; connections: number;
 };
-export type Site = { id: string; uplink: Uplink; gateways: Gateway[] };
+export type Place = { cell: string; node: string | null; since: string | null; moving: string | null; reason: string | null };
+export type Site = { id: string; uplink: Uplink; gateways: Gateway[]; place?: Place };
 
 export type Progress = { state: string; version: number; reason?: string };
 export type Section = Record<string, any>;
@@ -32,9 +33,10 @@ export type Twin = {
 
 export type ClusterNode = {
   name: string; state: string; startedAt: string | null; needed: boolean | null; draining: boolean | null; lagEntries: number | null;
-  gateways: { connected: number } | null;
+  gateways: { connected: number } | null; disk: 'ok' | 'full' | 'hangs' | null;
 };
 export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvived: number | null };
+export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number };
 
 export type ChangeCounts = {
   waiting: number; pending: number; delivered: number; applied: number; rejected: number; superseded: number; gone: number; away: number;

@@ -32,6 +32,8 @@ const FILES: &[File] = &files! {
     "index.html": "text/html; charset=utf-8";
     "style.css": "text/css; charset=utf-8";
     "ask.js": SCRIPT;
+    "backup.js": SCRIPT;
+    "cells.js": SCRIPT;
     "change.js": SCRIPT;
     "changes.js": SCRIPT;
     "cluster.js": SCRIPT;
@@ -39,10 +41,13 @@ const FILES: &[File] = &files! {
     "frame.js": SCRIPT;
     "node.js": SCRIPT;
     "parts.js": SCRIPT;
+    "price-list.js": SCRIPT;
+    "price-table.js": SCRIPT;
     "progress.js": SCRIPT;
     "rules.js": SCRIPT;
     "search.js": SCRIPT;
     "sign-in.js": SCRIPT;
+    "store-picture.js": SCRIPT;
     "store.js": SCRIPT;
     "stores.js": SCRIPT;
     "trouble.js": SCRIPT;

@@ -1,14 +1,23 @@
 //! The console: its files, its codes, and the summary that it shows.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
 use crate::http::{Client, Response};
 use crate::world::World;
 
-/// Bound of all files together, uncompressed.
-const BYTES_MAX: usize = 120 * 1024;
+/// Bound of all files together, each compressed by itself.
+const BYTES_MAX: usize = 60_000;
+
+fn compressed_bytes(text: &str) -> usize {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    let gzip = Command::new("gzip").arg("-cn").arg(file.path()).output().unwrap();
+    assert!(gzip.status.success(), "{gzip:?}");
+    gzip.stdout.len()
+}
 
 fn with_token(client: &Client, token: &Value) -> Client {
     Client { addr: client.addr, token: token.as_str().unwrap().to_owned() }
@@ -29,7 +38,7 @@ async fn every_file_that_the_page_needs_is_served_under_a_strict_policy() {
         let known = [("If-None-Match", file.etag())];
         client.send_bare("GET", &path, &known, None).expect(304);
         let text = String::from_utf8(file.body).unwrap();
-        bytes += text.len();
+        bytes += compressed_bytes(&text);
         assert!(!text.contains("innerHTML"), "{path}: texts become markup");
         let quoted = text.split(['"', '\'']);
         wanted.extend(

@@ -15,6 +15,8 @@ use crate::cluster::three::until;
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// Longer than Chromium takes to start on a machine that does much else.
 const TIMEOUT: Duration = Duration::from_secs(300);
+/// Width of a phone's screen.
+const PHONE_PIXELS: u64 = 390;
 
 /// A browser with one window.
 pub struct Browser {
@@ -106,6 +108,18 @@ impl Browser {
     /// Clicks the button that says this.
     pub fn press(&self, text: &str) {
         self.with(("xpath", &format!("//button[normalize-space()='{text}']")), "click", &json!({}));
+    }
+
+    /// Waits until nothing of the page is wider than a phone's screen, and goes back to a desk's.
+    pub fn fits_a_phone(&self) {
+        let emulate = |cmd: &str, params: Value| {
+            self.ask("/goog/cdp/execute", Some(json!({ "cmd": cmd, "params": params }))).unwrap()
+        };
+        let phone = json!({ "width": PHONE_PIXELS, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        emulate("Emulation.setDeviceMetricsOverride", phone);
+        let width = || self.run("return document.documentElement.scrollWidth");
+        until("the page fits a phone", width, |width| width.as_u64().is_some_and(|width| width <= PHONE_PIXELS));
+        emulate("Emulation.clearDeviceMetricsOverride", json!({}));
     }
 
     /// Types into the field with this id.

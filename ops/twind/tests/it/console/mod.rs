@@ -1,6 +1,7 @@
 //! The console, in a browser, against a running cluster.
 
 mod browser;
+mod price_list;
 
 use std::process::Command;
 
@@ -40,6 +41,16 @@ fn link_of(node: &Twind, token: &str) -> String {
     String::from_utf8(twinctl.output().unwrap().stdout).unwrap().trim().to_owned()
 }
 
+/// Opens links until one signs in: on a busy machine a code may be over before the page has loaded.
+fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) {
+    let sign_in = || {
+        browser.open("about:blank");
+        browser.open(&link_of(node, token));
+        until("the page is there", || browser.text(), |text| text.contains("Sign "))
+    };
+    until("a link signs in", sign_in, |text| text.contains("Sign out"));
+}
+
 #[test]
 fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_node_is_killed() {
     let Some(browser) = Browser::start() else { return };
@@ -58,6 +69,7 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.press("Sign in");
 
     browser.shows("1 of 2 stores needs somebody");
+    browser.fits_a_phone();
     browser.follow("kassel");
     browser.shows("Its only gateway is away");
     browser.follow("Stores");
@@ -66,8 +78,10 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.write("field", "\n");
     browser.shows("What waits where");
     browser.shows("above aisle 6");
+    browser.fits_a_phone();
     browser.follow("label-1");
     browser.shows("2 properties of 2 not there yet");
+    browser.fits_a_phone();
     let text = browser.text();
     assert_eq!(text.matches(MARKUP).count(), 4, "title, tags and value are shown as they are: {text}");
     assert_eq!(browser.run("return [document.images.length, window.hit ?? null]"), json!([0, null]));
@@ -102,6 +116,29 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.shows("This node does not answer since");
     let typed = browser.run("return document.getElementById('patch').value");
     assert_eq!(typed, r#"{"half": "#, "what somebody types stays");
+}
+
+#[test]
+fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
+    let Some(browser) = Browser::start() else { return };
+    let mut three = Three::start();
+    let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
+    // 400: it was added, and the answer was lost.
+    let added = || ask("POST", "cells", json!({ "name": "berlin", "preview": true }));
+    until("a cell is added", added, |status| matches!(status, 201 | 400));
+    let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));
+    until("a store is in it", placed, |status| matches!(status, 200 | 201));
+
+    browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
+    browser.write("token", &three.token);
+    browser.press("Sign in");
+    browser.shows("berlin, led by");
+    browser.follow("berlin");
+    browser.shows("cell berlin (1 store). Drain it first");
+    browser.shows("The audit log has none");
+    browser.fits_a_phone();
+    three.members[2].kill();
+    browser.shows("is away. Do not restart");
 }
 
 #[test]
@@ -142,7 +179,7 @@ fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
     let manager = json!({ "name": "manager", "scope": "steer", "site": "kassel" });
     let token = node.request("POST", "tokens", Some(manager)).1["token"].take();
 
-    browser.open(&link_of(&node, token.as_str().unwrap()));
+    sign_in_by_link(&browser, &node, token.as_str().unwrap());
     browser.follow("label-kassel");
     browser.write("patch", r#"{"price": 2.49}"#);
     browser.press("Set it");
