@@ -8,6 +8,7 @@ mod e1;
 mod k1;
 mod m1;
 mod o1;
+mod o2;
 mod q1;
 mod r1;
 mod s1;
@@ -27,7 +28,7 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 5] = ["W3", "E1", "K1", "O1", "Q1"];
+const FULL_ONLY: [&str; 6] = ["W3", "E1", "K1", "O1", "O2", "Q1"];
 
 impl Scenario {
     /// Is it part of a quick run?
@@ -55,6 +56,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario { name: "E1", about: "sealing the disk: what is left of W1, beside a node that does not", run: e1::run },
     Scenario { name: "K1", about: "acks at a fixed rate while backups are taken, and without", run: k1::run },
     Scenario { name: "O1", about: "one observer: what is left of W1, beside a node that nobody watches", run: o1::run },
+    Scenario { name: "O2", about: "acks at a fixed rate beside ten open consoles, and without", run: o2::run },
     Scenario { name: "Q1", about: "a question about all twins at half load, beside PostgreSQL", run: q1::run },
     Scenario { name: "B1", about: "bytes of frames per reported number", run: b1::run },
 ];

@@ -94,7 +94,7 @@ fn reports_of_any_seeded_twin_stand_beside_redb_alone() {
 
 #[test]
 fn sealing_backups_and_observers_stand_beside_a_node_without() {
-    let (table, report, _) = tiny("E1,K1,O1");
+    let (table, report, _) = tiny("E1,K1,O1,O2");
     for name in ["durable updates, sealed", "CPU of the node, sealed", "state file a twin, sealed"] {
         assert!(median(&report, "E1", name) > 0.0, "{name} in {report}");
     }
@@ -104,6 +104,9 @@ fn sealing_backups_and_observers_stand_beside_a_node_without() {
     }
     for name in ["durable updates beside an observer / without", "CPU of the node beside an observer"] {
         assert!(median(&report, "O1", name) > 0.0, "{name} in {report}");
+    }
+    for name in ["p99 of acks beside ten consoles / without", "asked by the consoles"] {
+        assert!(median(&report, "O2", name) > 0.0, "{name} in {report}");
     }
     assert!(table.contains("of plain"), "{table}");
 }
