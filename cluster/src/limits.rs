@@ -258,12 +258,12 @@ pub const TOKENS_MAX: usize = 256;
 pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_secs(12 * 3600);
 /// Consoles that one admin token may be signed in to: some people who share it, with some devices each. The oldest ends where there are more.
 pub const CONSOLE_TOKENS_MAX: usize = 8;
-/// Most rows of tokens.
-pub const TOKEN_ROWS_MAX: usize = TOKENS_MAX * (1 + CONSOLE_TOKENS_MAX);
 /// Ids on a site's list: all that a chain has bought, where any may be put up in any store. Each change of a list counts them.
 pub const SITE_DEVICES_MAX: usize = 1_000_000;
 /// How long an entry of a change of a list waits for room in the budgets, once the change is begun: many checkpoints.
 pub const SITE_DEVICES_PATIENCE: Duration = Duration::from_secs(60);
+/// Most tokens that are limited to a site, beside [`TOKENS_MAX`]: one for each store of a large chain.
+pub const SITE_TOKENS_MAX: usize = 10_000;
 /// Of them, those that one entry adds or removes.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
 /// How often it is looked whether an old key of a gateway has ended.

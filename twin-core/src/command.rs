@@ -162,6 +162,13 @@ pub enum Command {
     Once(Box<Once>),
     /// One of the changes above with the author that the twin's history names. Made by [`Command::by`].
     By(Box<Authored>),
+    /// Another command, for a caller who is limited to one site. Checked by [`Twin::unwrap_in_site`](crate::twin::Twin::unwrap_in_site).
+    InSite {
+        /// The caller's site.
+        site: SiteId,
+        /// The command for a twin of that site.
+        command: Box<Self>,
+    },
     /// REST DELETE of the twin. What lets its device in stays, for another twin of this id.
     Delete {
         /// Condition.
@@ -416,6 +423,9 @@ impl Command {
 
     /// Does it change nothing, whatever it meets? Then it needs no room in the log.
     pub fn is_read(&self) -> bool {
+        if let Self::InSite { command, .. } = self {
+            return command.is_read();
+        }
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
     }
 
@@ -447,6 +457,7 @@ impl Command {
             Self::PutBriefly { credentials, .. } => credentials.is_some(),
             Self::Register(_) | Self::Deregister { .. } => true,
             Self::Once(once) => once.change.registers(),
+            Self::InSite { command, .. } => command.registers(),
             _ => false,
         }
     }
@@ -457,6 +468,7 @@ impl Command {
             Self::Put { site, .. } | Self::PutBriefly { site, .. } => site.as_ref(),
             Self::ChangeBoth { site, may_create: true, .. } => Some(site),
             Self::Once(once) => once.change.names_site(),
+            Self::InSite { command, .. } => command.names_site(),
             _ => None,
         }
     }

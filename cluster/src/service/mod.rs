@@ -35,6 +35,7 @@ mod removals;
 mod replica;
 mod site_counts;
 mod site_release;
+mod site_limit;
 mod site_removal;
 mod sites;
 mod start;

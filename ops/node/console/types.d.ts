@@ -1,7 +1,7 @@
 // What the screens read of the REST's answers, and how a screen is made. For `tsc`, which CI runs; browsers never see this file.
 
 export type Scope = 'read' | 'steer' | 'operate';
-export type Token = { name: string; scope: Scope; expiresAt: string | null };
+export type Token = { name: string; scope: Scope; site?: string; expiresAt: string | null };
 
 export type Alarm = { deviceId: string; name: string; severity: string; at: string };
 export type TwinCounts = {
@@ -10,18 +10,19 @@ export type TwinCounts = {
 };
 export type SiteSummary = {
   id: string; title?: string | null; gateways: number; connected: number; awaySince: string | null;
-  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null;
+  backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; gatewaysFound?: { name: string; title: string }[];
 };
 export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[] };
 
 export type Gateway = {
-  name: string; connected: boolean; lastSeen: string | null; link: string | null;
+  name: string; title?: string | null; connected: boolean; lastSeen: string | null; link: string | null;
   status: { devices: number; backlogMessages: number; oldestMessageMs: number | null; roundTripMs: number | null } | null;
 };
 export type Uplink = {
   mode: 'each' | 'one'; proxy: string | null; proxyLacks: string | null; holder: string | null; since: string | null; why: string | null; connections: number;
 };
-export type Site = { id: string; uplink: Uplink; gateways: Gateway[] };
+export type Place = { cell: string; node: string | null; since: string | null; moving: string | null; reason: string | null };
+export type Site = { id: string; uplink: Uplink; gateways: Gateway[]; place?: Place };
 
 export type Progress = { state: string; version: number; reason?: string };
 export type Section = Record<string, any>;
@@ -38,9 +39,10 @@ export type HistoryEntry = {
 
 export type ClusterNode = {
   name: string; state: string; startedAt: string | null; needed: boolean | null; draining: boolean | null; lagEntries: number | null;
-  gateways: { connected: number } | null;
+  gateways: { connected: number } | null; disk: 'ok' | 'full' | 'hangs' | null;
 };
 export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvived: number | null };
+export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number };
 
 export type ChangeCounts = {
   waiting: number; pending: number; delivered: number; applied: number; rejected: number; superseded: number; gone: number; away: number;

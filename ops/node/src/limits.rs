@@ -94,6 +94,8 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
 /// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast, and no events but a chunk.
 pub const OBSERVERS_MAX: usize = 2_000;
+/// Tokens of sites get an event stream or an export while less than one in so many places is taken: the rest is the back office's.
+pub const SITE_TOKENS_SHARE: usize = 2;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);
@@ -298,8 +300,10 @@ pub const JOB_EXECUTION_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Faults of a list that are named. All are counted.
 pub const CHANGE_FAULTS_SHOWN_MAX: usize = 100;
 
-/// Characters of a site's title: more than fit into a line of the console.
+/// Characters of a site's or a gateway's title: more than fit into a line of the console.
 pub const TITLE_CHARS_MAX: usize = 100;
+/// Sites that a search for a gateway's title gives, of each cell: more than the console's search field lists.
+pub const SITES_FOUND_MAX: usize = 20;
 
 /// How long an answer of all cells waits for sites that are changing their cells: each takes some moments.
 pub const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);

@@ -43,7 +43,7 @@ use super::{
         aws_things::revoke, cells::list, cells::post, cells::recover, cells::remove, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
-        health::healthz, health::readyz, metrics::metrics, openapi_json,
+        gateways::patch, health::healthz, health::readyz, metrics::metrics, openapi_json,
     ),
     components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
     modifiers(&Sections, &Parameters, &Keys, &Waits, &Problems, &Token, &Scopes),
@@ -228,7 +228,10 @@ impl Modify for Problems {
                 if path.starts_with("/api/v1") {
                     befall.extend([
                         ("401", "The token is missing or wrong, or has ended"),
-                        ("403", "The token's scope is not enough"),
+                        (
+                            "403",
+                            "The token's scope is not enough, or it is a site's and this is not limited to that site",
+                        ),
                         ("429", "A budget is used up; try again as Retry-After says"),
                         (
                             "503",

@@ -170,7 +170,9 @@ pub(crate) fn api() -> Vec<Endpoint> {
             .with_copy(),
         Endpoint::at("/sites/{id}/place").on(Method::GET, web::to(super::site_place::explain)),
         Endpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
-        Endpoint::at("/sites/{id}/gateways/{name}").on(Method::DELETE, web::to(gateways::delete)),
+        Endpoint::at("/sites/{id}/gateways/{name}")
+            .on(Method::PATCH, web::to(gateways::patch))
+            .on(Method::DELETE, web::to(gateways::delete)),
         Endpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),
         Endpoint::at("/sites/{id}/gateways/{name}/keys/old").on(Method::DELETE, web::to(gateways::end_old_key)),
         Endpoint::at("/sites/{id}/devices")

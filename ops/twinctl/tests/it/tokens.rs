@@ -29,6 +29,19 @@ fn a_token_goes_to_a_file_that_is_a_token_file_and_nowhere_else() {
 }
 
 #[test]
+fn the_token_of_a_site_steers_unless_it_is_told_otherwise() {
+    let list =
+        r#"{"tokens":[{"name":"ci","scope":"steer","site":"s","createdAt":"t","expiresAt":null,"expired":false}]}"#;
+    let server = Server::start([json("201 Created", MADE), json("200 OK", list)]);
+    let operator = Operator::new();
+    let ran = operator.run(&server.url(), &["token", "add", "ci", "--site", "s", "--out", "ci.token"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "token ci: scope steer at site s, in ci.token\n"), "{ran:?}");
+    assert_eq!(server.asked().body, r#"{"expiresInSeconds":null,"name":"ci","scope":"steer","site":"s"}"#);
+    assert!(operator.run(&server.url(), &["token", "list"]).stdout.contains("ci     steer at site s  t"));
+    assert_eq!(operator.run(&server.url(), &["token", "add", "x", "--out", "x.token"]).code, 2, "others need a scope");
+}
+
+#[test]
 fn tokens_are_listed_and_revoked() {
     let list = r#"{"tokens":[{"name":"admin","scope":"operate","createdAt":"t1","expiresAt":null,"expired":false},
         {"name":"ci","scope":"read","createdAt":"t2","expiresAt":"t3","expired":true}]}"#;
@@ -43,6 +56,22 @@ fn tokens_are_listed_and_revoked() {
     assert_eq!((revoked.code, revoked.stdout.as_str()), (0, "token ci: revoked\n"));
     server.asked();
     assert_eq!(server.asked().line, "DELETE /api/v1/tokens/ci");
+}
+
+#[test]
+fn a_gateways_title_is_set_and_listed() {
+    let gateway = r#"{"name":"g","title":"above aisle 6","connected":false}"#;
+    let site = format!(r#"{{"id":"s","enrolment":"open","cell":1,"epoch":1,"gateways":[{gateway}]}}"#);
+    let server = Server::start([json("200 OK", gateway), json("200 OK", &site)]);
+    let operator = Operator::new();
+    let ran =
+        operator.run(&server.url(), &["gateway", "set", "--site", "s", "--name", "g", "--title", "above aisle 6"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "gateway s/g: above aisle 6\n"), "{ran:?}");
+    let asked = server.asked();
+    assert_eq!(asked.line, "PATCH /api/v1/sites/s/gateways/g");
+    assert_eq!(asked.body, r#"{"title":"above aisle 6"}"#);
+    let listed = operator.run(&server.url(), &["gateway", "ls", "--site", "s"]);
+    assert!(listed.stdout.contains("g (above aisle 6)  down"), "{listed:?}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The console, in a browser, against a running cluster.
 
 mod browser;
+mod price_list;
 
 use std::process::Command;
 
@@ -22,13 +23,32 @@ fn furnish(three: &Three) {
     };
     put("PUT", "sites/kassel", json!({ "enrolment": "open" }));
     put("PUT", "sites/lyon", json!({ "enrolment": "open" }));
-    put("POST", "sites/kassel/gateways", json!({ "name": "gw-01" }));
+    put("POST", "sites/kassel/gateways", json!({ "name": "gw-01", "title": "above aisle 6" }));
     let tags = json!({ "title": MARKUP, "aisle": MARKUP });
     put(
         "PUT",
         "twins/label-1",
         json!({ "site": "kassel", "tags": tags, "desired": { "price": 1.99, "text": MARKUP } }),
     );
+}
+
+/// The link that `twinctl console` prints for a token.
+fn link_of(node: &Twind, token: &str) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), token).unwrap();
+    let mut twinctl = Command::new(built("twinctl"));
+    twinctl.args(["console", "--url", node.ready["http"].as_str().unwrap(), "--token-file"]).arg(file.path());
+    String::from_utf8(twinctl.output().unwrap().stdout).unwrap().trim().to_owned()
+}
+
+/// Opens links until one signs in: on a busy machine a code may be over before the page has loaded.
+fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) {
+    let sign_in = || {
+        browser.open("about:blank");
+        browser.open(&link_of(node, token));
+        until("the page is there", || browser.text(), |text| text.contains("Sign "))
+    };
+    until("a link signs in", sign_in, |text| text.contains("Sign out"));
 }
 
 #[test]
@@ -49,10 +69,19 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.press("Sign in");
 
     browser.shows("1 of 2 stores needs somebody");
+    browser.fits_a_phone();
     browser.follow("kassel");
     browser.shows("Its only gateway is away");
+    browser.follow("Stores");
+    browser.write("field", "Aisle 6");
+    browser.shows("above aisle 6, gw-01 in kassel");
+    browser.write("field", "\n");
+    browser.shows("What waits where");
+    browser.shows("above aisle 6");
+    browser.fits_a_phone();
     browser.follow("label-1");
     browser.shows("2 properties of 2 not there yet");
+    browser.fits_a_phone();
     let text = browser.text();
     assert_eq!(
         text.matches(MARKUP).count(),
@@ -94,19 +123,38 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
 }
 
 #[test]
+fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
+    let Some(browser) = Browser::start() else { return };
+    let mut three = Three::start();
+    let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
+    // 400: it was added, and the answer was lost.
+    let added = || ask("POST", "cells", json!({ "name": "berlin", "preview": true }));
+    until("a cell is added", added, |status| matches!(status, 201 | 400));
+    let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));
+    until("a store is in it", placed, |status| matches!(status, 200 | 201));
+
+    browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
+    browser.write("token", &three.token);
+    browser.press("Sign in");
+    browser.shows("berlin, led by");
+    browser.follow("berlin");
+    browser.shows("cell berlin (1 store). Drain it first");
+    browser.shows("The audit log has none");
+    browser.fits_a_phone();
+    three.members[2].kill();
+    browser.shows("is away. Do not restart");
+}
+
+#[test]
 fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));
     assert_eq!(node.request("PUT", "twins/lamp", Some(json!({ "desired": { "price": 1 } }))).0, 201);
     let (_, desk) = node.request("POST", "tokens", Some(json!({ "name": "desk", "scope": "read" })));
-    let token = dir.path().join("desk.token");
-    std::fs::write(&token, desk["token"].as_str().unwrap()).unwrap();
-    let mut twinctl = Command::new(built("twinctl"));
-    twinctl.args(["console", "--url", node.ready["http"].as_str().unwrap(), "--token-file"]).arg(&token);
-    let link = String::from_utf8(twinctl.output().unwrap().stdout).unwrap();
+    let link = link_of(&node, desk["token"].as_str().unwrap());
 
-    browser.open(link.trim());
+    browser.open(&link);
     browser.shows("The store is well");
     assert_eq!(browser.run("return location.hash"), "#/stores", "the address forgets the code");
     assert!(!browser.text().contains("Cluster"), "{}", browser.text());
@@ -119,8 +167,39 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     assert_eq!(browser.run("return document.querySelectorAll('main form').length"), 0);
 
     browser.open("about:blank");
-    browser.open(link.trim());
+    browser.open(&link);
     browser.shows("This link was used before");
+}
+
+#[test]
+fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
+    let Some(browser) = Browser::start() else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let node = Twind::start(&dir.path().join("data"));
+    for site in ["kassel", "lyon"] {
+        assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        let label = json!({ "site": site, "tags": { "kind": "label" } });
+        assert_eq!(node.request("PUT", &format!("twins/label-{site}"), Some(label)).0, 201);
+    }
+    let manager = json!({ "name": "manager", "scope": "steer", "site": "kassel" });
+    let token = node.request("POST", "tokens", Some(manager)).1["token"].take();
+
+    sign_in_by_link(&browser, &node, token.as_str().unwrap());
+    browser.follow("label-kassel");
+    browser.write("patch", r#"{"price": 2.49}"#);
+    browser.press("Set it");
+    browser.shows("1 property of 1 not there yet");
+    browser.write("field", "tags.kind = 'label'\n");
+    browser.shows("1 device in 1 store");
+    let text = browser.text();
+    assert!(!text.contains("Change") && !text.contains("lyon"), "{text}");
+    browser.run("location.hash = '#/store/lyon'");
+    browser.shows("This sign-in is for kassel alone");
+    browser.run("location.hash = '#/device/label-lyon'");
+    browser.shows("No device is called label-lyon");
+    browser.follow("My store");
+    browser.shows("Its devices");
+    assert_eq!(browser.run("return location.hash"), "#/store/kassel");
 }
 
 #[test]
