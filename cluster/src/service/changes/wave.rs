@@ -117,6 +117,7 @@ impl Cluster {
                 lead.proven().await?;
             }
             let step = SiteStep {
+                id: id.clone(),
                 change: row.clone(),
                 site: site.clone(),
                 after: queue.after.clone(),
