@@ -44,8 +44,8 @@ use twin_core::numbers::CellId;
 pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
-pub use directory::CellChangeError;
 pub use changes::{ChangeMethod, ChangePlan, Hold, Job, Rule, Share, Tally, Targets, Wave};
+pub use directory::CellChangeError;
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::moves::PlacedBy;

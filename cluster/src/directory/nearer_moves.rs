@@ -44,14 +44,13 @@ impl Directory {
         writing.commit(rows).await.map(|()| true)
     }
 
-    /// Do both cells exist, with no site on its way to or from either?
+    /// Do both cells take sites, with no site on its way to or from either?
     fn are_ready_for_move(&self, cells: [CellId; 2]) -> Result<bool, Refusal> {
         for site in self.moves_under_way()? {
             if self.latest_move(&site)?.is_some_and(|row| cells.contains(&row.from) || cells.contains(&row.to)) {
                 return Ok(false);
             }
         }
-        let known = self.cells()?;
-        Ok(cells.iter().all(|cell| known.iter().any(|row| row.cell == *cell)))
+        Ok(cells.into_iter().all(|cell| self.check_takes_sites(cell).is_ok()))
     }
 }

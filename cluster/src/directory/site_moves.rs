@@ -215,6 +215,8 @@ impl Directory {
         newest(&writing, self.check_takes_sites(to).and_then(|()| self.check_takes_sites(placed.cell))).await?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
+        // A site that is sent out of a further cell rests as after any move, or the rule would bring it back before the cell can be removed.
+        let by = if by == PlacedBy::Default && placed.cell != crate::FIRST_CELL { PlacedBy::Nearest } else { by };
         let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
         let own = RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster));
         writing.commit(vec![move_change(site, &row), own]).await?;

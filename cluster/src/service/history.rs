@@ -28,7 +28,10 @@ impl Cluster {
     /// [`Refusal::NotFound`]; one with a retry time where another node leads or the twin's site is between two cells.
     pub async fn history(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
         self.inner.cell.confirm_committed().await?;
-        let closed = |site: Option<&SiteId>| self.inner.directory.closed_to(twin, site).map_or(Ok(()), Err);
+        // A caller who is limited to a site learns nothing of other cells' ids.
+        let closed = |site: Option<&SiteId>| {
+            self.inner.directory.closed_to(twin, site.or(self.site_limit())).map_or(Ok(()), Err)
+        };
         // Asked before the reading as well: a site that is still arriving may be open by the time its twin was not found.
         let closed_before = closed(None);
         let found = self.stored_history(twin).await?;
@@ -45,9 +48,11 @@ impl Cluster {
     }
 
     async fn stored_history(&self, twin: &TwinId) -> Result<Found, Refusal> {
+        self.has_site(self.site_limit())?;
         let (reader, twin) = (self.inner.cell.reader().clone(), twin.clone());
         let read = tokio::task::spawn_blocking(move || read_histories(&reader, std::iter::once(&twin))).await;
-        Ok(read.unwrap_or_else(|_| Err(owner_changed()))?.pop().flatten())
+        let found = read.unwrap_or_else(|_| Err(owner_changed()))?.pop().flatten();
+        Ok(found.filter(|(site, _)| self.site_limit().is_none_or(|own| own == site)))
     }
 }
 

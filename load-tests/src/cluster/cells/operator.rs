@@ -30,7 +30,7 @@ pub(super) fn start(founder: NodeSpec, nodes: usize) -> anyhow::Result<Members> 
 /// Adds a cell near each node but the first, and gives their names.
 pub(super) fn add_cells(members: &Members) -> anyhow::Result<Vec<String>> {
     let add = |at: usize| {
-        let cell = json!({"name": cell_of(at), "near": name(at), "preview": true});
+        let cell = json!({"name": cell_of(at), "near": name(at)});
         // 400: it was added, and the answer was lost.
         until(members, (Method::POST, "cells", Some(cell)), |status, _| matches!(status, 201 | 400))?;
         leader(members, &cell_of(at)).map(|_| cell_of(at))

@@ -50,6 +50,7 @@ fn limit(path: &str) -> Option<Limit> {
         | "/twins/{id}/reported/{pointer:.*}"
         | "/twins/{id}/delta"
         | "/twins/{id}/alarms"
+        | "/twins/{id}/history"
         | "/twins/{id}/methods/{name}"
         | "/twins/{id}/events" => Limit::Handle,
         "/twins" | "/events" | "/exports" | "/sites:summary" => Limit::SiteParameter,

@@ -100,7 +100,7 @@ async fn show(places: &Places, workplace: &Workplace) -> anyhow::Result<()> {
     let rest = &places.rest;
     for (cell, near) in [("berlin", "n2"), ("tokyo", "n3")] {
         // 400: it was added, and the answer was lost.
-        let body = json!({"name": cell, "near": near, "preview": true});
+        let body = json!({"name": cell, "near": near});
         until(rest, (Method::POST, "/cells", Some(body)), |status, _| matches!(status, 201 | 400)).await?;
         say(&format!("  $ twinctl cell add {cell} --near {near}"));
     }

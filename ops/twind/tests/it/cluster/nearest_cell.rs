@@ -51,7 +51,7 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
     }
     for (name, near) in [("east", "n2"), ("west", "n3")] {
         // 400: it was added, and the answer was lost.
-        let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near, "preview": true})));
+        let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near})));
         until("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
     }
     let place = |place: Value| {
