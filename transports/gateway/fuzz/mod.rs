@@ -1,5 +1,5 @@
-//! What the fuzzer calls with any bytes, and `cargo test` with those of the corpus: a start finds something in an outbox's rows or refuses
-//! them, and never panics; and what was read and written is read and written as the same.
+//! Fuzz target for outbox rows, also run by `cargo test` over the corpus: opening loads or refuses any rows without a panic, and rows that
+//! were read and written survive another round trip unchanged.
 
 use twin_gateway::outbox_rows_again;
 

@@ -27,7 +27,7 @@ impl Backoff {
         delay
     }
 
-    /// It worked: begin anew.
+    /// Resets the backoff after a success.
     pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }

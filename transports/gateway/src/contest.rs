@@ -13,14 +13,14 @@ use twin_core::numbers::AttachmentNo;
 
 use crate::limits::{ASK_PAUSE_MAX, CONTEST_PAUSE_MAX, CONTEST_PAUSE_MIN, CONTEST_SETTLED_PAUSES};
 
-/// One device, as far as other gateways are concerned.
+/// The state of this gateway's competition with other gateways for one device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contest {
     /// The latest attachment of another gateway that the node named.
     newest: AttachmentNo,
     /// When the device was heard here.
     heard_at: Option<Duration>,
-    /// It was lost, and is not asked for before this.
+    /// After losing the device, the gateway does not ask to attach it before this time.
     yields_until: Duration,
     /// The last pause after a loss.
     loss_pause: Duration,

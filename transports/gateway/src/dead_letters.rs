@@ -12,7 +12,7 @@ use crate::receipt::{Receipt, Receipts};
 /// Why a dead letter was not replayed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// It is still there.
+    /// The dead letter was not replayed and is still kept.
     #[error(transparent)]
     NotReplayed(#[from] NotReplayed),
     /// The disk failed: it is unknown whether the letter is still there or the message in its stead.
@@ -20,14 +20,14 @@ pub enum ReplayError {
     Disk(ReportError),
 }
 
-/// What became of all dead letters.
+/// The result of replaying all dead letters.
 #[derive(Debug)]
 pub struct Replayed {
-    /// Those that were replayed.
+    /// Receipts of the replayed messages.
     pub receipts: Receipts,
-    /// Those that were left, as the device has said other things since.
+    /// Number of letters skipped because the device has sent other messages since.
     pub outdated: u64,
-    /// Those that were left, as a replay cannot help, or the device is with another gateway.
+    /// Number of letters skipped because a replay cannot help or the device is with another gateway.
     pub useless: u64,
     /// Why the rest was left, if some was: the outbox took no more.
     pub stopped: Option<NotReplayed>,

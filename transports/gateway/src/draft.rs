@@ -1,4 +1,4 @@
-//! What the application says, validated before it is stamped: a message that breaks a rule never takes a number.
+//! Messages from the application, validated before they are stamped: a message that breaks a rule never takes a number.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub struct Report {
     /// Merge patch of its `reported`: null removes, arrays are replaced whole. Shared, so that who reports the same to many, or again,
     /// copies nothing.
     pub patch: Arc<Value>,
-    /// Where it comes from, if it is replayed.
+    /// The report's position in its source, if it is replayed from one.
     pub source: Option<SourcePosition>,
 }
 

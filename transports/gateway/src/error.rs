@@ -1,4 +1,4 @@
-//! What can go wrong, and what to do about it.
+//! The SDK's errors and their remedies.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ pub enum OpenError {
     /// An option.
     #[error("option {name} is {value}: {rule}")]
     Option {
-        /// Which.
+        /// The option's name.
         name: &'static str,
-        /// Its value.
+        /// The rejected value.
         value: String,
-        /// What it must be.
+        /// The rule that the value must satisfy.
         rule: String,
     },
     /// The outbox.
@@ -35,16 +35,16 @@ pub enum OpenError {
 /// Why a message was not taken. Nothing changed, except where [`ReportError::NotDurable`] says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
-    /// It breaks a rule of documents, names or payloads: it would be refused by the node.
+    /// The message breaks a rule for documents, names or payloads, so the node would refuse it.
     #[error(transparent)]
     Invalid(#[from] Refusal),
     /// The outbox does not take it.
     #[error(transparent)]
     Append(#[from] AppendError),
-    /// It was taken, but the disk failed before it was durable: whether it takes effect is unknown.
+    /// The message was accepted, but the disk failed before it was durable: whether it takes effect is unknown.
     #[error("the disk failed before the message was durable, whether it takes effect is unknown: {message}")]
     NotDurable {
-        /// What happened.
+        /// Description of the disk error.
         message: String,
     },
 }

@@ -49,7 +49,7 @@ struct Running {
     shared: Arc<Shared>,
 }
 
-/// What of the options is not about the node.
+/// The options that do not concern the connection to the node.
 struct Local {
     disk: Arc<dyn OutboxDisk>,
     rules: Rules,
@@ -218,12 +218,13 @@ impl Gateway {
         Status { through, lan_failure, ..status }
     }
 
-    /// What all parts share.
+    /// The state shared by all parts of the gateway.
     pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    /// What the node refused for good, oldest first. [`Gateway::dead_letter_page`] says how to name one, and what a replay can do.
+    /// Returns the messages that the node refused permanently, oldest first. [`Gateway::dead_letter_page`] says how to name one, and what a
+    /// replay can do.
     pub fn dead_letters(&self) -> Vec<Arc<DeadLetter>> {
         self.shared.core.lock().dead.list()
     }

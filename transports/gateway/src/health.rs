@@ -1,4 +1,4 @@
-//! What only the gateway's developer knows of the box, and what the operating system says.
+//! Health data about the gateway's machine, from the application and from the operating system.
 
 use std::sync::OnceLock;
 

@@ -58,9 +58,9 @@ pub use crate::outbox::format::Class;
 pub use crate::receipt::{NotAcked, Receipt, Receipts};
 pub use crate::status::{Counters, CreditLeft, Status, WaitingDevice};
 pub use crate::update::{Property, Update};
-/// Whose file the outbox is: [`OutboxDisk`] names its types.
+/// The database library of the outbox file, re-exported because [`OutboxDisk`] names its types.
 pub use redb;
-/// What [`TraceBatch`] is given.
+/// The span type passed to [`TraceBatch`].
 pub use tracing::Span;
 // What an application gives and gets here and other crates define: it needs none of them itself.
 pub use twin_core::alarm::{Alarm, Severity};

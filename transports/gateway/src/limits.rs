@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Bytes at the beginning of an outbox's file that are on the disk from its first start on, so that a start on a full disk has the dozen
 /// pages that its boot takes. redb begins with more, but in holes.
 pub const OUTBOX_KEPT_BYTES: u64 = 1024 * 1024;
-/// What opening an outbox may write before it is known to be one: repairing a file that a crash left takes some pages.
+/// Bytes that opening a file may write before it is known to be an outbox: repairing a file after a crash takes some pages.
 pub const HELD_BACK_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Devices that one gateway keeps in mind. What the node accepts through one session.
 pub const TWINS_MAX: usize = twin_transports::limits::SESSION_TWINS_MAX;
@@ -13,8 +13,8 @@ pub const TWINS_MAX: usize = twin_transports::limits::SESSION_TWINS_MAX;
 pub const OUTBOX_BYTES_MAX_DEFAULT: u64 = 64 * 1024 * 1024;
 /// Smallest cap: room for a few documents of full size.
 pub const OUTBOX_BYTES_MIN: u64 = 256 * 1024;
-/// What a message weighs besides its encoded bytes: its entry in the index and its row's share of the B-tree. It makes the cap
-/// bound memory, too.
+/// Bytes charged per message on top of its encoded size, for its index entry and its row's share of the B-tree. It makes the cap bound
+/// memory, too.
 pub const MESSAGE_OVERHEAD_BYTES: u64 = 64;
 /// Past this share of the cap (in percent), unsent reports of a twin are coalesced.
 pub const COALESCE_FROM_PERCENT: u64 = 80;
@@ -26,7 +26,7 @@ pub const CHUNK_MESSAGES_MAX: usize = 256;
 pub const CHUNK_BYTES_MAX: usize = 128 * 1024;
 /// A row that is so many rows older than the newest lingers: what is done of it is noted with each commit.
 pub const LINGER_CHUNKS: u64 = 32;
-/// What is done and still in the file may take this part of the cap before rows are rewritten without it.
+/// Settled messages still in the file may take one part in this many of the cap before rows are rewritten without them.
 pub const GARBAGE_PART: u64 = 8;
 /// Rows rewritten at a time to get rid of what is done in them: bounds the work of one call.
 pub const REWRITES_MAX: usize = 8;
@@ -46,7 +46,7 @@ pub const PATIENCE_MAX_DEFAULT: Duration = Duration::from_millis(250);
 pub const PATIENCE_MIN: Duration = Duration::from_millis(25);
 /// A node is nearby if the round trip, or an ack, takes no longer: about half of what a commit takes on flash.
 pub const NEAR_ACK_MAX: Duration = Duration::from_millis(10);
-/// What the time that acks usually take may rise by, beside doubling, with one that takes longer.
+/// The amount by which one slow ack may raise the usual ack time, on top of doubling it.
 pub const ACK_TIME_STEP: Duration = Duration::from_millis(1);
 /// From this size on commits keep account of the file's pages, so that it is open at once after a kill: see
 /// `outbox/writer.rs`. Below, reopening takes about a millisecond for each megabyte.
@@ -57,11 +57,11 @@ pub const OUTBOX_CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// much as one of many messages, and a crash before only sends them again.
 pub const IDLE_FLUSH_AFTER: Duration = Duration::from_millis(500);
 
-/// How often a write that found no room on the disk tries again.
+/// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Before this a report that was refused for want of room need not be tried again: people make room.
 pub const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// What a disk writes at once: bytes written are counted in these.
+/// The disk's block size: bytes written are counted in whole blocks.
 pub const DISK_BLOCK_BYTES: u64 = 4096;
 /// Unwritten rows in memory while nothing can be written, or should: what is acked meanwhile never needs to be.
 pub const UNWRITTEN_BYTES_MAX: u64 = 1024 * 1024;
@@ -74,7 +74,7 @@ pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
 pub const FLASH_SCARCE_PART: i64 = 2;
 /// This part of the day's budget is kept for events: state that would need a write is refused below it.
 pub const FLASH_RESERVE_PART: i64 = 8;
-/// What is left of the budget is written to the file whenever this part of it was used: a page each time.
+/// The remaining flash budget is saved to the file whenever one part in this many has been used; each save costs a page.
 pub const FLASH_STEP_PART: i64 = 64;
 /// Longest patience with acks where flash is scarce: a caller waits so long for a node that is busy or far, instead of a write.
 pub const FLASH_PATIENCE_MAX: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ pub const FLASH_RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// Dead letters kept, the oldest go first (and are counted).
 pub const DEAD_LETTERS_MAX: usize = 4096;
-/// Their bytes, likewise.
+/// Total bytes of dead letters that are kept.
 pub const DEAD_LETTERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Dead letters listed at once: some hundred KB.
 pub const DEAD_LETTERS_PAGE_MAX: usize = 256;
@@ -105,12 +105,12 @@ pub const BATCH_BYTES_MAX: u64 = 512 * 1024;
 pub const CARRIED_BYTES_MIN: u64 = 32 * 1024;
 /// And however quick it is: 100 Mbit/s for a third of a second.
 pub const CARRIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// What is under way there may delay an alarm by about this long.
+/// Data in flight on a relayed session may delay an alarm by about this long.
 pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
 /// With this many batches under way, a further one is sent only if it is worth while. Where acks take no longer than
 /// [`GATHER_MAX`], with one.
 pub const EAGER_BATCHES: usize = 2;
-/// What is reported while a batch is under way for no longer than this goes together in the next one.
+/// Reports made while a batch has been in flight for no longer than this are gathered into the next batch.
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
 /// Worth while: this many messages.
 pub const WORTHWHILE_MESSAGES: usize = 64;
@@ -134,7 +134,7 @@ pub const NODES_FILE_BYTES_MAX: u64 = 32 * 1024;
 pub const ADDRESSES_MAX: usize = 2 * NODES_MAX;
 /// The next address is asked so long after the one before, unless that has answered. Some round trips; nobody waits for a silent one.
 pub const NEXT_NODE_AFTER: Duration = Duration::from_millis(300);
-/// Where a node had no answer by QUIC for so long, over all attempts, TCP is tried beside it.
+/// TCP is tried alongside QUIC once a node has not answered by QUIC for this long, over all attempts.
 pub const QUIC_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// In each attempt QUIC is asked so much earlier than TCP: some round trips.
 pub const QUIC_HEAD_START: Duration = Duration::from_millis(300);
@@ -159,7 +159,7 @@ pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
 pub const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Delay, at least, before asking a node again that has more connections at its door than it takes.
 pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
-/// How often a gateway that waits for an answer looks whether anything came, and says a heartbeat to be answered.
+/// Interval at which a gateway that awaits an answer checks for incoming traffic and sends a heartbeat to provoke a reply.
 pub const SILENCE_TICK: Duration = Duration::from_millis(200);
 /// A node that takes long to answer is asked at most this seldom whether it is there.
 pub const ASK_EVERY_MAX: Duration = Duration::from_millis(800);
@@ -169,7 +169,7 @@ pub const ASK_EVERY_MAX: Duration = Duration::from_millis(800);
 pub const SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Round trips of silence that are usual, whatever [`SILENCE_MAX`] says.
 pub const SILENCE_ROUND_TRIPS: u32 = 6;
-/// How often the patience with silence doubles when the node turns out to be alive: up to 8 s.
+/// Number of times that the silence timeout doubles when the node turns out to be alive: up to 8 s.
 pub const SILENCE_FALSE_ALARMS_MAX: u32 = 4;
 /// Delay after a refusal that only a person can mend (bad credential, revoked), at least.
 pub const RECONNECT_REFUSED_MIN: Duration = Duration::from_secs(15);
@@ -178,9 +178,9 @@ pub const RECONNECT_REFUSED_MIN: Duration = Duration::from_secs(15);
 pub const DISPLACED_PAUSE_MAX: Duration = Duration::from_secs(10 * 60);
 /// A gateway that was left in peace for so many of the last pauses begins anew with the first one.
 pub const DISPLACED_SETTLED_PAUSES: u32 = 4;
-/// How often a gateway that waits before it connects again looks whether its credentials were renewed meanwhile: three small files.
+/// Interval at which a gateway waiting to reconnect checks whether its credentials were renewed, by reading three small files.
 pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a device that is not registered is attached again: it may be registered at any time.
+/// Interval between attempts to attach an unregistered device, which may be registered at any time.
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
 /// Delay before attaching again when the node forgot the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
@@ -217,7 +217,7 @@ pub const SESSION_GOOD_AFTER: Duration = Duration::from_secs(10);
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long saying goodbye may take.
 pub const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often a gateway asks the holder of its store's uplink how it is.
+/// Interval at which a gateway asks the holder of its store's uplink for its status.
 pub const HOLDER_ASK_EVERY: Duration = Duration::from_millis(300);
 /// A neighbour that has not answered within this time does not: many round trips of a LAN.
 pub const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
@@ -225,7 +225,7 @@ pub const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
 pub const REACH_TIMEOUT: Duration = Duration::from_millis(150);
 /// A neighbour that asked within this time reaches the gateway: those that go through it ask ten times as often.
 pub const ASKED_LATELY: Duration = Duration::from_secs(3);
-/// How often a gateway tries to listen on a LAN address that its box does not have yet: a system call.
+/// Interval between attempts to listen on a LAN address that the machine does not have yet; each costs one system call.
 pub const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 /// A neighbour's connection on which nothing is asked for this long is closed.
 pub const NEIGHBOUR_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -233,13 +233,13 @@ pub const NEIGHBOUR_SILENCE_MAX: Duration = Duration::from_secs(10);
 pub const LAN_CONNECTIONS_MAX: usize = 256;
 /// How long TLS with the node may take through another gateway.
 pub const CARRIED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a gateway looks whether a holder without a link has one again.
+/// Interval at which a gateway checks whether a holder that lost its link has one again.
 pub const HOLDER_BACK_LOOK: Duration = Duration::from_millis(50);
 /// How long a gateway that goes through another from now on waits for those that went through it to leave.
 pub const PASSENGERS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
 /// A gateway that has found no node for this long asks its neighbours: a node that fails over needs less, and they find it as soon.
 pub const NEIGHBOURS_ASKED_AFTER: Duration = Duration::from_secs(3);
-/// Where it knows that a neighbour may carry it, it asks as soon as a link of its own usually takes: so many of them in each round.
+/// Neighbours asked in each round. A gateway that knows of a possible relay starts asking after the time that its own link usually takes.
 pub const NEIGHBOURS_ASKED_MAX: usize = 8;
 /// So many of them are tried at once.
 pub const NEIGHBOURS_AT_ONCE: usize = 4;
@@ -260,7 +260,7 @@ pub const OTHER_WAY_AGAIN_MAX: Duration = Duration::from_secs(60);
 /// How long a gateway that stops waits for those who go through it to take another way: some handshakes and commits, and a node that fails over
 /// meanwhile.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a gateway looks at least whether its session should take another way.
+/// Longest interval between checks of whether the session should take another route.
 pub const OTHER_WAY_LOOK: Duration = Duration::from_secs(5);
 /// Largest file of the neighbours: so many with the longest names.
 pub const NEIGHBOURS_FILE_BYTES_MAX: u64 = 64 * 1024;
@@ -273,7 +273,7 @@ pub const HEARTBEAT_INTERVALS: std::ops::RangeInclusive<Duration> =
 pub const HEARTBEATS_LEAD: Duration = Duration::from_millis(18);
 /// From so much before it on they wait for it: two clocks may not agree to the millisecond.
 pub const HEARTBEATS_GATHER: Duration = Duration::from_millis(20);
-/// What waits for that moment is a heartbeat, which takes up to 130 bytes with TLS; with a report behind it, it is longer.
+/// Largest data that is held back for the holder's heartbeat: a heartbeat takes up to 130 bytes with TLS, and more with a report behind it.
 pub const WAITING_BYTES_MAX: usize = 160;
 /// Bytes that are read at once of a neighbour that goes through this gateway.
 pub const CARRIED_READ_BYTES: usize = 8 * 1024;

@@ -19,7 +19,7 @@ pub struct MethodCall {
     pub twin: TwinId,
     /// The method's name.
     pub method: String,
-    /// What the caller sent.
+    /// The payload sent by the caller.
     pub payload: Value,
 }
 

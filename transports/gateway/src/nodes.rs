@@ -19,14 +19,14 @@ pub struct NodeList(Vec<String>);
 /// Why a text is no list of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeListError {
-    /// One of the addresses.
+    /// An address in the list is invalid.
     #[error(
         "{address:?} is not the address of a node, {why}: give HOST:PORT, or several with commas between them, such as n1:8443,n2:8443"
     )]
     Address {
-        /// Which one; its beginning, if it is long.
+        /// The invalid address, truncated if it is long.
         address: String,
-        /// What is wrong with it.
+        /// The reason why the address is invalid.
         why: &'static str,
     },
     /// There are too many.
@@ -38,8 +38,8 @@ pub enum NodeListError {
 }
 
 impl NodeList {
-    /// What an option says. One address by itself is looked up as it is, whatever it is: an outbox takes reports also where its node's address
-    /// turns out to be wrong. A list is checked.
+    /// Parses the value of the node option. A list is validated. A single address is not, and is looked up as it is: the outbox accepts
+    /// reports even if the node's address turns out to be wrong.
     pub(crate) fn of_option(text: &str) -> Result<Self, NodeListError> {
         if text.contains(',') { text.parse() } else { Ok(Self(vec![text.to_owned()])) }
     }

@@ -22,11 +22,11 @@ pub struct Options {
     /// The node, as `host:port`, or the nodes of a cluster, with commas between them (see [`crate::NodeList`]). Hosts are looked up for each
     /// connection, so that they may move. All addresses are asked, and the gateway goes to the node that serves.
     pub node: String,
-    /// Who the gateway is.
+    /// The credentials that identify the gateway.
     pub credentials: Credentials,
     /// Folder of the outbox (`outbox.redb`); made if it is missing. One gateway at a time.
     pub state_dir: PathBuf,
-    /// Where the outbox file comes from, if not from that folder: tests put a disk there that fails.
+    /// Replaces the state directory as the source of the outbox file: tests inject a failing disk here.
     pub disk: Option<Arc<dyn OutboxDisk>>,
     /// Cap of the outbox, in bytes; at least [`crate::limits::OUTBOX_BYTES_MIN`].
     pub outbox_bytes_max: u64,

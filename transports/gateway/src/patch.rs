@@ -44,7 +44,7 @@ struct Walk<'a> {
     dictionary: &'a Dictionary,
     out: &'a mut Vec<u8>,
     needed: PathsNeeded,
-    /// What the keys take as JSON, at most.
+    /// Upper bound on the JSON size of the keys.
     json_bytes: usize,
 }
 

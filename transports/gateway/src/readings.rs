@@ -19,7 +19,7 @@ use twin_transports::limits::{READ_TWINS_MAX, READS_IN_FLIGHT_MAX};
 use crate::error::GetError;
 use crate::limits::{EAGER_BATCHES, READINGS_MAX, RETRY_AFTER_MAX, WORTHWHILE_MESSAGES};
 
-/// What became of each twin that was asked for, in that order.
+/// The result for each requested twin, in request order.
 pub(crate) type Viewed = Vec<Result<TwinView, Refusal>>;
 
 /// How the gateway stands with the node, as far as readings go.
@@ -34,7 +34,7 @@ enum Link {
     Replacing,
 }
 
-/// One call of the application.
+/// A pending read request of the application.
 #[derive(Debug)]
 struct Ask {
     twins: Vec<TwinId>,
@@ -133,7 +133,7 @@ impl Readings {
         self.link != Link::Away
     }
 
-    /// Those whose callers gave up leave room.
+    /// Drops the requests whose callers gave up, to make room.
     fn forget_closed(&mut self) {
         let twins = &mut self.twins;
         self.asks.retain(|_, ask| {
@@ -304,7 +304,7 @@ impl Ask {
     }
 }
 
-/// What of a frame is not answered yet.
+/// The unanswered part of a frame that was sent.
 fn rest(sent: Sent) -> Vec<Run> {
     let mut passed = sent.answered;
     let unanswered = |run: Run| {

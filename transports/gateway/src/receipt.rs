@@ -1,4 +1,4 @@
-//! What the application gets for a message that is durable: the way to learn that the node has committed it.
+//! Receipts for durable messages, by which the application learns that the node has committed them.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub enum NotAcked {
     /// Refused for good; it is among the dead letters.
     #[error("refused for good: {0}")]
     Refused(Arc<Refusal>),
-    /// It was settled so long ago, and so much was refused since, that it is no more known how. Look into the dead letters.
+    /// The message was settled so long ago, and so many were refused since, that its outcome is no longer known. Look into the dead letters.
     #[error("settled too long ago to know whether it was acked or refused; look into the dead letters")]
     Forgotten,
     /// The gateway was shut down first. The message is in the outbox and goes on when it is opened again.
@@ -48,7 +48,7 @@ impl Receipt {
         self.shared.told(receiver).await
     }
 
-    /// What became of it so far; `None`: it is still in the outbox.
+    /// The message's outcome so far; `None` while it is still in the outbox.
     pub fn fate(&self) -> Option<Result<(), NotAcked>> {
         self.shared.core.lock().twin_mut(self.twin).fate(self.class, self.stay, self.number)
     }
@@ -58,7 +58,7 @@ impl Receipt {
         self.stay
     }
 
-    /// Its number in the stay.
+    /// The message's number within its stay.
     pub fn number(&self) -> Seq {
         self.number
     }
@@ -109,7 +109,7 @@ impl IntoIterator for Receipts {
     type Item = Receipt;
     type IntoIter = std::vec::IntoIter<Receipt>;
 
-    /// One for each message, in the order of the reports.
+    /// Yields a receipt for each message, in the order of the reports.
     fn into_iter(self) -> Self::IntoIter {
         let receipt = |stamped: Stamped| Receipt {
             shared: Arc::clone(&self.shared),

@@ -1,4 +1,4 @@
-//! What all parts of a gateway share: the state behind one lock, and whom to wake when it changed.
+//! The state that all parts of a gateway share, behind one lock, and the tasks to wake when it changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,7 @@ impl Shared {
         result
     }
 
-    /// What became of a message.
+    /// Waits for the outcome of a message, or for shutdown.
     pub(crate) async fn told(&self, told: Told) -> Result<(), NotAcked> {
         tokio::select! {
             fate = told => fate.unwrap_or(Err(NotAcked::ShutDown)),

@@ -12,7 +12,7 @@ pub use crate::core::counters::Counters;
 pub struct Status {
     /// Is a session open?
     pub connected: bool,
-    /// Its number on the node.
+    /// The session's number on the node.
     pub session: Option<u64>,
     /// The gateway that the session goes through, if it does; see [`crate::Lan`]. Where that one passes it on, the node names the next one.
     pub through: Option<GatewayName>,
@@ -28,11 +28,11 @@ pub struct Status {
     pub failure: Option<String>,
     /// Identity of the outbox.
     pub outbox: OutboxId,
-    /// Its boot.
+    /// The outbox's boot number.
     pub boot: Boot,
     /// Messages in the outbox: not acked yet.
     pub backlog_messages: u64,
-    /// What they count against the cap.
+    /// Bytes that the messages in the outbox count against the cap.
     pub backlog_bytes: u64,
     /// The cap.
     pub backlog_bytes_max: u64,
@@ -57,13 +57,13 @@ pub struct Status {
     /// Bytes written to the outbox file in this run, in blocks of 4 KiB: what it costs of the flash's life, before what the file system
     /// adds.
     pub flash_written_bytes: u64,
-    /// What is left of the flash budget; `None`: there is none.
+    /// The remaining flash budget, in bytes; `None` if there is no budget.
     pub flash_left_bytes: Option<u64>,
-    /// What happened so far in this run.
+    /// Counters since the gateway started.
     pub counters: Counters,
     /// Alarms in the outbox: not acked yet.
     pub backlog_alarms: u64,
-    /// What the node still lets this gateway send; `None`: there is no session, or its node gives no credit.
+    /// The credit that this gateway has left for sending; `None` if there is no session or its node gives no credit.
     pub credit: Option<CreditLeft>,
     /// Devices that have waited for the node for more than five seconds though there is a session, and why: those that have waited
     /// longest, at most 16.
@@ -95,12 +95,12 @@ pub struct WaitingDevice {
     pub twin: TwinId,
     /// For how long.
     pub waited: Duration,
-    /// What for, in words for people.
+    /// The reason for the wait, in human-readable words.
     pub why: String,
 }
 
-/// What is left of a session's credit, in bytes by [`twin_transports::credit::cost`]. Nothing left of state for long means that the node
-/// is full: messages wait in the outbox.
+/// A session's remaining credit, in bytes by [`twin_transports::credit::cost`]. State credit that stays at zero for long means that the
+/// node is full: messages wait in the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditLeft {
     /// For state.

@@ -1,4 +1,4 @@
-//! One device's stays: plain data and step functions, no I/O and no clock of its own.
+//! The state machine of one device's stays: plain data and step functions, no I/O and no clock of its own.
 //!
 //! A stay is opened without asking anyone and stamps messages at once; only sending waits until the node has attached it. The
 //! protocol's rules, and where they are kept here:
@@ -46,7 +46,7 @@ pub(crate) enum Link {
     },
 }
 
-/// What must be done about an answer.
+/// The action required by the node's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StayOutcome {
     /// Nothing but asking again when it is time.
@@ -72,7 +72,7 @@ pub(crate) struct Stays {
     named: AttachmentNo,
     /// The last stay of ours that was attached.
     attached: Option<(Stay, AttachmentNo)>,
-    /// Where we stand in this session.
+    /// The device's attachment state in this session.
     link: Link,
     /// The node forgot the attachment since the last message that it took.
     forgotten: bool,
@@ -107,7 +107,7 @@ impl Stays {
         (stay, number)
     }
 
-    /// The same for an alarm, which has numbers of its own.
+    /// Returns the stay and the next number for an alarm; alarms are numbered separately.
     pub(crate) fn stamp_alarm(&mut self, boot: Boot) -> (Stay, Seq) {
         let stay = self.open(boot);
         let number = self.next_alarm;

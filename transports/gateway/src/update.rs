@@ -48,13 +48,13 @@ impl Property {
         Ok(Self(Arc::new(Prepared { dictionary: dictionary.identity(), path, index, json_bytes })))
     }
 
-    /// Where it is.
+    /// The property's path.
     pub fn path(&self) -> &Path {
         &self.0.path
     }
 }
 
-/// What a device reports, property by property, in order. The cheapest way to report: see [`crate::Gateway::update`].
+/// A device's report, built property by property, in order. The cheapest way to report: see [`crate::Gateway::update`].
 #[derive(Debug)]
 pub struct Update {
     twin: TwinId,
@@ -135,7 +135,7 @@ impl Update {
         self
     }
 
-    /// What is not simple, or breaks a rule.
+    /// The slow path, for values that are not simple or that break a rule.
     fn general(&mut self, path: &Path, value: &Value) {
         let path = path.clone();
         let object = matches!(value, Value::Object(_));

@@ -30,7 +30,7 @@ pub enum AppendError {
     /// The message alone is larger than the cap.
     #[error("the messages have {size_bytes} bytes and the outbox has room for {cap_bytes} in all: raise the cap")]
     TooLarge {
-        /// Their size.
+        /// Size of the messages, in bytes.
         size_bytes: u64,
         /// The cap.
         cap_bytes: u64,
@@ -81,7 +81,7 @@ pub enum AppendError {
     /// The disk failed.
     #[error("the outbox cannot be written: {message}; mend the disk and open the gateway again")]
     Disk {
-        /// What happened.
+        /// Description of the disk error.
         message: Arc<str>,
     },
     /// The gateway is closing.
@@ -171,7 +171,7 @@ impl Core {
         self.used_bytes * 100 >= self.rules.cap_bytes * COALESCE_FROM_PERCENT
     }
 
-    /// What counts against the cap: messages, and what of their rows is done.
+    /// Bytes counted against the cap: pending messages, plus settled ones that still occupy rows.
     fn held_bytes(&self) -> u64 {
         self.used_bytes + self.chunks.garbage_bytes()
     }

@@ -25,19 +25,19 @@ use crate::outbox::row;
 /// Messages, validated and encoded, that have no numbers yet.
 #[derive(Debug, Default)]
 pub(crate) struct Drafts {
-    /// Their bodies, one after the other.
+    /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
     pub(crate) items: Vec<Draft>,
     /// The device did not say it now: it was not heard.
     pub(crate) replayed: bool,
 }
 
-/// One of them.
+/// A message that is encoded but not yet stamped.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(crate) twin: TwinId,
     pub(crate) class: Class,
-    /// Where its body ends among the bodies.
+    /// End offset of the body in `Drafts::bodies`.
     pub(crate) end: usize,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: PathsNeeded,
@@ -47,7 +47,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Its device, if it is known. Found at admission.
+    /// The index of the draft's device, if admission found the device.
     pub(crate) fn index(&self) -> Option<TwinIndex> {
         self.index
     }
@@ -59,7 +59,7 @@ impl Drafts {
         Self { bodies: Vec::with_capacity(drafts * 384), items: Vec::with_capacity(drafts), replayed: false }
     }
 
-    /// One message.
+    /// Builds drafts that hold a single message.
     pub(crate) fn one(twin: TwinId, body: &Body, dictionary: &RwLock<Dictionary>) -> Self {
         let mut drafts = Self::with_capacity(1);
         drafts.add(twin, body, dictionary);
@@ -82,14 +82,14 @@ impl Drafts {
         self.items.iter().all(|draft| draft.class == Class::Alarm)
     }
 
-    /// What they will count against the cap, a little too much rather than too little.
+    /// Bytes that the drafts will count against the cap; errs on the high side.
     pub(crate) fn weight(&self) -> u64 {
         let headers = self.items.iter().map(|draft| draft.twin.as_str().len() as u64 + 48 + MESSAGE_OVERHEAD_BYTES);
         self.bodies.len() as u64 + headers.sum::<u64>()
     }
 }
 
-/// What a message was stamped with.
+/// The twin, class, stay and number assigned to a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stamped {
     pub(crate) twin: TwinIndex,

@@ -20,7 +20,7 @@ use crate::stay::Link;
 pub enum TwinLink {
     /// The gateway does not serve it.
     NotServed,
-    /// It will be attached once there is a session, and content of older stays went.
+    /// The device will be attached once there is a session and the messages of older stays are sent.
     Pending,
     /// Attached in this session, under this number.
     Attached(AttachmentNo),

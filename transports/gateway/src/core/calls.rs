@@ -8,7 +8,7 @@ use twin_transports::frames::device::{Call, CallOutcome, CallResult};
 use crate::core::Core;
 use crate::limits::CALL_RESULTS_MAX;
 
-/// What to do with a call.
+/// The next step for an incoming method call.
 #[derive(Debug)]
 pub(crate) enum CallStep {
     /// Carry it out.
@@ -50,7 +50,7 @@ impl Core {
         self.wakes.control = true;
     }
 
-    /// What is to go up on the control stream, a few frames at a time; answers to calls first, as their callers wait.
+    /// Takes the next few frames to send on the control stream; answers to calls come first, as their callers wait.
     pub(crate) fn take_control(&mut self, now: std::time::Duration) -> Vec<Frame> {
         let mut frames: Vec<Frame> = self.call_results.drain(..).map(Frame::from).collect();
         frames.extend(self.take_attach(now).map(Frame::from));

@@ -1,4 +1,4 @@
-//! What happened so far in this run.
+//! Counters since the gateway started.
 
 /// Counts since the gateway was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! What the gateway's owner does with dead letters: looks at them, replays them, discards them.
+//! Listing, replaying and discarding dead letters, for the gateway's owner.
 //!
 //! A replay is a new message: it gets the next number of the device's present stay, so the node takes it for what the device says
 //! now. **At most once**: the letter is removed in the commit that the new message is in, and the message is not sent before that is
@@ -27,13 +27,13 @@ pub(crate) const ROLLED_BACK: &str = "the outbox was rolled back or copied, or a
 /// How what earlier releases said instead begins, too.
 const ROLLED_BACK_BEGINS: &str = "the outbox was rolled back or copied";
 
-/// What a replay of a dead letter can do.
+/// The prospects of replaying a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
     /// The node may take it now: what it was refused for can have passed.
     Open,
-    /// Likewise, but the device has said, or may have said, other things since: a replay would put what it says now in the place of
-    /// what came later. [`crate::Gateway::replay_dead_letters`] leaves it; its owner can replay it by its id.
+    /// The node may accept the letter now, but the device has sent, or may have sent, other messages since: a replay would overwrite newer
+    /// values with older ones. [`crate::Gateway::replay_dead_letters`] leaves it; its owner can replay it by its id.
     Outdated,
     /// None: it would be refused again, or there is nothing to send. Why. What broke a rule of documents can be replayed by its id all the
     /// same, since a later release of the node may take it.
@@ -43,11 +43,11 @@ pub enum Outlook {
 /// A dead letter, and what a replay could do.
 #[derive(Clone, Debug)]
 pub struct ListedDeadLetter {
-    /// Which.
+    /// The id by which to replay or discard the letter.
     pub id: DeadLetterId,
-    /// What was refused, and why.
+    /// The refused message and the reason.
     pub letter: Arc<DeadLetter>,
-    /// What a replay can do.
+    /// The prospects of a replay.
     pub outlook: Outlook,
 }
 
@@ -74,7 +74,7 @@ pub enum NotReplayed {
     /// A replay cannot help.
     #[error("dead letter {id} of {twin} ({code}) cannot be replayed: {why}; discard it, and report what is right")]
     Useless {
-        /// Which.
+        /// The dead letter's id.
         id: DeadLetterId,
         /// Of which device.
         twin: String,
@@ -88,7 +88,7 @@ pub enum NotReplayed {
         "dead letter {id} is of {twin}, which another gateway serves now: replay it when the device was heard here again, or discard it"
     )]
     Elsewhere {
-        /// Which.
+        /// The dead letter's id.
         id: DeadLetterId,
         /// Of which device.
         twin: String,
@@ -140,7 +140,7 @@ impl Core {
         if outdated { Outlook::Outdated } else { Outlook::Open }
     }
 
-    /// Those after this one, at most so many.
+    /// Lists up to `at_most` dead letters that follow `after`.
     pub(crate) fn dead_letter_page(&self, after: Option<DeadLetterId>, at_most: usize) -> DeadLetterPage {
         let mut letters: Vec<ListedDeadLetter> = self
             .dead

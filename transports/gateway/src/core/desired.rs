@@ -23,7 +23,7 @@ pub struct DesiredChange {
     pub version: Version,
     /// `ops` replace everything: what was known before is of no use.
     pub snapshot: bool,
-    /// What changed since the last change handed over.
+    /// The operations since the previous change handed to the application.
     pub ops: Vec<Op>,
     /// The full desired value.
     pub desired: Value,
@@ -34,7 +34,7 @@ pub struct DesiredChange {
 pub(crate) struct DesiredCopy {
     version: Version,
     document: Value,
-    /// What the application was handed.
+    /// The latest version handed to the application.
     handed: Version,
     snapshot: bool,
     ops: Vec<Op>,
@@ -42,14 +42,14 @@ pub(crate) struct DesiredCopy {
     pub(crate) confirming: bool,
 }
 
-/// What became of a delta.
+/// The result of applying a delta to the gateway's copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Taken {
     /// The copy is at its version now.
     Applied,
     /// Known already.
     Stale,
-    /// It begins at a version that is not the copy's: ask again.
+    /// The delta starts at another version than the copy's and must be requested again.
     Mismatch,
 }
 

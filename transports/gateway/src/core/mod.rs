@@ -62,7 +62,7 @@ use crate::shared::Wakes;
 /// Index of a device in this run.
 pub(crate) type TwinIndex = u32;
 
-/// What the options decide.
+/// The settings that the core takes from the options.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
     pub(crate) cap_bytes: u64,
@@ -79,9 +79,9 @@ pub(crate) struct Session {
     pub(crate) owner: OwnerOrder,
     /// The node takes alarms.
     pub(crate) alarms: bool,
-    /// What its streams may send at first, if the node gives credit.
+    /// The initial credit of the session's streams, if the node gives credit.
     pub(crate) credit: Option<FirstCredit>,
-    /// It goes through another gateway.
+    /// The session is relayed by another gateway.
     pub(crate) is_carried: bool,
 }
 
@@ -158,7 +158,7 @@ pub(crate) struct Core {
     ages: Ages,
     /// How many devices waited when the log last said so.
     waits_told: usize,
-    /// What the application knows of the box.
+    /// Health data about the machine, supplied by the application.
     pub(crate) health: GatewayHealth,
     random: u64,
     /// To read bodies that are not in memory; gone when the writer has ended, so that the file is free although receipts live on.
@@ -313,7 +313,7 @@ impl Core {
         self.messages
     }
 
-    /// What they count against the cap, in bytes.
+    /// Bytes that the messages in the outbox count against the cap.
     pub(crate) fn used_bytes(&self) -> u64 {
         self.used_bytes
     }
@@ -335,7 +335,7 @@ impl Core {
         self.writes.has_lazy() || self.chunks.is_stale()
     }
 
-    /// What the writer commits next; `notes`: also those that could wait.
+    /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
     pub(crate) fn take_writes(&mut self, extent: Extent, notes: bool) -> Taken {
         let upto = self.writes.upto(extent);
         // Of what grows in the queue only what is taken must be whole.

@@ -1,4 +1,5 @@
-//! What may happen next to a device. Looked at again after every step that concerns it, so the conditions stand in one place.
+//! Decides the next possible action for a device. Evaluated again after every step that concerns the device, so the conditions stand in one
+//! place.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use crate::stay::Link;
 
 /// May the next message of a class be sent?
 enum Sendable {
-    /// This one (by its key).
+    /// The message with this key can be sent now.
     Now(u64),
     /// At this time.
     At(Duration),
@@ -49,7 +50,7 @@ impl Core {
         }
     }
 
-    /// Its place among the ready: by age, but what is in the way of an alarm goes first.
+    /// The sort key in the ready queue: by age, except that messages which block an alarm go first.
     pub(crate) fn rank(&self, index: TwinIndex, class: Class, key: u64) -> u64 {
         let in_the_way = class != Class::Alarm && self.twins[index as usize].is_urgent();
         if in_the_way { 0 } else { key }

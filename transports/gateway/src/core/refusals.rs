@@ -1,5 +1,5 @@
-//! What becomes of what the node refused. Either it is sent again later, or it is a dead letter and its numbers are declared
-//! lost; in no case does it block another device.
+//! Handling of messages that the node refused. Such a message is either sent again later, or becomes a dead letter and its numbers are
+//! declared lost; it never blocks another device.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::stay::StayOutcome;
 pub const LOST_EVENT: &str = "twinmesh.lost";
 
 impl Core {
-    /// One message of a batch was refused.
+    /// Handles the refusal of one message of a batch.
     pub(crate) fn refused(&mut self, message: Sent, class: Class, batch: u64, refusal: Refusal, now: Duration) {
         let lane = &mut self.twins[message.twin as usize].lanes[lane_of(class)];
         let Some(index) = lane.position_refused(message.key, batch) else { return };
@@ -249,7 +249,7 @@ impl Core {
         self.twin_mut(index).remember_refusal(class, pending.stay, pending.first, pending.last, refusal.clone());
     }
 
-    /// What a message says, from the disk if need be.
+    /// Returns a message's body, reading it from disk if necessary.
     pub(crate) fn body_of(&mut self, class: Class, pending: &Pending) -> Option<Body> {
         if let Some(stand_in) = &pending.stand_in {
             return Some(stand_in.body.clone());
@@ -268,7 +268,7 @@ impl Core {
     }
 }
 
-/// What stands for numbers whose content is lost.
+/// Builds the placeholder sent for numbers whose content is lost.
 pub(crate) fn stand_in(class: Class, code: &str) -> Arc<StandIn> {
     let body = match class {
         Class::State => Body::State(StateBody::Lost),

@@ -1,4 +1,4 @@
-//! What the state says about itself.
+//! Builds the gateway's status from the core's state.
 
 use std::sync::Arc;
 use std::time::Duration;

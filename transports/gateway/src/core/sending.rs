@@ -42,7 +42,7 @@ pub(crate) struct UnderWay {
 pub(crate) struct Acks {
     /// Smoothed.
     pub(crate) usual: Duration,
-    /// What the link and an idle node take.
+    /// The shortest ack time: the latency of the link and an idle node.
     pub(crate) quickest: Duration,
 }
 
@@ -260,7 +260,7 @@ impl Core {
         }
     }
 
-    /// What is left of the credit of a class; `None`: the session has none, so that all goes at once.
+    /// The remaining credit of a class; `None` if the session uses no credit, so that everything is sent at once.
     pub(crate) fn credit_left(&self, class: Class) -> Option<u64> {
         self.session.and_then(|_| self.credit[lane_of(class)].left())
     }

@@ -1,4 +1,4 @@
-//! One device.
+//! The gateway's state for one device.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ pub(crate) struct Twin {
     forgotten: [(Stay, Seq); LANES],
 }
 
-/// What became of a message.
+/// Receives the outcome of a message.
 pub(crate) type Told = oneshot::Receiver<Result<(), NotAcked>>;
 
 #[derive(Debug)]
@@ -184,7 +184,7 @@ impl Twin {
         [Class::State, Class::Alarm].into_iter().all(|class| self.front_stay(class).is_none_or(|front| front > stay))
     }
 
-    /// What became of a message; `None`: nothing yet.
+    /// The outcome of a message; `None` while it is pending.
     pub(crate) fn fate(&self, class: Class, stay: Stay, number: Seq) -> Option<Result<(), NotAcked>> {
         let refused = self
             .refusals

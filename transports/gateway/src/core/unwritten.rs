@@ -1,4 +1,4 @@
-//! What is taken while nothing can be written to the outbox, or should not be: only what the node's ack will spare.
+//! Admission while the outbox cannot or should not be written: accepts only messages that the node's ack will save from being written.
 //!
 //! `report` promises that what it returned for is durable, *here or with the node*. So where the disk has no room, or its flash no
 //! budget, a message is still taken if nothing but its ack is needed to keep the promise: it can be sent at once, and everything

@@ -1,4 +1,4 @@
-//! What a device waits for, in words: whatever waits for more than a few seconds says why.
+//! Explains in words why a device is waiting, for every wait longer than a few seconds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -46,9 +46,9 @@ impl Wait {
 enum Why<'a> {
     /// The node refused it for now.
     Refused(&'a Wait),
-    /// It has not answered.
+    /// The node has not answered.
     Unanswered,
-    /// It takes nothing.
+    /// The node gives no credit.
     NoCredit,
 }
 
@@ -164,7 +164,7 @@ impl Core {
         attaches.chain(batches).collect()
     }
 
-    /// The same for people.
+    /// Lists waiting devices with human-readable reasons.
     pub(crate) fn waiting(&self, now: Duration) -> Vec<WaitingDevice> {
         let named = self.waits(now).into_iter().take(WAITS_NAMED_MAX);
         let told = named.map(|Waiting { index, since, why }| WaitingDevice {

@@ -12,7 +12,7 @@ use crate::limits::{BATCH_BYTES_MAX, CARRIED_BYTES_MAX, CARRIED_BYTES_MIN, CARRI
 /// Batches that the window is cut into, so that the way is never idle.
 const PARTS: u64 = 4;
 
-/// What may be under way, and is, in bytes.
+/// The send window: bytes allowed in flight and bytes in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     limit_bytes: u64,
@@ -40,7 +40,7 @@ impl Window {
         self.under_way_bytes += bytes;
     }
 
-    /// One that was sent at `sent_at` is acked. `quickest`: the shortest time that one took.
+    /// Records the ack of a batch sent at `sent_at`. `quickest` is the shortest ack time seen.
     pub(crate) fn acked(&mut self, bytes: u64, sent_at: Duration, quickest: Duration, now: Duration) {
         let was_used = self.under_way_bytes >= self.limit_bytes / 2;
         self.under_way_bytes = self.under_way_bytes.saturating_sub(bytes);

@@ -1,4 +1,4 @@
-//! What is desired of the devices served here.
+//! Access to the desired state of the devices that this gateway serves.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What devices say: reports, events, alarms, and what they took over of `desired`. Each is durable when its call returns.
+//! Messages from devices: reports, events, alarms, and acknowledgements of `desired`. Each is durable when its call returns.
 
 use std::sync::Arc;
 use std::time::Duration;

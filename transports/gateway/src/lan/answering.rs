@@ -1,4 +1,4 @@
-//! What gateways of a LAN ask each other, and what this one answers.
+//! Answers the requests of other gateways on the LAN.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::state::{Session, Through};
 use crate::limits::ASKED_LATELY;
 use crate::shared::Shared;
 
-/// What can carry a neighbour.
+/// The connection over which this gateway relays a neighbour's session.
 pub(super) enum Road {
     /// This gateway's own link.
     Own(Carrier),

@@ -18,13 +18,13 @@ use crate::session::reached::Reached;
 
 /// Why there is no link through a gateway.
 pub(super) enum NotCarried {
-    /// It answers, and has had none itself for this long.
+    /// The neighbour answers, but has had no link of its own for this long.
     Away(Duration),
-    /// It has one, which carries as many as it can.
+    /// The neighbour has a link, which already relays as many sessions as it can.
     Full,
-    /// It does not answer.
+    /// The neighbour does not answer.
     Silent,
-    /// It has one, and the node does not answer through it.
+    /// The neighbour has a link, but the node does not answer through it.
     NodeSilent,
 }
 

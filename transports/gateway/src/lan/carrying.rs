@@ -103,7 +103,7 @@ async fn both(
 pub(super) struct Counted<'a>(&'a Neighbourhood);
 
 impl Neighbourhood {
-    /// One more goes through this gateway.
+    /// Counts one more session relayed by this gateway, until the guard is dropped.
     pub(super) fn count_passenger(&self) -> Counted<'_> {
         self.passengers.send_modify(|passengers| *passengers += 1);
         Counted(self)

@@ -1,6 +1,6 @@
-//! What is known of the LAN from earlier runs and from other gateways: who there is, and who held the uplink. It is kept in `neighbours.json` beside
-//! the outbox, so that a box that starts without a way out of its own knows whom to ask. It counts for the site that it names: a box that has
-//! moved to another store begins anew.
+//! The LAN's gateways and the last holder of the uplink, as learned in earlier runs and from other gateways. They are kept in
+//! `neighbours.json` beside the outbox, so that a gateway that starts without its own route to the node knows whom to ask. The file is
+//! valid only for the site that it names: a gateway that has moved to another store starts afresh.
 //!
 //! As with the [nodes](crate::session), it is a help and never needed.
 
@@ -36,7 +36,7 @@ struct File {
     epoch: u64,
 }
 
-/// Whose gateways they are. The cluster of the site is known by the product key of the credentials.
+/// The site that the recorded gateways belong to. The cluster of the site is known by the product key of the credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeptSite {
     id: SiteId,
@@ -100,7 +100,7 @@ impl Kept {
         self.neighbours = named;
     }
 
-    /// Where the gateway that held the uplink is.
+    /// The neighbour that last held the uplink, with its address.
     pub(super) fn held_by(&self) -> Option<&Neighbour> {
         let holder = self.holder.as_ref()?;
         self.neighbours.iter().find(|neighbour| neighbour.name == *holder)
@@ -118,7 +118,7 @@ pub(super) struct KeptFile {
     /// `None`: there is no folder to keep it in.
     path: Option<PathBuf>,
     site: KeptSite,
-    /// One of an earlier release does not say whose gateways they are, until it is written anew.
+    /// Whether the file names its site. A file from an earlier release does not until it is rewritten.
     names_site: bool,
     kept: Kept,
 }
@@ -160,7 +160,7 @@ impl KeptFile {
     }
 }
 
-/// What the file says, if it can be used.
+/// Reads the file; `None` if it is missing or unusable.
 fn read(path: &Path) -> Option<File> {
     let file: Result<File, String> = match read_small_file(path, NEIGHBOURS_FILE_BYTES_MAX) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),

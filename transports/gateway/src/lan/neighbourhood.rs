@@ -22,7 +22,7 @@ use super::rounds::Rounds;
 use super::state::{Says, Session, State, Through};
 use crate::error::OpenError;
 
-/// What a gateway knows of its LAN, and what it is there for others.
+/// A gateway's knowledge of its LAN, and its role there for other gateways.
 pub(crate) struct Neighbourhood {
     /// This gateway's name.
     pub(crate) me: GatewayName,
@@ -95,7 +95,7 @@ impl Neighbourhood {
         self.look(|state| state.not_listening.clone())
     }
 
-    /// Where others reach this gateway, for the hello of a session.
+    /// The address at which other gateways reach this one, to be sent in a session's hello.
     pub(crate) fn address_to_tell(&self) -> Option<String> {
         let mut address = None;
         self.state.send_if_modified(|state| {

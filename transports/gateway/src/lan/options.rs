@@ -18,7 +18,7 @@ pub struct Lan {
     /// Address to listen on, as `host:port`. It should be one of the LAN only. While the box does not have it, as before its network is there,
     /// the gateway works without the others, and [`Status::lan_failure`](crate::Status::lan_failure) says so.
     pub listen: String,
-    /// Where the others reach it, if not there: required where it listens on all addresses.
+    /// The address at which other gateways reach this one, if it differs from the listen address. Required when listening on all addresses.
     pub advertise: Option<String>,
     /// Others that are asked where the node does not answer, as `host:port`. The node names the gateways of the site, and they are
     /// remembered: this is for a box that never had a way out of its own.

@@ -1,4 +1,4 @@
-//! What a gateway knows of its LAN, and of its own part in it: plain data.
+//! A gateway's knowledge of its LAN and of its own role in it, as plain data.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,11 +14,11 @@ use super::kept::Kept;
 /// All that changes. Times are of the gateway's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct State {
-    /// Where others reach this gateway; `None`: it does not listen yet.
+    /// The address at which other gateways reach this one; `None` until it listens.
     pub(super) address: Option<String>,
     /// Why not.
     pub(super) not_listening: Option<String>,
-    /// What the hello of its session said of it.
+    /// The address announced in the session's hello.
     pub(super) told_address: Option<String>,
     pub(super) uplink: Uplink,
     /// When its epoch was new.
@@ -35,9 +35,9 @@ pub(super) struct State {
     pub(super) session: Option<Session>,
     /// The gateway that the session goes through. After its end the one that it went through, until there is a link of its own.
     pub(super) last_through: Option<Through>,
-    /// What that one says of itself.
+    /// The status reported by the gateway in `last_through`.
     pub(super) last_through_says: Says,
-    /// How often one that carries this gateway, or did last, was found to carry others after it had not.
+    /// Number of times that this gateway's current or last relay was found to relay again after it had not.
     pub(super) openings: u64,
     /// The node has sent the uplink's state on this session: it takes the links of others on it.
     pub(super) is_told: bool,
@@ -47,12 +47,12 @@ pub(super) struct State {
     pub(super) unlinked_at: Duration,
     /// The node takes it no more: nobody waits for its next session.
     pub(super) is_refused: bool,
-    /// It stops.
+    /// This gateway is shutting down.
     pub(super) is_leaving: bool,
     /// The epoch in which it gave the uplink back, if it did: it carries others until the node has named the next one.
     pub(super) released: Option<u64>,
     pub(super) begun_at: Duration,
-    /// How often the end of this epoch was claimed, and when last.
+    /// Number of claims made to end this epoch, and the time of the last one.
     pub(super) claimed: Option<(u32, Duration)>,
     /// Of earlier runs, and of what other gateways say.
     pub(super) kept: Kept,
@@ -70,7 +70,7 @@ pub(super) enum Session {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Through {
     pub(crate) name: GatewayName,
-    /// Where it is in the LAN.
+    /// The relaying gateway's LAN address.
     pub(crate) address: SocketAddr,
     /// The number of its link, on which the session is.
     pub(crate) on_link: u64,
@@ -78,12 +78,12 @@ pub(crate) struct Through {
     pub(crate) is_passed_on: bool,
 }
 
-/// What a gateway that carries this one says of itself.
+/// The status reported by the gateway that relays this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Says {
-    /// It carries others.
+    /// The gateway relays sessions of others.
     pub(super) carries: bool,
-    /// What the session is on is about to end.
+    /// The link that the session runs on is about to end.
     pub(super) is_ending: bool,
 }
 
@@ -94,7 +94,7 @@ impl Default for Says {
 }
 
 impl Through {
-    /// What its answer means for the session that goes through it; `None`: there is none.
+    /// Interprets the relay's answer for the session that goes through it; `answer` is `None` if it gave none.
     pub(super) fn says(&self, answer: Option<&NeighbourAnswer>) -> Says {
         let carries = answer.is_some_and(|answer| answer.away_ms.is_none() || answer.passes_on);
         let is_ending = answer.is_some_and(|answer| {
@@ -106,7 +106,7 @@ impl Through {
 }
 
 impl State {
-    /// What the rules go by.
+    /// Collects the input of the uplink rules.
     pub(super) fn known<'a>(&'a self, me: &'a GatewayName, now: Duration) -> Known<'a> {
         let since = |at: Duration| now.saturating_sub(at);
         Known {
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// Its session is about to change: a link of its own, if it has one, is gone from now on.
+    /// Notes that the session is about to change: the gateway's own link, if it has one, counts as gone from now on.
     pub(super) fn leave_link(&mut self, now: Duration) {
         if matches!(self.session, Some(Session::Own(_))) {
             self.unlinked_at = now;
@@ -132,7 +132,7 @@ impl State {
         self.is_told = false;
     }
 
-    /// Where a neighbour is reached, if the node or another gateway named it, in this run or an earlier one.
+    /// A neighbour's address, if the node or another gateway named it in this run or an earlier one.
     pub(super) fn address_of(&self, gateway: &GatewayName) -> Option<&str> {
         let mut known = self.uplink.neighbours.iter().chain(&self.kept.neighbours);
         known.find(|neighbour| neighbour.name == *gateway).map(|neighbour| neighbour.address.as_str())

@@ -1,6 +1,6 @@
-//! What a message says, and the form in which it is kept and sent: the body of a [`WireBody`], whose path indexes are those of
-//! the outbox's dictionary, or an event's name and payload one after the other. A path that the dictionary has no room for
-//! stands in the index's place as the array of its keys; such a body is only kept, never sent as it is.
+//! A message's content, and the form in which it is stored and sent: the body of a [`WireBody`], whose path indexes are those of the
+//! outbox's dictionary, or an event's name followed by its payload. A path that the dictionary has no room for stands in the index's place
+//! as the array of its keys; such a body is only kept, never sent as it is.
 //!
 //! [`WireBody`]: twin_transports::frames::batch::WireBody
 
@@ -20,7 +20,7 @@ use twin_transports::frames::batch::WireOp;
 use crate::outbox::dictionary::{Dictionary, INLINE, PathsNeeded};
 use crate::outbox::format::Class;
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Body {
     /// A message of the twin-state class.

@@ -22,7 +22,7 @@ use crate::outbox::row;
 /// Place of a chunk in memory.
 pub(crate) type ChunkIndex = u32;
 
-/// One row.
+/// A row of the outbox file, holding messages that were appended together.
 #[derive(Debug)]
 pub(crate) struct Chunk {
     /// Of its first message: the row's key.
@@ -39,21 +39,21 @@ pub(crate) struct Chunk {
     first_write: u64,
     /// That it is durable.
     promise: Arc<Promise>,
-    /// One of its messages left in another way than by the ack of its own content, or on ground that is not durable yet. So its
-    /// promise is kept by its commit only, in which, or before which, is what became of that message.
+    /// A message left the chunk other than by the ack of its own content, or for a reason that is not durable yet. So only the chunk's
+    /// commit keeps its promise: the outcome of that message is written in that commit or before it.
     unsettled: bool,
     /// Counts chunks.
     born: u64,
     fates: Option<Box<Fates>>,
 }
 
-/// What became of single messages.
+/// The outcomes of individual messages of a chunk.
 #[derive(Debug, Default)]
 struct Fates {
     note: Note,
     /// The note on disk is not this one.
     stale: bool,
-    /// It must be written with the next commit.
+    /// The note must be written with the next commit.
     due: bool,
     on_disk: bool,
 }
@@ -74,17 +74,17 @@ pub(crate) enum Left {
     AckedUnknown,
     /// Another message says what it said.
     Merged,
-    /// It is a dead letter. That must be known after a crash.
+    /// The message became a dead letter, which must be known after a crash.
     Buried,
 }
 
-/// Where a message lies.
+/// The location of a message in its chunk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Laid {
     pub(crate) chunk: ChunkIndex,
-    /// Where its body begins in the row.
+    /// Offset of the message's body in the row.
     pub(crate) at: u32,
-    /// What it takes of the row.
+    /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
     /// The write that makes it durable.
     pub(crate) write: u64,
@@ -98,17 +98,17 @@ pub(crate) struct Chunks {
     count: usize,
     born: u64,
     open: Option<Open>,
-    /// Those in memory, oldest first; some of them gone since.
+    /// The chunks held in memory, oldest first; some may have been removed since.
     memory: VecDeque<(ChunkIndex, u64)>,
     memory_bytes: u64,
     /// All, oldest first; some of them gone since.
     order: VecDeque<(ChunkIndex, u64)>,
-    /// Those in the file whose note is not what it should be.
+    /// The chunks in the file whose note is out of date.
     stale: Vec<(ChunkIndex, u64)>,
-    /// Likewise, those that are not in the file: most never will be, and then there is nothing to note.
+    /// The chunks with an outdated note that are not in the file: most never will be, and then need no note.
     unwritten_stale: Vec<(ChunkIndex, u64)>,
     garbage_bytes: u64,
-    /// What the next open chunk should have room for.
+    /// The initial capacity of the next open chunk, in bytes.
     expected_bytes: usize,
     /// When the next open chunk must be written.
     due: Duration,
@@ -129,7 +129,7 @@ impl Chunks {
         !self.stale.is_empty()
     }
 
-    /// What all rows take in the file, about.
+    /// Approximate bytes that all rows occupy in the file.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes
     }

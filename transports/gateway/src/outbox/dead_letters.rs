@@ -1,5 +1,5 @@
-//! What was refused for good: kept for the gateway's owner, bounded, the oldest dropped and counted. What its owner does with it is
-//! [`crate::core::dead_letters`]'s.
+//! Messages that were refused permanently, kept for the gateway's owner. The store is bounded: the oldest are dropped and counted.
+//! [`crate::core::dead_letters`] has the owner's operations on them.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -19,7 +19,7 @@ use crate::outbox::format::{Class, DeadLettersRow};
 pub struct DeadLetterId(pub(crate) u64);
 
 impl DeadLetterId {
-    /// Its number in the order in which letters came, from 1 on.
+    /// The letter's number in order of arrival, starting at 1.
     pub const fn number(self) -> u64 {
         self.0
     }
@@ -43,7 +43,7 @@ record! {
     /// A message that the node will never take.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DeadLetter {
-        /// Whose.
+        /// The twin that the message was for.
         pub twin: TwinId,
         /// State, event or alarm.
         pub class: Class,
@@ -57,7 +57,7 @@ record! {
         pub code: String,
         /// The refusal, for people.
         pub message: String,
-        /// What it said; `None` if its row could not be read.
+        /// The message's content; `None` if its row could not be read.
         pub body: Option<Body>,
     }
 }
@@ -71,7 +71,7 @@ pub(crate) struct DeadLetters {
     next_key: u64,
 }
 
-/// What must be written for a new dead letter.
+/// The row changes needed to store a new dead letter.
 #[derive(Debug, Default)]
 pub(crate) struct Buried {
     pub(crate) key: u64,
@@ -114,7 +114,7 @@ impl DeadLetters {
         Buried { key, dropped_keys }
     }
 
-    /// Those after this one, oldest first, at most so many.
+    /// Iterates over up to `at_most` letters that follow `after`, oldest first.
     pub(crate) fn after(
         &self,
         after: Option<DeadLetterId>,
@@ -141,7 +141,7 @@ impl DeadLetters {
         true
     }
 
-    /// What the file must know besides the letters.
+    /// The counters that are stored in the file beside the letters.
     pub(crate) fn count(&self) -> DeadLettersRow {
         DeadLettersRow { dropped: self.dropped, next_key: self.next_key }
     }

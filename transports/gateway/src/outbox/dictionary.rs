@@ -72,7 +72,7 @@ impl Dictionary {
         &self.entries
     }
 
-    /// What the path's keys take as JSON, at most.
+    /// Upper bound on the JSON size of the keys of the path at `index`.
     pub(crate) fn json_bytes(&self, index: u32) -> usize {
         self.json_bytes.get(index as usize).map_or(0, |bytes| *bytes as usize)
     }
@@ -129,7 +129,7 @@ impl Dictionary {
     }
 }
 
-/// What a path's keys take as JSON, at most: quotes, colon, comma and a brace pair for each.
+/// Upper bound on the JSON size of a path's keys: quotes, colon, comma and a brace pair for each.
 pub(crate) fn json_bytes(path: &Path) -> usize {
     path.keys().iter().map(|key| quoted_len(key) + 4).sum()
 }

@@ -1,4 +1,4 @@
-//! Where the outbox file comes from: the seam at which a test puts a disk that fails.
+//! The source of the outbox file: the seam at which a test injects a failing disk.
 
 use std::fmt::Debug;
 use std::fs::{File, TryLockError};
@@ -27,7 +27,7 @@ pub trait OutboxDisk: Debug + Send + Sync {
     /// place is always complete: a crash before leaves no file, and the next start begins anew.
     fn put_in_place(&self) -> io::Result<()>;
 
-    /// What to call the file in messages.
+    /// The path that names the file in messages.
     fn path(&self) -> PathBuf;
 }
 

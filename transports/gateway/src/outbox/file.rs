@@ -31,17 +31,17 @@ pub enum OutboxError {
     /// The folder cannot be made.
     #[error("cannot make the state directory {path}: {source}")]
     Directory {
-        /// Which.
+        /// The directory's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// redb refused.
     #[error("cannot open the outbox {path}: {source}; {}", remedy(source))]
     Open {
-        /// Which file.
+        /// The outbox file's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying database error.
         source: Box<redb::Error>,
     },
     /// Something else.
@@ -49,7 +49,7 @@ pub enum OutboxError {
         "{path} is not the outbox of a gateway ({cause}): give the gateway another state directory, or move the file away"
     )]
     Foreign {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
         /// How we know.
         cause: &'static str,
@@ -57,9 +57,9 @@ pub enum OutboxError {
     /// A newer release wrote it.
     #[error("the outbox {path} has format {found}, this release reads {FORMAT_VERSION}: run the newer release")]
     Newer {
-        /// Which file.
+        /// The outbox file's path.
         path: PathBuf,
-        /// Its format.
+        /// The format version found in the file.
         found: u32,
     },
     /// A release before this one wrote it, in a layout that is no longer read.
@@ -68,19 +68,19 @@ pub enum OutboxError {
          it holds, then move the file away to begin a new outbox"
     )]
     Older {
-        /// Which file.
+        /// The outbox file's path.
         path: PathBuf,
-        /// Its format.
+        /// The format version found in the file.
         found: u32,
     },
     /// A row of the bookkeeping cannot be read.
     #[error("the outbox {path} is damaged at {what}: {message}; move the file away to begin a new outbox")]
     Damaged {
-        /// Which file.
+        /// The outbox file's path.
         path: PathBuf,
-        /// Which row.
+        /// Names the damaged row.
         what: String,
-        /// What is wrong.
+        /// Description of the damage.
         message: String,
     },
     /// No random bytes for its identity.
@@ -88,7 +88,7 @@ pub enum OutboxError {
     Entropy(#[from] twin_transports::entropy::EntropyError),
 }
 
-/// What to do about it.
+/// Advice to the operator for a database error.
 fn remedy(error: &redb::Error) -> &'static str {
     match error {
         redb::Error::DatabaseAlreadyOpen => "another gateway runs on it: stop that one first",
@@ -101,7 +101,7 @@ fn remedy(error: &redb::Error) -> &'static str {
     }
 }
 
-/// What the file held when it was opened; its boot has risen durably.
+/// An opened outbox file and its content; its boot number has been raised durably.
 pub(crate) struct Opened {
     pub(crate) db: OutboxDatabase,
     pub(crate) outbox: OutboxId,

@@ -21,7 +21,7 @@ pub(crate) struct Flash {
     /// 0: there is none.
     day_bytes: i64,
     left_bytes: i64,
-    /// What the file says is left.
+    /// The remaining budget as recorded in the file.
     filed_bytes: Option<i64>,
     /// Bytes of this run that are paid for.
     paid_bytes: u64,
@@ -37,7 +37,7 @@ impl Flash {
         Self { day_bytes, left_bytes, filed_bytes, paid_bytes: 0, refilled: None }
     }
 
-    /// It is this late, and so much was written in this run.
+    /// Updates the budget to time `now`, given the total bytes written in this run.
     pub(crate) fn advance(&mut self, now: Duration, written_bytes: u64) {
         if self.day_bytes == 0 {
             return;
@@ -56,7 +56,7 @@ impl Flash {
         self.refilled = Some(since + Duration::from_millis(u64::try_from(took_ms).unwrap_or(u64::MAX)));
     }
 
-    /// What is left; `None`: there is no budget. Nothing where more was written than there was.
+    /// The remaining budget, or zero if it is overdrawn; `None` if there is no budget.
     pub(crate) fn left_bytes(&self) -> Option<u64> {
         (self.day_bytes > 0).then_some(self.left_bytes.max(0).cast_unsigned())
     }
@@ -87,7 +87,7 @@ impl Flash {
         Duration::from_millis(u64::try_from(ms).unwrap_or(u64::MAX)).max(FLASH_RETRY_AFTER_MIN)
     }
 
-    /// What the next commit writes down as left, if it must or if it has become much more.
+    /// The remaining budget for the next commit to record, if the recorded value is too high or much too low.
     pub(crate) fn next_filed(&mut self) -> Option<i64> {
         if self.day_bytes == 0 {
             return None;

@@ -35,14 +35,14 @@ pub(crate) const FORMAT_VERSION: u32 = 3;
 pub(crate) const FORMAT_VERSION_MIN: u32 = 2;
 
 record! {
-    /// What the outbox is.
+    /// The outbox's format, identity and boot number.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct OutboxMeta {
         /// [`FORMAT_VERSION`] that wrote it.
         pub(crate) format: u32,
         /// Identity.
         pub(crate) outbox: OutboxId,
-        /// How often it was opened.
+        /// Number of times that the outbox was opened.
         pub(crate) boot: u64,
         /// Dead letters dropped for room so far.
         pub(crate) dead_letters_dropped: u64 = 0,
@@ -50,7 +50,7 @@ record! {
 }
 
 record! {
-    /// What is left of the flash budget, at least.
+    /// A lower bound on the remaining flash budget.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct FlashRow {
         /// In bytes; below nothing, if more was written than there was.
@@ -59,7 +59,7 @@ record! {
 }
 
 record! {
-    /// What must be known of dead letters that are gone.
+    /// Counters that outlive removed dead letters.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct DeadLettersRow {
         /// How many were dropped for room.
@@ -70,10 +70,10 @@ record! {
 }
 
 record! {
-    /// What must be known of a message to put it in order; the body follows it in the row.
+    /// The fields needed to put a message in order; the body follows them in the row.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct Header {
-        /// Whose.
+        /// The twin that the message is for.
         pub(crate) twin: TwinId,
         /// The stay that stamped it; of an event only the boot counts.
         pub(crate) stay: Stay,
@@ -89,7 +89,7 @@ record! {
 }
 
 record! {
-    /// What became of single messages of a chunk whose row is still there. Places are counted from the chunk's first message.
+    /// The outcomes of individual messages of a chunk whose row still exists. Places are counted from the chunk's first message.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct Note {
         /// Places of those that are done: acked, coalesced into another, or dead letters.
@@ -101,7 +101,7 @@ record! {
 }
 
 record! {
-    /// What must be known of a device after a restart.
+    /// The state of a device that must survive a restart.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct TwinRow {
         /// Last attachment number heard of.

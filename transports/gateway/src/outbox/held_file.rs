@@ -62,7 +62,7 @@ impl Held {
         Ok(())
     }
 
-    /// What lies at `offset` after these steps, over what lies there before.
+    /// Applies the held-back steps to `out`, which holds the file's earlier bytes at `offset`.
     fn overlay(&self, offset: u64, out: &mut [u8]) {
         let end = offset + out.len() as u64;
         for step in &self.steps {

@@ -1,4 +1,4 @@
-//! One twin's messages of one class, in the order of their numbers: what is under way, what is next, what is done.
+//! The queue of one twin's messages of one class, in number order: tracks which are in flight, next to send, and settled.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::outbox::dictionary::PathsNeeded;
 /// A message in the outbox.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    /// Its key in the file; 0: it stands for numbers that are gone and is in no file.
+    /// The message's key in the file; 0 for a placeholder for lost numbers, which is in no file.
     pub(crate) key: u64,
     /// The stay that stamped it.
     pub(crate) stay: Stay,
@@ -24,11 +24,11 @@ pub(crate) struct Pending {
     pub(crate) last: Seq,
     /// The row that it lies in.
     pub(crate) chunk: ChunkIndex,
-    /// Where its body begins there.
+    /// Offset of the body in the chunk's row.
     pub(crate) at: u32,
     /// Length of its encoded body.
     pub(crate) body_bytes: u32,
-    /// What it takes of the row.
+    /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: PathsNeeded,
@@ -38,11 +38,11 @@ pub(crate) struct Pending {
     pub(crate) sent: bool,
     /// The write that must be durable before it may be sent; 0: none.
     pub(crate) hold: u64,
-    /// What it says in place of what lies in the row: that its numbers are lost.
+    /// A placeholder sent instead of the stored body, declaring the message's numbers lost.
     pub(crate) stand_in: Option<Arc<StandIn>>,
 }
 
-/// What goes in the place of content that is lost.
+/// A placeholder for lost content.
 #[derive(Debug)]
 pub(crate) struct StandIn {
     pub(crate) body: Body,
@@ -50,7 +50,7 @@ pub(crate) struct StandIn {
 }
 
 impl Pending {
-    /// What it counts against the cap.
+    /// Bytes that the message counts against the cap.
     pub(crate) fn weight(&self) -> u64 {
         if self.key == 0 { 0 } else { u64::from(self.row_bytes) + MESSAGE_OVERHEAD_BYTES }
     }
@@ -81,7 +81,7 @@ impl Lane {
         if self.unsent() == 0 { None } else { self.queue.back() }
     }
 
-    /// Likewise, to change it.
+    /// Mutable access to the last message, if it has not been sent.
     pub(crate) fn last_unsent_mut(&mut self) -> Option<&mut Pending> {
         if self.unsent() == 0 { None } else { self.queue.back_mut() }
     }
@@ -124,7 +124,7 @@ impl Lane {
         Some(pending)
     }
 
-    /// Where the message with this key is. Keys rise along the lane.
+    /// The index of the message with this key. Keys rise along the lane.
     pub(crate) fn position(&self, key: u64) -> Option<usize> {
         // Answers come in order, so it is the first one almost always.
         match self.queue.front() {
@@ -133,8 +133,8 @@ impl Lane {
         }
     }
 
-    /// Where the message is that was refused in this batch; `None` where the answer is stale, as the message has been
-    /// taken back since, to be sent again.
+    /// The index of the message that was refused in this batch; `None` if the answer is stale because the message has since been taken back
+    /// to be sent again.
     pub(crate) fn position_refused(&self, key: u64, batch: u64) -> Option<usize> {
         self.position(key).filter(|index| *index < self.cursor && self.queue[*index].batch == batch)
     }

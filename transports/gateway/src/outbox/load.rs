@@ -1,4 +1,4 @@
-//! What an outbox file holds when it is opened. Only reads.
+//! Loads the content of an outbox file when it is opened. Only reads.
 
 use std::collections::HashMap;
 
@@ -22,7 +22,7 @@ pub(crate) struct Loaded {
     pub(crate) dictionary: Dictionary,
     pub(crate) positions: HashMap<String, u64>,
     pub(crate) dead: DeadLetters,
-    /// What was left of the flash budget, if there was one.
+    /// The remaining flash budget as recorded, if there was one.
     pub(crate) flash_left_bytes: Option<i64>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct OpenedChunk {
 /// Why it could not be read.
 pub(crate) enum LoadError {
     Redb(redb::Error),
-    /// Which row, and what is wrong with it.
+    /// A row is damaged: its name and a description of the damage.
     Row(String, String),
 }
 

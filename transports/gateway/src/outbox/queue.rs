@@ -1,4 +1,4 @@
-//! What waits for the writer, in order, and how far that is durable.
+//! The ordered queue of writes for the writer, and how much of it is durable.
 //!
 //! **Who waits for what.** Each row of messages has a [`Promise`], which is kept as soon as *either* its commit is durable *or*
 //! the node has acked all of its messages: an ack says that the cell has committed them, which is more than this disk can say.
@@ -28,7 +28,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 use twin_core::ids::TwinId;
 
-/// One change of the file.
+/// A single change to the outbox file.
 #[derive(Debug)]
 pub(crate) enum Write {
     /// Messages that were appended together.
@@ -37,7 +37,7 @@ pub(crate) enum Write {
         row: Bytes,
         promise: Arc<Promise>,
     },
-    /// What became of some of them.
+    /// The outcomes of some of a chunk's messages.
     Note {
         key: u64,
         row: Vec<u8>,
@@ -75,7 +75,7 @@ pub(crate) enum Write {
     Meta {
         row: Vec<u8>,
     },
-    /// What is left of the flash budget. Never queued: it goes with a commit.
+    /// The remaining flash budget. Never queued: it goes with a commit.
     Flash {
         row: Vec<u8>,
     },
@@ -130,13 +130,13 @@ impl Promise {
     }
 }
 
-/// What the writer commits next.
+/// The writes of the writer's next commit.
 pub(crate) struct Taken {
     /// Without those that are spared.
     pub(crate) writes: Vec<Write>,
-    /// Its last write.
+    /// The number of the commit's last write.
     pub(crate) upto: u64,
-    /// What all rows of messages take in the file, about.
+    /// Approximate bytes that all message rows occupy in the file.
     pub(crate) file_bytes: u64,
 }
 
@@ -145,7 +145,7 @@ pub(crate) struct Taken {
 pub(crate) enum Extent {
     /// All of it.
     All,
-    /// What nobody waits for, and what is before it: rows of messages have a time of their own.
+    /// The writes that nobody waits for, and all before them: message rows have their own deadlines.
     Idle,
     /// The rows that must be written by this time, and what is before them.
     Due(Duration),
@@ -209,7 +209,7 @@ impl WriteQueue {
         write
     }
 
-    /// Where a write stands in the queue, if it does.
+    /// A write's index in the queue, if it is still queued.
     fn place(&self, write: u64) -> Option<usize> {
         let before = self.issued - self.writes.len() as u64;
         let place = write.checked_sub(before + 1)? as usize;
@@ -261,12 +261,12 @@ impl WriteQueue {
         self.urgent
     }
 
-    /// What is queued is written at this time at the latest.
+    /// Brings the deadline of all queued writes forward to `by` at the latest.
     pub(crate) fn hasten(&mut self, by: Duration) {
         self.dues.iter_mut().for_each(|(_, due)| *due = (*due).min(by));
     }
 
-    /// What is queued is waited for, now.
+    /// Marks the queued writes as urgent, because a caller now waits for them.
     pub(crate) fn urge(&mut self) {
         self.urgent |= !self.writes.is_empty();
     }

@@ -23,7 +23,7 @@ pub(crate) struct RowError {
     pub(crate) message: String,
 }
 
-/// What is written of a message besides its body.
+/// The fields stored with a message besides its body.
 pub(crate) struct Stamp<'a> {
     pub(crate) twin: &'a TwinId,
     pub(crate) stay: Stay,
@@ -67,7 +67,7 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &Stamp<'_>, body: &[u8]
 /// A message as it lies in a row.
 #[derive(Clone, Debug)]
 pub(crate) struct Laid {
-    /// Its place in the chunk.
+    /// The message's index in the chunk.
     pub(crate) place: u32,
     pub(crate) header: Range<usize>,
     pub(crate) body: Range<usize>,

@@ -110,7 +110,7 @@ fn wait(shared: &Shared, core: &mut MutexGuard<'_, Core>) -> Option<(Extent, boo
     }
 }
 
-/// One transaction, one fsync as long as the file is small. `file_bytes`: what the rows of messages take, about.
+/// Commits `writes` in one transaction, with one fsync as long as the file is small. `file_bytes` is the approximate size of all message rows.
 fn apply(db: &Database, writes: &[Write], file_bytes: u64) -> Result<(), redb::Error> {
     let mut txn = db.begin_write()?;
     // Reopening after a kill walks what the file holds, 100 MB in about 100 ms, unless commits keep account of it, which takes

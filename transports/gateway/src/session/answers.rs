@@ -1,4 +1,4 @@
-//! What the nodes of a search answered, where none of them gave a session. Plain data.
+//! The nodes' answers in a search that produced no session. Plain data.
 
 use std::net::SocketAddr;
 

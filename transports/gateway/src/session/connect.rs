@@ -120,8 +120,8 @@ impl Connector {
         self.shared.clock.monotonic()
     }
 
-    /// One search for a node and, if one serves, one session. A connection may have been made already. `carried` is a [`Self::carried`], which goes
-    /// on in the next search if this one ends without a session.
+    /// Searches for a node once and, if one serves, runs one session. A connection may have been made already. `carried` is a
+    /// [`Self::carried`], which goes on in the next search if this one ends without a session.
     async fn once<'a>(&'a self, reached: Option<Reached>, carried: &mut BoxFuture<'a, Reached>) -> Over {
         let replaces = reached.is_some();
         let opened = tokio::select! {

@@ -1,4 +1,4 @@
-//! What goes up on the control stream: attach, detach, received, answers to calls. Keeps the core's time, too.
+//! Sends on the control stream: attach, detach, received, and answers to calls. Keeps the core's time, too.
 
 use tokio::io::AsyncWrite;
 use twin_transports::codec::{Frame, FrameError, FrameWriter};

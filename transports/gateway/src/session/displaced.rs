@@ -18,7 +18,7 @@ pub(crate) struct Displaced {
 }
 
 impl Displaced {
-    /// It happened again. Gives the pause, which is at least as long as the node asks for.
+    /// Records another displacement and returns the pause, which is at least as long as the node asks for.
     pub(crate) fn again(&mut self, least: Duration, now: Duration) -> Duration {
         let stayed = now.saturating_sub(self.back_at);
         if stayed > DISPLACED_SETTLED_PAUSES * self.pause {

@@ -1,4 +1,4 @@
-//! What comes down on the control stream.
+//! Handles the frames that the node sends on the control stream.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ impl Due {
         self.sent();
     }
 
-    /// One was answered.
+    /// Records that one request was answered.
     pub(crate) fn answered(&self) {
         self.answered.fetch_add(1, Ordering::Relaxed);
     }

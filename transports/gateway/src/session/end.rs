@@ -40,7 +40,7 @@ pub(crate) enum End {
     NoneServes {
         /// The answer that says when to try again.
         decisive: Box<End>,
-        /// What each of them said.
+        /// The answer of each node, as text.
         text: String,
         /// When a standby among them was to be asked again.
         again_at: Option<Instant>,

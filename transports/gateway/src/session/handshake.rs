@@ -1,4 +1,4 @@
-//! Who we are: hello, challenge, proof, welcome. A gateway with a certificate has proven itself by TLS, and is welcomed at once.
+//! Authenticates the gateway: hello, challenge, proof, welcome. A gateway with a certificate has proven itself by TLS, and is welcomed at once.
 
 use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::auth::{Credentials, proof_input};
@@ -10,7 +10,7 @@ use twin_transports::link::{Link, RecvStream, SendStream};
 
 use crate::session::end::End;
 
-/// What identifies this run of the gateway.
+/// The identity of this run of the gateway.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Run {
     pub(crate) outbox: OutboxId,

@@ -1,4 +1,4 @@
-//! What is known of the cluster, kept in `nodes.json` beside the outbox.
+//! The cluster's known nodes, kept in `nodes.json` beside the outbox.
 //!
 //! The nodes that a welcome names: a gateway that starts while the node of its options is away finds the others. They count for the CA that they were
 //! written under, so that a gateway which moved to another cluster does not go on asking the one before.
@@ -44,7 +44,7 @@ struct KeptOwner {
     order: OwnerOrder,
 }
 
-/// What the last welcome said.
+/// The nodes and the owner named in the last welcome.
 #[derive(Debug)]
 pub(crate) struct KnownNodes {
     /// `None`: there is no folder to keep them in.
@@ -53,7 +53,7 @@ pub(crate) struct KnownNodes {
 }
 
 impl KnownNodes {
-    /// What welcomes of earlier runs said.
+    /// Loads what was saved from the welcomes of earlier runs.
     pub(crate) fn load(state_dir: Option<&Path>, ca: &str) -> Self {
         let path = state_dir.map(|dir| dir.join(NODES_FILE));
         let kept = path.as_deref().and_then(read).filter(|kept| kept.version == VERSION);
@@ -113,7 +113,7 @@ fn read(path: &Path) -> Option<Kept> {
         .ok()
 }
 
-/// Those that can be asked: what comes from elsewhere may be anything.
+/// Keeps only valid node addresses, up to the limit, since the list comes from outside.
 fn usable(mut nodes: Vec<String>) -> Vec<String> {
     nodes.retain(|node| is_node(node));
     nodes.truncate(NODES_MAX);

@@ -10,7 +10,7 @@ use twin_transports::link::Link;
 
 use crate::limits::{SILENCE_FALSE_ALARMS_MAX, SILENCE_MAX, SILENCE_ROUND_TRIPS, SILENCE_TICK};
 
-/// What a connection's counters say at one moment.
+/// A snapshot of a connection's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counters {
     /// Packets sent.
@@ -22,7 +22,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Those of this link now.
+    /// Reads the link's current counters.
     pub(crate) fn of(link: &Link) -> Self {
         let path = link.path();
         Self { sent: path.sent, received: path.received, round_trip: path.round_trip }
@@ -36,7 +36,7 @@ pub(crate) enum Sign {
     Quiet,
     /// Something is due.
     Waiting,
-    /// It is overdue: worth saying something that is answered at once.
+    /// An answer is overdue: it is worth sending a probe that the node answers at once.
     Overdue,
     /// The node does not answer.
     Silent,

@@ -1,4 +1,4 @@
-//! Where the nodes are: their names are looked up for each search anew, as they may have moved.
+//! Resolves the nodes' names, anew for each search, as the nodes may have moved.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,15 +26,15 @@ pub(crate) struct Names {
 
 struct Name {
     text: String,
-    /// It is not in the options: the cluster named it.
+    /// The name came from the cluster, not from the options.
     was_told: bool,
     is_looked_up: bool,
-    /// Those of the last lookup that found any.
+    /// The addresses from the last lookup that found any.
     addresses: Vec<SocketAddr>,
     failure: Option<String>,
 }
 
-/// What the names came to.
+/// The result of resolving the names.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     /// The addresses of each name.

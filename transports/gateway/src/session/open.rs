@@ -25,7 +25,7 @@ use crate::shared::Shared;
 
 /// How a session went.
 pub(crate) enum Over {
-    /// It ended.
+    /// The session or attempt ended.
     Ended(End),
     /// The node answers on this link: it had gone silent, or a better way is open.
     Replaced(Reached),
@@ -105,7 +105,7 @@ pub(crate) async fn run_session<F: Future<Output = Reached>>(
     Over::Ended(end)
 }
 
-/// What an operator does about a node that this gateway does not report to, as it has met a later one.
+/// Advice to the operator about a node that this gateway does not report to, because it has met a later owner.
 fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
     format!(
         "another node has taken over from this one: its lineage is {} and its term {}, and this gateway has reported to lineage {}, term {}. If \

@@ -1,16 +1,16 @@
-//! Which address is asked first. Plain data.
+//! The order in which node addresses are tried. Plain data.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
 use crate::limits::ADDRESSES_MAX;
 
-/// What sessions so far say about the order.
+/// Preferences among addresses, learned from earlier sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
-    /// It served last.
+    /// The address that served last, which is tried first.
     first: Option<SocketAddr>,
-    /// They ended a session, or did not answer, since they last served.
+    /// Addresses that ended a session, or did not answer, since they last served.
     last: Vec<SocketAddr>,
 }
 

@@ -1,4 +1,4 @@
-//! One attempt to reach one address: by QUIC, and by TCP where QUIC does not get through.
+//! A single attempt to reach one address: by QUIC, and by TCP where QUIC does not get through.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -26,7 +26,7 @@ pub(crate) struct Reached {
     pub(crate) address: SocketAddr,
     /// The gateway that it goes through, if it does.
     pub(crate) through: Option<Through>,
-    /// What it was made with.
+    /// The credentials that the connection was made with.
     pub(crate) shown: Arc<Credentials>,
     /// When the attempt began.
     pub(crate) begun: Instant,

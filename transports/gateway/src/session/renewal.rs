@@ -14,14 +14,14 @@ pub(crate) struct Renewal(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// What the last connection was tried with.
+    /// The credentials of the last connection attempt.
     shown: Arc<Credentials>,
-    /// What is wrong with the files, as it was logged last.
+    /// The last logged error about the credential files.
     told: Option<String>,
 }
 
 impl State {
-    /// What the files hold, if it is something else than what was shown and can be.
+    /// Reads the credential files; `Some` if they are valid and differ from the credentials last used.
     fn look(&mut self) -> Option<Credentials> {
         match self.shown.renewed() {
             Ok(renewed) => {
@@ -46,7 +46,7 @@ impl Renewal {
         Self(Mutex::new(State { shown: Arc::new(credentials), told: None }))
     }
 
-    /// What the next connection is to be made with.
+    /// The credentials for the next connection, renewed if their files changed.
     pub(crate) fn to_show(&self) -> Arc<Credentials> {
         let mut state = self.0.lock();
         if let Some(renewed) = state.look() {

@@ -11,7 +11,7 @@ use crate::session::end::End;
 use crate::session::order::Order;
 use crate::session::pause::{Absence, pause, standby_pause};
 
-/// What the attempts so far say about the next one.
+/// State from earlier connection attempts that decides the next one.
 #[derive(Debug)]
 pub(crate) struct Retry {
     backoff: Backoff,
@@ -24,7 +24,7 @@ pub(crate) struct Retry {
     patience: Duration,
     /// As long as attempts are known to need here: never less patience than this.
     patience_min: Duration,
-    /// Which address is asked first.
+    /// The order in which addresses are tried.
     pub(crate) order: Order,
 }
 
@@ -57,7 +57,7 @@ impl Retry {
         self.away_since.get_or_insert(now);
     }
 
-    /// It answers again, by itself.
+    /// Records that the node answers again by itself.
     pub(crate) fn found(&mut self) {
         self.away_since = None;
         self.patience = self.patience_min;

@@ -44,7 +44,7 @@ pub(crate) struct Search<P> {
 
 struct Attempt {
     address: SocketAddr,
-    /// It had said before that it is a standby.
+    /// The node had already said that it is a standby.
     is_repeated: bool,
     result: Result<Reached, End>,
 }

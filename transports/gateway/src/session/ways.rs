@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::limits::{ADDRESSES_MAX, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, QUIC_HEAD_START, QUIC_SILENCE_MAX};
 
-/// What attempts so far say.
+/// The record of earlier attempts that decides between QUIC and TCP.
 #[derive(Debug)]
 pub(crate) struct Ways {
     /// Addresses that have not answered by QUIC, and when they were first asked. The oldest come first.
@@ -44,7 +44,7 @@ impl Ways {
         if self.is_blocked { head_start } else { head_start.max(since + QUIC_SILENCE_MAX) }
     }
 
-    /// It answered by QUIC, whatever it said.
+    /// Records that the address answered by QUIC, whatever the answer was.
     pub(crate) fn answered(&mut self, address: SocketAddr) {
         self.silent.retain(|(silent, _)| *silent != address);
         self.is_blocked = false;

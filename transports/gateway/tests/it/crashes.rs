@@ -7,7 +7,7 @@ use twin_gateway::{Gateway, OUTBOX_FILE, Options, Report};
 
 use crate::node::{Node, World, eventually, id, within};
 
-/// What a crash at this moment leaves: the bytes of the file, without a clean close.
+/// Copies the outbox file as a crash at this moment would leave it, without a clean close.
 fn crash(from: &Path) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     std::fs::copy(from.join(OUTBOX_FILE), dir.path().join(OUTBOX_FILE)).unwrap();

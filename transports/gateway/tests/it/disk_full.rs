@@ -39,7 +39,7 @@ fn options(node: &Node, disk: &FaultyDisk) -> Options {
     Options { disk: Some(Arc::new(Faulty(disk.clone()))), ..node.options("g1", Path::new("/unused")) }
 }
 
-/// Nobody is there.
+/// Points the options at an address where no node listens.
 fn offline(options: Options) -> Options {
     Options { node: "127.0.0.1:9".into(), ..options }
 }

@@ -1,4 +1,4 @@
-//! What heartbeats say of the box and its link.
+//! Tests of the data about the machine and its link that heartbeats carry.
 
 use std::time::Duration;
 

@@ -150,7 +150,7 @@ impl World {
         self.state.lock().twins.get(twin).and_then(|twin| twin.document().ok()).map(read)
     }
 
-    /// What was done, through this.
+    /// The entries of the node's action log, filtered and mapped by `pick`.
     pub fn log<T>(&self, pick: impl FnMut(&Done) -> Option<T>) -> Vec<T> {
         self.state.lock().log.iter().filter_map(pick).collect()
     }
@@ -276,7 +276,7 @@ impl Node {
         Self::start_asking(world, HEARTBEAT_INTERVAL)
     }
 
-    /// One that wants heartbeats this often.
+    /// Starts a node that asks for heartbeats at this interval.
     pub fn start_asking(world: Arc<World>, heartbeat_interval: Duration) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
         Self::start_in(world, dir, "127.0.0.1:0".parse().unwrap(), heartbeat_interval)

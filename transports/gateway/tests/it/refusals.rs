@@ -1,4 +1,4 @@
-//! What the node refuses blocks nobody, and nothing of it vanishes.
+//! A refused message blocks no other device and is never silently lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

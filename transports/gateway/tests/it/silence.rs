@@ -12,7 +12,7 @@ use twin_gateway::Gateway;
 
 use crate::node::{Node, World, eventually, id, within};
 
-/// Which flows (by the gateway's address) get through.
+/// Decides which flows, by the gateway's address, get through.
 #[derive(Default)]
 pub struct Network {
     flows: Vec<SocketAddr>,

@@ -35,7 +35,7 @@ fn too_busy() -> Refusal {
     Refusal::Busy { what: "test".into(), retry_after_ms: 5_000 }
 }
 
-/// It has time now, and everything goes.
+/// Stops the node's refusals, drains the outbox, and checks that it is empty and each message took effect once.
 fn drain(bench: &mut Bench, node: &mut NaiveNode) {
     node.refuse = None;
     bench.drain(node);

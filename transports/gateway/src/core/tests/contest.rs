@@ -21,7 +21,7 @@ const LABEL: &str = "label";
 struct Site {
     twin: Twin,
     gateways: [Bench; 2],
-    /// How often a gateway took the device from the other.
+    /// Number of times that a gateway took the device from the other.
     taken: usize,
 }
 
@@ -75,7 +75,7 @@ impl Site {
         core.batch_acked(Class::State, taken.batch, refused, *now);
     }
 
-    /// Whatever both have to say now.
+    /// Exchanges all frames that the two gateways have pending.
     fn exchange(&mut self) {
         for gateway in [0, 1, 0, 1] {
             let now = self.gateways[gateway].now;

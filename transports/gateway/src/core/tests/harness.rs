@@ -37,7 +37,7 @@ pub(super) struct Bench {
     /// Does each commit keep account of the file's pages, as where the file is large?
     pub(super) accounts: bool,
     disk: Arc<dyn OutboxDisk>,
-    /// Its folder, if it is a real one.
+    /// The outbox's directory, if it is on a real disk.
     _dir: Option<tempfile::TempDir>,
     rules: Rules,
 }
@@ -134,7 +134,7 @@ impl Bench {
         self.append(drafts).map(|stamped| stamped[0])
     }
 
-    /// One report of each, in one call.
+    /// Appends one report for each of `twins` in a single call.
     pub(super) fn report_all(&mut self, twins: &[String], value: i64) -> Result<Vec<Stamped>, AppendError> {
         let mut drafts = Drafts::default();
         for twin in twins {
@@ -179,7 +179,7 @@ impl Bench {
         self.take_of(Class::State)
     }
 
-    /// The same of any class.
+    /// Takes the next batch of `class`, with its bodies decoded from the wire format.
     pub(super) fn take_of(&mut self, class: Class) -> Option<Taken> {
         let Outgoings { batch, mut messages } = self.core.take_batch(class, self.now)?;
         let filed: Vec<Filed> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
@@ -206,7 +206,7 @@ impl Bench {
         any
     }
 
-    /// The same of any class.
+    /// Sends the next batch of `class` to the node and applies the ack; `false` if there was none.
     pub(super) fn exchange_of(&mut self, class: Class, node: &mut NaiveNode) -> bool {
         let Some(batch) = self.take_of(class) else { return false };
         let refused = node.take(&batch);
@@ -241,7 +241,7 @@ impl Bench {
 #[derive(Default)]
 struct NaiveTwin {
     attachment: u64,
-    /// It is another gateway's.
+    /// The device is attached to another gateway.
     elsewhere: bool,
     stay: Stay,
     seen: u64,
@@ -256,17 +256,17 @@ type Refuse = Box<dyn Fn(&str, &Body) -> Option<Refusal>>;
 #[derive(Default)]
 pub(super) struct NaiveNode {
     twins: HashMap<TwinId, NaiveTwin>,
-    /// What it refuses, and changes nothing by.
+    /// Selects the messages that the node refuses without changing its state.
     pub(super) refuse: Option<Refuse>,
-    /// What was sent under a first number: the same for ever.
+    /// The message sent under each first number, which must never change.
     sent: BTreeMap<(TwinId, Stay, Seq, bool), (Seq, Body)>,
-    /// How often each value that was set took effect.
+    /// Number of times that each value that was set took effect.
     pub(super) values: BTreeMap<(TwinId, String), u32>,
-    /// How often each number took effect.
+    /// Number of times that each message number took effect.
     pub(super) effects: BTreeMap<(TwinId, Stay, u64), u32>,
     /// Alarms taken, by twin and name, in the order of coming.
     pub(super) alarms: Vec<(String, String)>,
-    /// How often each number of an alarm took effect, be it only as one that is lost.
+    /// Number of times that each alarm number took effect, even if only as a lost one.
     pub(super) alarm_effects: BTreeMap<(TwinId, Stay, u64), u32>,
 }
 

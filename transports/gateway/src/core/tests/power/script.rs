@@ -21,7 +21,7 @@ use crate::outbox::format::Class;
 
 /// The devices. The first is the source's.
 pub(super) const TWINS: [&str; 4] = ["source", "a", "b", "c"];
-/// What the node refuses for good.
+/// Marks the messages that the node refuses permanently.
 const BAD: &str = "bad";
 /// Near it reports are merged and rows rewritten.
 pub(super) const CAP_BYTES: u64 = 6_000;
@@ -67,7 +67,7 @@ pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
 }
 
 impl World {
-    /// What a gateway finds that is opened again.
+    /// Builds the world of a gateway whose outbox was reopened.
     pub(super) fn again(bench: Bench, node: NaiveNode, mut witness: Witness) -> Self {
         witness.opened(&bench.core);
         Self { bench, node, witness, next: 1_000_000 }

@@ -1,4 +1,4 @@
-//! What the application was promised, and what must be so whatever happens to the disk.
+//! Records the promises made to the application, and checks that they hold whatever happens to the disk.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use crate::outbox::format::Class;
 /// A message's stamp.
 type Stamp = (TwinId, Class, Stay, u64);
 
-/// What the script did.
+/// A record of the script's actions.
 #[derive(Default)]
 pub(super) struct Witness {
     /// All that was ever stamped, with its promise.
@@ -26,9 +26,9 @@ pub(super) struct Witness {
     /// The position of the source: the last that was said, and the last that was promised.
     pub(super) said: u64,
     position: Option<(u64, Stamp)>,
-    /// What was replayed, and under which stamp then.
+    /// The new stamp of each replayed message, by its old stamp.
     moved: HashMap<Stamp, Stamp>,
-    /// What was discarded.
+    /// The stamps of discarded dead letters.
     discarded: HashSet<Stamp>,
 }
 
