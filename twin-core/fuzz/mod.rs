@@ -1,5 +1,4 @@
-//! What the fuzzer calls with any bytes, and `cargo test` with those of the corpus: no input may panic, and what can be said in two
-//! ways comes out the same.
+//! Fuzz targets, also run by `cargo test` over the corpus: no input may panic, and equivalent representations give the same result.
 
 use bytes::Bytes;
 use twin_core::command::{ChangeKind, SectionChange};

@@ -39,7 +39,7 @@ impl Severity {
     /// All of them, the least first.
     pub const ALL: [Self; 4] = [Self::Info, Self::Warning, Self::Major, Self::Critical];
 
-    /// Its name in documents and events.
+    /// The severity's name in documents and events.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Info => "info",
@@ -57,10 +57,10 @@ impl fmt::Display for Severity {
 }
 
 crate::record! {
-    /// What a gateway says.
+    /// An alarm as a gateway sends it.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Alarm {
-        /// What it is about, such as `freezer-too-warm`. At most [`NAME_BYTES_MAX`](crate::limits::NAME_BYTES_MAX) bytes.
+        /// The alarm's name, such as `freezer-too-warm`. At most [`NAME_BYTES_MAX`](crate::limits::NAME_BYTES_MAX) bytes.
         pub name: String,
         /// How bad it is.
         pub severity: Severity,
@@ -95,17 +95,17 @@ crate::record! {
     pub struct TakenAlarm {
         /// Rises by one with each alarm of the twin, whichever gateway raised it: a hole in a list is alarms that had to go.
         pub number: AlarmNo,
-        /// Who raised it.
+        /// The gateway that raised the alarm.
         pub gateway: GatewayId,
         /// When the twin took it, by the node's clock.
         pub taken_at: WallTime,
-        /// What it says.
+        /// The alarm as the gateway sent it.
         pub alarm: Alarm,
     }
 }
 
 impl TakenAlarm {
-    /// What it counts against [`ALARMS_BYTES_MAX`].
+    /// Bytes that the alarm counts against [`ALARMS_BYTES_MAX`].
     fn weight_bytes(&self) -> usize {
         self.alarm.name.len() + crate::json::compact_len(&self.alarm.payload)
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::numbers::WallTime;
 
-/// Where time comes from.
+/// A source of wall time and monotonic time.
 pub trait Clock: Send + Sync {
     /// The wall clock. It may jump, and may say 1970 on a gateway without a battery: nothing is decided by it.
     fn wall(&self) -> WallTime;

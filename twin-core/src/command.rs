@@ -1,4 +1,4 @@
-//! What a grain is asked, and what it answers.
+//! The commands that a grain accepts, and its answers.
 
 use crate::alarm::{Alarm, TakenAlarm};
 use crate::credentials::Credentials;
@@ -17,9 +17,9 @@ use crate::will::WillChange;
 /// A change of `tags` or `desired` from the back office, in REST's terms; the grain translates it to path operations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SectionChange {
-    /// Where in the section; the root for the whole section.
+    /// The path within the section; the root for the whole section.
     pub at: Path,
-    /// What to do there.
+    /// The change to make at that path.
     pub kind: ChangeKind,
 }
 
@@ -60,7 +60,7 @@ pub enum Precondition {
     LastServedBy(GatewayId),
 }
 
-/// Who sends a numbered message: the gateway, its outbox and the stay that stamped the message.
+/// The sender of a numbered message: the gateway, its outbox and the stay that stamped the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sender {
     /// The authenticated gateway of the session.
@@ -71,7 +71,7 @@ pub struct Sender {
     pub stay: Stay,
 }
 
-/// What a numbered message of the twin-state class carries.
+/// The content of a numbered message of the twin-state class.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StateBody {
     /// Path operations on `reported`.
@@ -80,9 +80,9 @@ pub enum StateBody {
     DesiredApplied(Version),
     /// The device refuses what `version` set at `path`.
     DesiredRejected {
-        /// Which property.
+        /// The rejected property.
         path: Path,
-        /// Which version of `desired` it refuses.
+        /// The version of `desired` that the device rejects.
         version: Version,
         /// Why, for people.
         reason: String,
@@ -91,7 +91,7 @@ pub enum StateBody {
     Lost,
 }
 
-/// One message to a twin.
+/// A command to a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// REST PUT: creates the twin, or replaces the sections given (absent ones become empty).
@@ -116,7 +116,7 @@ pub enum Command {
         desired: Option<Value>,
         /// Condition.
         precondition: Precondition,
-        /// What lets the device in from then on, in the same commit; `None`: as it is, or the derived key of a new one.
+        /// The device's new credentials, stored in the same commit; `None` keeps the current ones, or gives a new device the derived key.
         credentials: Option<Box<Credentials>>,
     },
     /// Lets the device in with these credentials in place of all that it had.
@@ -155,7 +155,7 @@ pub enum Command {
     },
     /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`Answer::Done`].
     FleetStep(Box<FleetStep>),
-    /// One of the changes above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
+    /// A change of the kinds above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<Once>),
     /// REST DELETE of the twin. What lets its device in stays, for another twin of this id.
     Delete {
@@ -169,9 +169,9 @@ pub enum Command {
     },
     /// The whole document.
     Read,
-    /// The same, packed: see [`crate::view`].
+    /// Reads the whole document in packed form: see [`crate::view`].
     View {
-        /// Who is to see it.
+        /// The audience that the view is made for.
         audience: Audience,
     },
     /// Changes of `desired` since a version, as path operations or a snapshot.
@@ -181,7 +181,7 @@ pub enum Command {
     },
     /// A gateway begins, or takes up again, a stay.
     Attach {
-        /// Who.
+        /// The gateway and stay that attach the device.
         sender: Sender,
         /// The last attachment number that the gateway saw; 0: none.
         saw: AttachmentNo,
@@ -192,23 +192,23 @@ pub enum Command {
     },
     /// The gateway no longer serves the device.
     Detach {
-        /// Who.
+        /// The gateway and stay that detach the device.
         sender: Sender,
     },
     /// A numbered message of the twin-state class, covering `first..=last` (more than one number where coalesced).
     State {
-        /// Who.
+        /// The gateway and stay that sent the message.
         sender: Sender,
         /// First number covered.
         first: Seq,
         /// Last number covered.
         last: Seq,
-        /// What.
+        /// The message's content.
         body: StateBody,
     },
-    /// The same for path operations on `reported`, as they came in a frame.
+    /// A numbered message with path operations on `reported`, still packed as they came in a frame.
     Report {
-        /// Who.
+        /// The gateway and stay that sent the report.
         sender: Sender,
         /// First number covered.
         first: Seq,
@@ -219,24 +219,24 @@ pub enum Command {
     },
     /// A numbered message of the alarm class.
     Alarm {
-        /// Who.
+        /// The gateway and stay that sent the alarm.
         sender: Sender,
         /// First number covered.
         first: Seq,
         /// Last number covered: the first, unless numbers are lost.
         last: Seq,
-        /// What; `None`: the gateway has lost these numbers for good, they count as seen.
+        /// The alarm; `None` if the gateway has lost these numbers for good, so that they count as seen.
         alarm: Option<Box<Alarm>>,
     },
     /// The latest alarms.
     ReadAlarms,
     /// An event, numbered per (outbox, boot, twin). Needs no attachment.
     Event {
-        /// Who. The stay is not used.
+        /// The gateway that sent the event. The stay is not used.
         sender: Sender,
         /// The boot that numbered it.
         boot: Boot,
-        /// Its number.
+        /// The event's sequence number.
         seq: Seq,
         /// Event name.
         name: String,
@@ -245,7 +245,7 @@ pub enum Command {
     },
     /// The attached gateway has received `desired` up to this version.
     DesiredDelivered {
-        /// Who.
+        /// The gateway that received the version.
         gateway: GatewayId,
         /// Up to which version.
         version: Version,
@@ -272,7 +272,7 @@ pub enum Command {
     },
     /// Closes a method call (answered, timed out or lost).
     CloseCall {
-        /// Which.
+        /// The number of the call to close.
         call: CallNo,
         /// How it ended, for a call that had an idempotency key.
         end: CallEnd,
@@ -294,13 +294,13 @@ pub enum CallEnd {
     /// Whether the device acted is unknown: it did not answer in time, or its link or the caller was lost.
     #[default]
     Unknown,
-    /// It reached no device. Its idempotency key is free again.
+    /// The call reached no device. Its idempotency key is free again.
     NotDone,
     /// The device answered.
     Answered {
         /// The device's own, mostly HTTP-like.
         status: i32,
-        /// What it said.
+        /// The payload of the device's answer.
         payload: Payload,
     },
 }
@@ -308,13 +308,13 @@ pub enum CallEnd {
 /// The latest attachment of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Its number.
+    /// The attachment's number.
     pub last: AttachmentNo,
-    /// Whose it is.
+    /// The gateway that holds the attachment.
     pub gateway: GatewayId,
 }
 
-/// What became of a command.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
     /// Done (applied and committed).
@@ -328,16 +328,16 @@ pub enum Answer {
         /// Did this command create the twin?
         created: bool,
     },
-    /// What a [`Command::View`] asked for.
+    /// The answer to a [`Command::View`].
     View {
-        /// What its audience is shown.
+        /// The twin as the requested audience sees it.
         view: TwinView,
         /// When the device was last heard, as far as the active grain knows.
         last_activity: WallTime,
     },
-    /// What a [`Command::Once`] led to, now or before.
+    /// The outcome of a [`Command::Once`], carried out now or earlier.
     Once(Box<OnceAnswer>),
-    /// What a [`Command::SteerBriefly`] or [`Command::PutBriefly`] led to.
+    /// The outcome of a [`Command::SteerBriefly`] or [`Command::PutBriefly`].
     Steered {
         /// Did this command create the twin?
         created: bool,
@@ -348,11 +348,11 @@ pub enum Answer {
         /// The steering etag, without quotes.
         steering_etag: String,
     },
-    /// What a [`Command::ChangeBoth`] led to.
+    /// The outcome of a [`Command::ChangeBoth`].
     BothChanged {
         /// The whole twin after it.
         view: TwinView,
-        /// Its [state version](TwinView::state_version) before.
+        /// The twin's [state version](TwinView::state_version) before the change.
         before: u64,
     },
     /// Attached under this number.
@@ -372,16 +372,16 @@ pub enum Answer {
     Alarms(Vec<TakenAlarm>),
     /// The call is committed under this number and goes down to this gateway.
     CallOpened {
-        /// Its number.
+        /// The call's number.
         call: CallNo,
         /// The gateway of the current attachment.
         gateway: GatewayId,
     },
     /// The call with this idempotency key was opened before, and is not opened again.
     CallKnown {
-        /// Its number.
+        /// The call's number.
         call: CallNo,
-        /// What the device answered; `None`: that is unknown, or not known yet.
+        /// The device's answer; `None` if it is unknown, or not known yet.
         answer: Option<CallAnswer>,
     },
 }
@@ -454,14 +454,15 @@ impl Answer {
 /// How `desired` differs from what a reader at version `from` knows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredDelta {
-    /// What was known.
+    /// The version that the receiver already has.
     pub from: Version,
-    /// What one is at after applying `ops`.
+    /// The version after applying `ops`.
     pub to: Version,
     /// `ops` is one `Replace` at the root: what was known is of no use.
     pub snapshot: bool,
     /// The changes.
     pub ops: Vec<Op>,
-    /// Those `Replace` among them that put an object in the place of another. As a merge patch they would leave members of that one.
+    /// The paths of the `Replace` operations that put an object in the place of another. As a merge patch they would leave members of the
+    /// old object.
     pub renewed: Vec<Path>,
 }

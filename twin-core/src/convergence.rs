@@ -19,7 +19,7 @@ use crate::section::{Node, Object, Reported, Section, Timed, Versioned};
 use crate::value::{Members, Value};
 
 crate::record! {
-    /// What the device refused.
+    /// A device's rejection of a desired property.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Rejection {
         /// The property, or an object above several.
@@ -50,7 +50,7 @@ pub enum Convergence {
 }
 
 impl Convergence {
-    /// Its name in documents.
+    /// The state's name in documents.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -65,15 +65,15 @@ impl Convergence {
 /// All that convergence is derived from.
 #[derive(Clone, Debug)]
 pub struct Progress<'a> {
-    /// What is desired.
+    /// The `desired` section.
     pub desired: &'a Section<Versioned>,
-    /// What is reported.
+    /// The `reported` section.
     pub reported: Reported,
     /// The gateway has up to this version.
     pub delivered: Version,
     /// The device acknowledged up to this version.
     pub acked: Version,
-    /// What the device refused, oldest first.
+    /// The device's rejections, oldest first.
     pub rejections: &'a [Rejection],
 }
 

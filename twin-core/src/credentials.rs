@@ -1,4 +1,4 @@
-//! What lets a device in that speaks to a node itself, without a gateway.
+//! Credentials of devices that connect to a node directly, without a gateway.
 //!
 //! A twin does not keep it: a step that registers credentials hands them to the owner, which commits them together with the step. So no
 //! twin is made without the credentials that its device was to have. They outlive it: whoever may delete and make twins cannot let a
@@ -8,7 +8,7 @@ use std::fmt;
 
 use crate::numbers::Incarnation;
 
-/// What a device signs in with. It is one of these, never two.
+/// The means by which a device authenticates. A device has exactly one.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum Proof {
     /// The key that the cluster derives for it.
@@ -18,7 +18,7 @@ pub enum Proof {
     Keys(Vec<Vec<u8>>),
     /// A certificate with this SHA-256 of its public key.
     Certificate([u8; 32]),
-    /// One of the certificates with these fingerprints (SHA-1 or SHA-256 of the whole), as another service registered them.
+    /// Any certificate with one of these fingerprints (SHA-1 or SHA-256 of the whole), as another service registered them.
     Thumbprints(Vec<Vec<u8>>),
 }
 
@@ -50,10 +50,10 @@ impl Proof {
     }
 }
 
-/// What lets a device in.
+/// A device's credentials, and whether it is disabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// What it signs in with.
+    /// The means by which the device authenticates.
     pub proof: Proof,
     /// Nothing lets it in until it is enabled again.
     pub is_disabled: bool,

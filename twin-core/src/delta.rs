@@ -24,7 +24,7 @@ use crate::section::{Node, Object, Section, Versioned};
 /// A removed property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grave {
-    /// What stood there.
+    /// The path of the removed property.
     pub path: Path,
     /// The version that removed it.
     pub version: Version,
@@ -34,13 +34,13 @@ crate::record! {
     /// The `desired` section.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Desired {
-        /// Its versioned tree.
+        /// The section's tree, with a version for each node.
         section: Section<Versioned>,
         /// Versions below this one get a snapshot.
         floor: Version,
         /// Removed properties, oldest first; none stands now.
         graves: Vec<Grave> = Vec::new(),
-        /// Where objects stood that are gone, oldest first, each place once. Something else may stand there now.
+        /// The paths of removed objects, oldest first, each path once. Something else may stand there now.
         objects_gone: Vec<Grave> = Vec::new(),
     }
 }

@@ -7,11 +7,11 @@ use crate::value::Value;
 /// A committed reading of a twin. What lives in sessions (connection state, last activity) is added where it is rendered for REST.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinDocument {
-    /// Its id.
+    /// The twin's id.
     pub id: TwinId,
-    /// Its site.
+    /// The twin's site.
     pub site: SiteId,
-    /// Which life of the id.
+    /// The incarnation, which rises each time the id is created anew.
     pub incarnation: Incarnation,
     /// Rises with every effective change of any section.
     pub version: u64,

@@ -1,4 +1,4 @@
-//! What observers and gateways hear of, after the commit.
+//! Events published to observers and gateways after the commit.
 
 use crate::alarm::TakenAlarm;
 use crate::ids::{GatewayId, SiteId, TwinId};
@@ -21,23 +21,23 @@ pub struct EventNo {
 /// Something that happened to a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outbound {
-    /// Whose.
+    /// The twin that the event is about.
     pub twin: TwinId,
-    /// Its site.
+    /// The twin's site.
     pub site: SiteId,
-    /// Which life of the id.
+    /// The twin's incarnation.
     pub incarnation: Incarnation,
     /// When, by the node's clock (data).
     pub at: WallTime,
-    /// What.
+    /// The kind of event, with its data.
     pub kind: OutboundKind,
-    /// Its number, once its owner has given it one. Only an event or alarm of a device has any, which stands in no document where it could be
-    /// read later.
+    /// The event's number, once the twin's owner has assigned one. Only a device's events and alarms are numbered, since no document holds
+    /// them to be read later.
     pub no: Option<EventNo>,
 }
 
 impl Outbound {
-    /// What keeping it adds to its commit, at most and about.
+    /// Approximate upper bound on the bytes that storing the event adds to its commit.
     pub(crate) fn kept_bytes(&self) -> usize {
         match &self.kind {
             OutboundKind::Event { name, payload } => name.len() + payload.len_at_most(),
@@ -47,7 +47,7 @@ impl Outbound {
     }
 }
 
-/// What happened.
+/// The kinds of events about a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OutboundKind {
     /// The twin was created.
@@ -59,14 +59,14 @@ pub enum OutboundKind {
     },
     /// `reported` changed.
     Reported {
-        /// Its new version.
+        /// The new version of `reported`.
         version: Version,
         /// By these operations. They are taken apart by who shows them: most observers follow something else.
         ops: PackedReport,
     },
     /// `desired` changed: the gateway of the current attachment has something to fetch.
     Desired {
-        /// Its new version.
+        /// The new version of `desired`.
         version: Version,
         /// By these operations.
         ops: Vec<Op>,
@@ -75,7 +75,7 @@ pub enum OutboundKind {
     },
     /// `tags` changed.
     Tags {
-        /// Its new version.
+        /// The new version of `tags`.
         version: Version,
         /// By these operations.
         ops: Vec<Op>,
@@ -92,7 +92,7 @@ pub enum OutboundKind {
     },
     /// The device rejected a property.
     Rejected {
-        /// Which.
+        /// The rejected property.
         path: Path,
         /// Set by which version.
         version: Version,
@@ -101,7 +101,7 @@ pub enum OutboundKind {
     },
     /// A gateway attached the device.
     Attached {
-        /// Which gateway.
+        /// The gateway that attached the device.
         gateway: GatewayId,
         /// Under which number.
         attachment: AttachmentNo,
@@ -110,7 +110,7 @@ pub enum OutboundKind {
     },
     /// The gateway let go of the device.
     Detached {
-        /// Which gateway.
+        /// The gateway that detached the device.
         gateway: GatewayId,
     },
     /// An alarm.
@@ -120,9 +120,9 @@ pub enum OutboundKind {
     },
     /// An event of the device.
     Event {
-        /// Its name.
+        /// The event's name.
         name: String,
-        /// Its payload.
+        /// The event's payload.
         payload: Payload,
     },
 }

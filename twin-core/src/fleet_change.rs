@@ -13,7 +13,7 @@ use crate::recovery::Raise;
 use crate::section::{Section, Stamp, Versioned};
 use crate::value::Value;
 
-/// One twin's step of a change of many.
+/// A single twin's step in a change of many twins.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FleetStep {
     /// Number of the change.
@@ -53,7 +53,7 @@ crate::record! {
     /// A property that a change was about.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Touched {
-        /// Where it is in its section.
+        /// The property's path in its section.
         pub path: Path,
         /// State in which the change left it.
         pub left: Left,
@@ -85,7 +85,7 @@ crate::record! {
 }
 
 impl Touched {
-    /// The same in a later lineage.
+    /// Raises the recorded version into a later lineage.
     pub fn raise(&mut self, raise: Raise) {
         if let Left::Desired(version) | Left::Undesired(version) = &mut self.left {
             *version = Version::new(raise.number(version.get()));
@@ -171,7 +171,7 @@ pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &Touched
     }
 }
 
-/// The same in `tags`.
+/// Whether `tags` still holds at this path what the change left there.
 pub(crate) fn is_left_in_tags<S: Stamp>(section: &Section<S>, touched: &Touched, at: &Path) -> bool {
     let Left::Tag(left) = &touched.left else { return false };
     let below = touched.path.keys().iter().skip(at.keys().len()).rev();

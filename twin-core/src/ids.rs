@@ -17,7 +17,7 @@ pub enum IdError {
     /// Empty, or longer than the bound.
     #[error("{} has 1 to {max} characters, this one has {length}", with_article(what))]
     Length {
-        /// What was being named: "twin id", "site id" or "gateway name".
+        /// The kind of name: "twin id", "site id" or "gateway name".
         what: &'static str,
         /// Length found, in bytes.
         length: usize,
@@ -27,11 +27,11 @@ pub enum IdError {
     /// A character outside the allowed set.
     #[error("{character:?} at byte {at} is not allowed in {}; allowed are {allowed}", with_article(what))]
     Character {
-        /// What was being named.
+        /// The kind of name, such as "twin id".
         what: &'static str,
         /// The offending character.
         character: char,
-        /// Its byte offset.
+        /// The character's byte offset.
         at: usize,
         /// The allowed set, for people.
         allowed: &'static str,
@@ -39,7 +39,7 @@ pub enum IdError {
     /// `.` or `..`, which a URL path cannot carry.
     #[error("{what} {value:?} is not allowed: it means a folder in a URL")]
     Dots {
-        /// What was being named.
+        /// The kind of name, such as "twin id".
         what: &'static str,
         /// The value.
         value: String,
@@ -140,7 +140,7 @@ name!(
 );
 
 name!(
-    /// One LAN: a store. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The id of a site: one LAN, usually a store. 1-64 characters of `A-Z a-z 0-9 - . _`.
     SiteId,
     "site id",
     SITE_ID_BYTES_MAX,
@@ -197,7 +197,7 @@ impl SiteId {
 pub struct GatewayId {
     /// The site it belongs to and may speak for.
     pub site: SiteId,
-    /// Its name within the site.
+    /// The gateway's name within the site.
     pub name: GatewayName,
 }
 

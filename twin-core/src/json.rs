@@ -19,7 +19,7 @@ pub enum JsonError {
     /// Not UTF-8.
     #[error("{what} is not UTF-8: the byte at offset {at} begins no character")]
     Utf8 {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
         /// Offset of the first wrong byte.
         at: usize,
@@ -27,9 +27,9 @@ pub enum JsonError {
     /// Not JSON.
     #[error("{what} is not JSON: {message} at line {line}, column {column}")]
     Syntax {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
-        /// What is wrong.
+        /// Description of the syntax error.
         message: String,
         /// Line, from 1.
         line: usize,
@@ -39,9 +39,9 @@ pub enum JsonError {
     /// Nested too deeply to be looked at.
     #[error("{what} nests deeper than {NESTING_MAX} levels at byte {at}")]
     Nesting {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
-        /// Where the bound is passed.
+        /// The offset at which the nesting limit is exceeded.
         at: usize,
     },
     /// An integer beyond +-2^52, which a double (and so JavaScript) cannot hold exactly; or one written with a fraction, which would become
@@ -50,7 +50,7 @@ pub enum JsonError {
         "{what} holds the integer {literal} at {pointer:?}; integers lie within +-2^52 (4503599627370496): send it as a string"
     )]
     Integer {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
         /// The integer, shortened if it is long.
         literal: String,
@@ -60,7 +60,7 @@ pub enum JsonError {
     /// A member comes twice in an object: which one counts is everyone's guess (RFC 8259, section 4).
     #[error("{what} has the member {pointer:?} twice: send it once")]
     Duplicate {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
         /// JSON pointer to it within the text.
         pointer: String,
@@ -68,7 +68,7 @@ pub enum JsonError {
     /// A number that no double can hold.
     #[error("{what} holds the number {literal} at {pointer:?}, which is beyond what a 64-bit float holds")]
     NotFinite {
-        /// What was being read.
+        /// Names the input being parsed.
         what: &'static str,
         /// The number, shortened if it is long.
         literal: String,

@@ -71,9 +71,9 @@ pub const REJECTIONS_BYTES_MAX: usize = 16 * 1024;
 pub const ALARMS_MAX: usize = 16;
 /// Bytes of the names and payloads of those alarms; oldest out first as well.
 pub const ALARMS_BYTES_MAX: usize = 16 * 1024;
-/// One part in so many of each budget between a gateway and the disk is kept for alarms, or comes on top for them: the outbox's
-/// bytes, a session's credit, the bytes admitted to a node, its dirty rows, its log, its reserve of disk. An alarm of usual size has
-/// 200 bytes, so the smallest of these shares holds hundreds.
+/// Alarms get one part in this many of each budget between a gateway and the disk, reserved or on top: the outbox's bytes, a session's
+/// credit, the bytes admitted to a node, its dirty rows, its log, its reserve of disk. An alarm of usual size has 200 bytes, so the
+/// smallest of these shares holds hundreds.
 pub const ALARM_RESERVE_PART: u64 = 16;
 /// Method calls of one twin that wait for an answer.
 pub const OPEN_CALLS_MAX: usize = 8;

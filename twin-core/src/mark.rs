@@ -1,4 +1,4 @@
-//! What a twin remembers of each gateway: which stay it accepts, and how far it has taken that stay's numbers.
+//! A twin's high-water mark for each gateway: the stay that it accepts, and the highest numbers taken from that stay.
 //!
 //! **Invariant:** a number takes effect at most once, and none is skipped unless the gateway itself declared it lost.
 //! A message that is not next after the mark is a duplicate (all of it seen), or a gap (resend from the next), or
@@ -14,10 +14,10 @@ use crate::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay};
 use crate::refusal::Refusal;
 
 crate::record! {
-    /// One gateway's mark.
+    /// A twin's high-water mark for one gateway.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Mark {
-        /// Whose.
+        /// The gateway that the mark is for.
         pub gateway: GatewayId,
         /// The outbox that `stay` was opened on.
         pub outbox: OutboxId,
@@ -40,7 +40,7 @@ crate::record! {
     }
 }
 
-/// Where a range of numbers stands against the mark.
+/// The position of a range of numbers relative to the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// Next: apply it, the mark moves to its end.
@@ -143,10 +143,10 @@ impl Mark {
 /// How a message's stay relates to the mark's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StayIs {
-    /// It is the mark's.
+    /// The stay is the one that the mark records.
     Marked,
-    /// It came before the mark's: superseded, for good.
+    /// The stay came before the mark's and is superseded for good.
     Older,
-    /// It did not attach yet, or its mark was forgotten.
+    /// The stay has not attached yet, or its mark was forgotten.
     Unknown,
 }

@@ -5,7 +5,7 @@
 /// Bytes that are no MessagePack of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// They end inside a value.
+    /// The bytes end inside a value.
     #[error("it ends inside a value")]
     Truncated,
     /// Extension types have no meaning here.
@@ -19,7 +19,7 @@ pub enum Malformed {
     Integer(u64),
 }
 
-/// One step of a value: a scalar, or the head of what follows.
+/// A MessagePack token: a scalar, or the header of the content that follows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Item<'a> {
     /// `null`

@@ -97,7 +97,7 @@ impl WallTime {
     }
 }
 
-/// One gateway's period of serving one device: the gateway's boot and a counter within it.
+/// A gateway's period of serving one device, identified by the gateway's boot and a counter within it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stay {
     /// The boot in which the stay was opened.

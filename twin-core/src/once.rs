@@ -47,10 +47,10 @@ pub struct Once {
     pub change: Command,
 }
 
-/// What came of it, when it was carried out.
+/// The outcome of an idempotent change at the time when it was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnceOutcome {
-    /// It created the twin.
+    /// The change created the twin.
     pub created: bool,
     /// Version of the whole twin after it.
     pub version: u64,
@@ -63,15 +63,15 @@ pub struct OnceOutcome {
 /// The answer, the same each time but for what the twin is by now.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OnceAnswer {
-    /// It was carried out before, and this time nothing was.
+    /// The change was carried out earlier, and this request had no effect.
     pub replayed: bool,
-    /// What came of it.
+    /// The outcome of the change.
     pub outcome: OnceOutcome,
     /// The twin as it is now; not for a [`Command::SteerBriefly`].
     pub document: Option<Box<TwinDocument>>,
 }
 
-/// What the owner's clock says.
+/// A reading of the owner's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnerTime {
     /// Owner whose clock it is.
@@ -148,9 +148,9 @@ record! {
     /// A method call that had a key.
     #[derive(Clone, Debug, PartialEq)]
     pub struct KnownCall {
-        /// Its number.
+        /// The call's number.
         pub call: CallNo,
-        /// What the device answered, once that is known.
+        /// The device's answer, once it is known.
         pub answer: Option<CallAnswer> = None,
     }
 }
@@ -163,7 +163,7 @@ record! {
         pub key: IdempotencyKey,
         /// Of the change.
         pub fingerprint: Fingerprint,
-        /// It created the twin.
+        /// The change created the twin.
         pub created: bool,
         /// Version of the whole twin after it.
         pub version: u64,
@@ -175,7 +175,7 @@ record! {
         pub owner: OwnerClock,
         /// When it was made, in milliseconds.
         pub made_at_ms: u64,
-        /// It was a method call.
+        /// The method call, if the key was used for one.
         pub call: Option<KnownCall> = None,
     }
 }

@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 use crate::path::Path;
 use crate::value::Value;
 
-/// One change of one property.
+/// An operation that changes one property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Op {
     /// Sets a leaf: a scalar, an array, or `{}` for "an object stands here" (which keeps an object that already
     /// does). Whatever non-object stood on the way becomes an object. The value is never a non-empty object and
     /// never null.
     Set {
-        /// Where.
+        /// The property to set.
         path: Path,
-        /// What.
+        /// The new value.
         value: Value,
     },
     /// Removes the property and all below it. Removing what is not there changes nothing.
     Remove {
-        /// Where.
+        /// The property to remove.
         path: Path,
     },
     /// Puts an object in place of whatever was there; at the root, replaces the section.
     Replace {
-        /// Where.
+        /// The path of the node to replace.
         path: Path,
         /// The new object.
         value: Value,
@@ -33,7 +33,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// Where the operation acts.
+    /// The path that the operation acts on.
     pub fn path(&self) -> &Path {
         match self {
             Self::Set { path, .. } | Self::Remove { path } | Self::Replace { path, .. } => path,

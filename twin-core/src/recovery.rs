@@ -77,7 +77,7 @@ impl Raise {
         Version::new(self.number(version.get()))
     }
 
-    /// One of a twin's rows, as it is in the new lineage.
+    /// Rewrites one of a twin's rows for the new lineage.
     pub fn row(self, kind: RowKind, row: &Bytes) -> Result<Bytes, RowError> {
         match kind {
             RowKind::Home => {
@@ -138,8 +138,8 @@ impl Raise {
     }
 }
 
-/// What a gateway saw in an older lineage than that of `last`, as a number of the same place in `last`'s lineage. `None`: it is of the
-/// same lineage (or of a newer one, which cannot be).
+/// Translates an attachment number that a gateway saw in an older lineage to the same offset in the lineage of `last`. Returns `None` if it
+/// is of the same lineage (or of a newer one, which cannot be).
 pub(crate) fn carried_over(saw: AttachmentNo, last: AttachmentNo) -> Option<AttachmentNo> {
     let lineage = last.get() / LINEAGE_SPAN;
     (saw.get() / LINEAGE_SPAN < lineage).then(|| AttachmentNo::new(lineage * LINEAGE_SPAN + saw.get() % LINEAGE_SPAN))

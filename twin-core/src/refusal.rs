@@ -43,7 +43,7 @@ pub enum Refusal {
     /// `If-Match` or `If-None-Match` does not hold.
     #[error("the precondition does not hold: {message}")]
     PreconditionFailed {
-        /// What was asked and what is.
+        /// Describes the condition and the actual state.
         message: String,
     },
     /// A document rule is broken.
@@ -52,11 +52,11 @@ pub enum Refusal {
     /// A section, payload or message is too large.
     #[error("{what} would have {size_bytes} bytes, the limit is {limit_bytes}")]
     TooLarge {
-        /// What is too large, e.g. `desired`.
+        /// Names the thing that is too large, such as `desired`.
         what: String,
         /// JSON pointer to it.
         pointer: String,
-        /// Its size.
+        /// The actual size, in bytes.
         size_bytes: u64,
         /// The bound.
         limit_bytes: u64,
@@ -64,7 +64,7 @@ pub enum Refusal {
     /// The twin belongs to another site.
     #[error("the twin belongs to site {site}")]
     OtherSite {
-        /// Where it belongs.
+        /// The site that the twin belongs to.
         site: SiteId,
     },
     /// No such site.
@@ -108,7 +108,7 @@ pub enum Refusal {
         "another gateway is connected with the credentials of {gateway}: one of the two has a copy; give each its own credentials, or rotate these"
     )]
     CredentialInUse {
-        /// Whose credentials.
+        /// The gateway whose credentials are in use.
         gateway: String,
     },
     /// The stay is not attached (any more known): attach first.
@@ -132,7 +132,7 @@ pub enum Refusal {
     /// The device's gateway is not connected, or no gateway ever attached it.
     #[error("the device is not connected: {message}")]
     NotConnected {
-        /// Which link is missing.
+        /// Says which link is missing.
         message: String,
     },
     /// The gateway has no handler for that method.
@@ -153,7 +153,7 @@ pub enum Refusal {
     /// A budget is used up.
     #[error("busy: {what} is used up; try again in {retry_after_ms} ms")]
     Busy {
-        /// Which budget.
+        /// Names the exhausted budget.
         what: String,
         /// When to try again.
         retry_after_ms: u64,
@@ -162,7 +162,7 @@ pub enum Refusal {
     /// where the change is numbered or conditional.
     #[error("unavailable: {message}; try again in {retry_after_ms} ms")]
     Unavailable {
-        /// What happened.
+        /// Description of the cause.
         message: String,
         /// When to try again.
         retry_after_ms: u64,
@@ -170,7 +170,7 @@ pub enum Refusal {
     /// The request contradicts itself or the protocol.
     #[error("{message}")]
     Invalid {
-        /// What is wrong.
+        /// Description of the invalid input.
         message: String,
     },
     /// Twins or gateways hang on the site.
@@ -178,7 +178,7 @@ pub enum Refusal {
     SiteNotEmpty {
         /// The site.
         site: SiteId,
-        /// What it has.
+        /// Describes the twins and gateways that the site still has.
         hanging: String,
     },
     /// The site is on its way out: nothing new comes into it, and nothing brings it back.
@@ -202,7 +202,7 @@ pub enum Refusal {
     KeyReused {
         /// The key.
         key: String,
-        /// What was made with it: "change 7 of twin a".
+        /// Describes the key's earlier use: "change 7 of twin a".
         used_for: String,
     },
     /// As many idempotency keys are remembered as can be, and the oldest is too young to be forgotten.
@@ -214,7 +214,7 @@ pub enum Refusal {
     KeysUsedUp {
         /// The limit.
         keys: u64,
-        /// Who remembers them: "changes of twin a".
+        /// Describes the scope in which the keys are remembered: "changes of twin a".
         of: String,
         /// When the oldest is forgotten.
         retry_after_ms: u64,
@@ -228,9 +228,9 @@ pub enum Refusal {
     KeySpent {
         /// The key.
         key: String,
-        /// What it made.
+        /// Describes the result of the key's first use.
         what: String,
-        /// What to do.
+        /// Advice on what to do instead.
         instead: String,
     },
 }

@@ -78,7 +78,7 @@ impl PackedOps {
     }
 }
 
-/// Which operations of a report had an effect, by their places in it.
+/// A bit set of the operations of a report that had an effect, by their indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Effective(u64);
 
@@ -105,7 +105,7 @@ impl Effective {
     }
 }
 
-/// One operation, its value where it lies.
+/// An operation whose value is borrowed, still encoded, from the report.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RawOp<'a> {
     Set(&'a [u8]),
@@ -132,7 +132,7 @@ impl PackedReport {
         }
     }
 
-    /// Its length as it came, in bytes.
+    /// The report's encoded length as received, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.ops.len()
     }
@@ -191,7 +191,7 @@ impl PackedReport {
 }
 
 impl From<&[Op]> for PackedReport {
-    /// What a gateway would send for these operations.
+    /// Packs the operations as a gateway would send them.
     fn from(ops: &[Op]) -> Self {
         let mut bytes = Vec::new();
         let wire: Vec<(u32, WireOp<'_>)> =
@@ -295,7 +295,7 @@ fn is_plain(value: &[u8]) -> bool {
     }
 }
 
-/// What [`Value`]'s own decoder would take.
+/// Checks that the next value is one that [`Value`]'s own decoder would accept.
 fn check_value(reader: &mut Reader<'_>, levels: usize) -> Result<(), ReportError> {
     match reader.next_item()? {
         Item::Null | Item::Bool(_) | Item::Integer(_) => Ok(()),

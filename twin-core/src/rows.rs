@@ -23,7 +23,7 @@ use crate::section::Tags;
 /// Format of every row here.
 pub(crate) const FORMAT: u8 = 1;
 
-/// Which of a twin's rows.
+/// The kinds of rows that make up a twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RowKind {
     /// Does the twin exist, and where.
@@ -44,7 +44,7 @@ impl RowKind {
     /// All of them.
     pub const ALL: [Self; 6] = [Self::Home, Self::Hot, Self::Head, Self::Desired, Self::Marks, Self::Alarms];
 
-    /// Its name, for messages.
+    /// The kind's name, for messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Home => "home",
@@ -100,7 +100,7 @@ impl ChangedRows {
         self.0 == 0
     }
 
-    /// Those that are in.
+    /// Iterates over the kinds of rows in the set.
     pub fn iter(self) -> impl Iterator<Item = RowKind> {
         RowKind::ALL.into_iter().filter(move |kind| self.contains(*kind))
     }
@@ -130,7 +130,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// One row.
+    /// The row of this kind, if there is one.
     pub fn get(&self, kind: RowKind) -> Option<&Bytes> {
         match kind {
             RowKind::Home => self.home.as_ref(),
@@ -166,9 +166,9 @@ record! {
     /// Whether the twin exists, and where. About 40 bytes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct HomeRow {
-        /// Its site.
+        /// The twin's site.
         pub site: SiteId,
-        /// Which life of the id.
+        /// The twin's incarnation.
         pub incarnation: Incarnation,
     }
 }
@@ -177,7 +177,7 @@ record! {
     /// A method call that waits for its answer.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct OpenCall {
-        /// Its number.
+        /// The call's number.
         pub call: CallNo,
         /// The method.
         pub method: String,
@@ -187,12 +187,12 @@ record! {
 }
 
 record! {
-    /// All else but desired. What comes later (transfers) is added at the end.
+    /// The row with the twin's state that no other row holds, such as tags and open calls. Later fields (transfers) are added at the end.
     #[derive(Clone, Debug, PartialEq)]
     pub struct HeadRow {
-        /// Its site.
+        /// The twin's site.
         pub site: SiteId,
-        /// Which life of the id.
+        /// The twin's incarnation.
         pub incarnation: Incarnation,
         /// The back office's labels.
         pub tags: Tags,
@@ -204,11 +204,11 @@ record! {
         pub last_call: CallNo,
         /// Calls that wait for an answer.
         pub open_calls: Vec<OpenCall> = Vec::new(),
-        /// What the device refused, oldest first.
+        /// The device's rejections, oldest first.
         pub rejections: Vec<Rejection> = Vec::new(),
         /// Changes that had an idempotency key, oldest first.
         pub keys: Vec<KeyRecord> = Vec::new(),
-        /// What a device that speaks MQTT listens for, also after it was away. The bits are MQTT's (`transports/mqtt`).
+        /// The subscriptions of an MQTT device, kept while it is disconnected. The bits are MQTT's (`transports/mqtt`).
         pub listens: u32 = 0,
         /// When the device was last heard, as far as `reported` does not say it. Up to [`HEARD_EVERY`](crate::limits::HEARD_EVERY) old.
         pub heard_at: WallTime = WallTime::default(),
@@ -225,13 +225,13 @@ pub enum RowError {
     /// Nothing in it.
     #[error("the {row} row is empty: restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Empty {
-        /// Which.
+        /// The kind of the empty row.
         row: RowKind,
     },
     /// Written by a newer release.
     #[error("the {row} row has format {found}, this release reads {FORMAT}: upgrade the node")]
     Format {
-        /// Which.
+        /// The kind of the row in an unknown format.
         row: RowKind,
         /// The format found.
         found: u8,
@@ -239,9 +239,9 @@ pub enum RowError {
     /// Not a record of its kind.
     #[error("the {row} row is damaged ({source}): restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
-        /// Which.
+        /// The kind of the damaged row.
         row: RowKind,
-        /// What the decoder says.
+        /// The decoder's error.
         source: rmp_serde::decode::Error,
     },
     /// The twin exists, but not all of it.
@@ -249,7 +249,7 @@ pub enum RowError {
         "the {row} row is missing although the twin exists: restore a backup with `twind restore --from FILE --data-dir DIR`"
     )]
     Missing {
-        /// Which.
+        /// The kind of the missing row.
         row: RowKind,
     },
     /// Rows of different lives.
@@ -257,9 +257,9 @@ pub enum RowError {
         "the home row is of incarnation {home}, the head row of {head}: restore a backup with `twind restore --from FILE --data-dir DIR`"
     )]
     Torn {
-        /// What the home row says.
+        /// The incarnation in the home row.
         home: Incarnation,
-        /// What the head row says.
+        /// The incarnation in the head row.
         head: Incarnation,
     },
 }

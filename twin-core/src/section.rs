@@ -28,7 +28,7 @@ use crate::value::Value;
 
 /// The back office's labels. No metadata.
 pub type Tags = Section<Unstamped>;
-/// What the device last said. A time per node.
+/// The `reported` section: the device's latest values, with a time per node.
 pub type Reported = Section<Timed>;
 
 /// A versioned JSON object.

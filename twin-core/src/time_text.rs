@@ -11,7 +11,7 @@ pub fn rfc3339(time: WallTime) -> String {
     String::from_utf8_lossy(&rfc3339_bytes(time)).into_owned()
 }
 
-/// The same, as ASCII.
+/// Formats the time as `rfc3339` does, into ASCII bytes.
 pub(crate) fn rfc3339_bytes(time: WallTime) -> [u8; 24] {
     let first_ms = days_from_civil(0, 1, 1) * DAY_MS;
     let last_ms = days_from_civil(10_000, 1, 1) * DAY_MS - 1;

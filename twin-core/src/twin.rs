@@ -41,7 +41,7 @@ pub struct Twin {
     life: Option<Box<Life>>,
 }
 
-/// What a step needs from outside.
+/// The inputs that a step needs from outside the twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepContext {
     /// The node's wall clock: data only.
@@ -55,7 +55,7 @@ pub struct StepContext {
     pub gateway_away: bool,
 }
 
-/// What a step did.
+/// The result of a step: the answer, the changed rows and the events.
 #[derive(Debug, PartialEq)]
 pub struct Step {
     /// For the caller, once what changed is committed.
@@ -66,7 +66,7 @@ pub struct Step {
     pub events: Vec<Outbound>,
     /// After a delete: what the home slot's floor must be raised to in the same commit.
     pub delete_floor: Option<Floor>,
-    /// What lets the device in from now on, to be committed with the rows.
+    /// The device's new credentials, to be committed with the rows.
     pub registered: Option<Box<Registered>>,
     /// Record of a change of many twins, likewise.
     pub fleet_step: Option<Box<FleetStepDone>>,
@@ -74,7 +74,7 @@ pub struct Step {
     pub will: Option<KeptWill>,
 }
 
-/// What a command did, before it is dressed as a [`Step`].
+/// The effect of a command, before it is turned into a [`Step`].
 struct Effect {
     answer: Answer,
     changed: ChangedRows,
@@ -104,7 +104,7 @@ impl Twin {
         Self { id, life: None }
     }
 
-    /// Its id.
+    /// The twin's id.
     pub fn id(&self) -> &TwinId {
         &self.id
     }
@@ -132,7 +132,7 @@ impl Twin {
         })
     }
 
-    /// The same of `reported`.
+    /// Prefetches the bytes of `reported` into the CPU cache. The value returned means nothing.
     pub(crate) fn touch_reported(&self) -> usize {
         self.life.as_deref().map_or(0, |life| life.hot.reported.touch())
     }

@@ -72,9 +72,9 @@ impl Value {
         }
     }
 
-    /// What it takes in memory besides itself, about. An object of one small number takes a hundred times its JSON.
+    /// Approximate heap bytes that the value owns. An object of one small number takes a hundred times its JSON.
     pub fn heap_bytes(&self) -> usize {
-        /// What the allocator adds to each piece.
+        /// The allocator's overhead per allocation.
         const PIECE_BYTES: usize = 16;
         /// A node of a `BTreeMap` has room for so many members, and one of several has half of them at least.
         const NODE_MEMBERS: usize = 11;
@@ -157,7 +157,7 @@ pub(crate) struct ValueVisitor {
     is_strict: bool,
 }
 
-/// What a strict reader says of a member that comes twice.
+/// The strict reader's error message for a duplicate member.
 pub(crate) const MEMBER_TWICE: &str = "a member comes twice in an object";
 
 impl ValueVisitor {

@@ -69,7 +69,7 @@ pub struct TwinView {
     packed: Bytes,
 }
 
-/// What stands where in a view.
+/// The parts of a packed view, located in its bytes.
 #[derive(Clone, Copy)]
 struct Parts<'a> {
     incarnation: u64,
@@ -88,7 +88,7 @@ pub(crate) fn state_version(desired: Version, reported: Version) -> u64 {
     desired.get().wrapping_add(reported.get()).wrapping_sub(2)
 }
 
-/// What only the back office is shown.
+/// The fields of a view that only the back office is shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Office {
     /// The twin's site.
@@ -105,12 +105,12 @@ impl TwinView {
         Self { packed }
     }
 
-    /// Its bytes.
+    /// The view's packed bytes.
     pub fn packed(&self) -> &Bytes {
         &self.packed
     }
 
-    /// The same view in memory of its own: a view that is kept keeps the whole frame that it came in.
+    /// Copies the view into its own allocation: otherwise keeping a view keeps the whole frame that it came in.
     pub fn detached(&self) -> Self {
         Self { packed: Bytes::copy_from_slice(&self.packed) }
     }
@@ -143,7 +143,7 @@ impl TwinView {
         Ok(self.open()?.version())
     }
 
-    /// Which life of the id.
+    /// The twin's incarnation.
     pub fn incarnation(&self) -> Result<Incarnation, ViewError> {
         Ok(self.open()?.incarnation())
     }
@@ -163,8 +163,7 @@ impl TwinView {
         Ok(self.parts()?.reported.version)
     }
 
-    /// One version for `desired` and `reported` together: it rises with every change of either, by two where both changed, and never goes
-    /// back.
+    /// A combined version of `desired` and `reported`: it rises with every change of either, by two if both changed, and never goes back.
     pub fn state_version(&self) -> Result<u64, ViewError> {
         let parts = self.parts()?;
         Ok(state_version(parts.desired.version, parts.reported.version))
@@ -195,12 +194,12 @@ impl TwinView {
         self.parts()?.desired.to_value()
     }
 
-    /// What is reported at a path; `None`: nothing.
+    /// The reported value at a path, if there is one.
     pub fn reported_value(&self, at: &Path) -> Result<Option<Value>, ViewError> {
         self.parts()?.reported.value(at)
     }
 
-    /// What is desired at a path; `None`: nothing.
+    /// The desired value at a path, if there is one.
     pub fn desired_value(&self, at: &Path) -> Result<Option<Value>, ViewError> {
         self.parts()?.desired.value(at)
     }
@@ -253,19 +252,19 @@ impl OpenView<'_> {
         sum.wrapping_sub(2)
     }
 
-    /// Which life of the id.
+    /// The twin's incarnation.
     pub fn incarnation(&self) -> Incarnation {
         Incarnation::new(self.0.incarnation)
     }
 
-    /// What only the back office is shown; `None` in a gateway's view.
+    /// The fields that only the back office is shown; `None` in a gateway's view.
     pub fn office(&self) -> Result<Option<Office>, ViewError> {
         let Some((mut reader, _)) = self.0.office()? else { return Ok(None) };
         let site = record(reader.raw()?)?;
         Ok(Some(Office { site, gateway: record(reader.raw()?)?, listens: record(reader.raw()?)? }))
     }
 
-    /// What `If-Match` of REST compares: see [`TwinDocument`](crate::document::TwinDocument::steering_etag).
+    /// The etag that REST's `If-Match` compares: see [`TwinDocument`](crate::document::TwinDocument::steering_etag).
     pub fn steering_etag(&self) -> String {
         let Parts { incarnation, tags_version, desired, .. } = &self.0;
         format!("{incarnation}-{tags_version}-{}", desired.version)

@@ -31,9 +31,9 @@ pub enum LastMessage {
     Report(Vec<Op>),
     /// An event.
     Event {
-        /// Its name.
+        /// The event's name.
         name: String,
-        /// Its payload.
+        /// The event's payload.
         payload: Payload,
     },
     /// An alarm.
@@ -64,7 +64,7 @@ impl WillChange {
 /// New state of a device's kept will, to be committed with the step that says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeptWill {
-    /// This one.
+    /// The device now has this will.
     Is(Box<Will>),
     /// None.
     Gone,

@@ -4,7 +4,7 @@
 /// and lists with their lengths in front.
 const LIKELY: [u8; 11] = [0, 0x7f, 0x80, 0x90, 0xc0, 0xc1, 0xcb, 0xd9, 0xdd, 0xdf, 0xff];
 
-/// The same damages in every run: some bytes are changed, one is left out or said twice.
+/// Deterministic corruption of inputs: some bytes are changed, or one is dropped or repeated.
 #[derive(Debug)]
 pub(crate) struct Damage {
     state: u64,

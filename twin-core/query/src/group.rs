@@ -31,9 +31,9 @@ pub struct Groups<'q> {
 
 #[derive(Debug)]
 pub(crate) struct Group {
-    /// One for each field of `GROUP BY`.
+    /// The group's value for each field of `GROUP BY`.
     pub(crate) common: Vec<Option<Value>>,
-    /// One for each item.
+    /// The running aggregate of each selected item.
     pub(crate) tallies: Vec<Tally>,
 }
 

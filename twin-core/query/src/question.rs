@@ -32,7 +32,7 @@ pub(crate) enum Selection {
     Items(Vec<Item>),
 }
 
-/// One item of an answer's rows.
+/// A column of the answer's rows.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) name: String,

@@ -17,7 +17,7 @@ pub(crate) enum Token {
     End,
 }
 
-/// One name of several.
+/// A segment of a dotted path.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Segment {
     /// As it is written, or in double brackets.

@@ -7,11 +7,11 @@ use crate::command::Command;
 
 /// A command that waits for its turn. If it is dropped, its [`Reply`] answers with a refusal.
 pub struct Ask<A> {
-    /// What to do.
+    /// The command to carry out.
     pub command: Command,
-    /// Where the answer goes.
+    /// The destination of the answer.
     pub reply: Reply,
-    /// What admitted the command; released with the answer.
+    /// The command's admission permit, released with the answer.
     pub admission: A,
     /// Parent of the turn's and the commit's spans, where the command is traced; otherwise [`Span::none`], which costs
     /// nothing.

@@ -1,4 +1,4 @@
-//! What happens once it is known what became of a commit, or of a read's confirmation.
+//! Completion handling, once the outcome of a commit or of a read's confirmation is known.
 
 use smallvec::SmallVec;
 use tracing::Span;

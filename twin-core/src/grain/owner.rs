@@ -1,4 +1,4 @@
-//! What a grain needs of the cell that owns it.
+//! The interface through which a grain uses the cell that owns it.
 
 use super::done::Done;
 use crate::credentials::Registered;
@@ -11,10 +11,10 @@ use crate::refusal::Refusal;
 use crate::rows::RowImages;
 use crate::will::KeptWill;
 
-/// What a command changed: the after-images of a twin's rows, to be committed together.
+/// The changes made by a command: the after-images of a twin's rows, to be committed together.
 #[derive(Debug)]
 pub struct Change {
-    /// Whose.
+    /// The twin that changed.
     pub twin: TwinId,
     /// After-images; `None`: the row is gone.
     pub rows: RowImages,
@@ -22,7 +22,7 @@ pub struct Change {
     pub events: Vec<Outbound>,
     /// On a delete: what the home slot's floor must be raised to, in the same commit.
     pub delete_floor: Option<Floor>,
-    /// What lets the device in from now on, in the same commit.
+    /// The device's new credentials, stored in the same commit.
     pub registered: Option<Box<Registered>>,
     /// Record of a change of many twins, likewise.
     pub fleet_step: Option<Box<FleetStepDone>>,
@@ -34,15 +34,15 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// What a grain needs of the cell that owns it.
+/// The cell that owns a grain, as the grain sees it.
 pub trait Owner: Send + Sync + 'static {
-    /// What commands hold from their admission to their answers.
+    /// The permit that commands hold from their admission to their answers.
     type Admission: Clone + Send + 'static;
 
     /// Everything of an id that is created now starts above this.
     fn floor(&self, twin: &TwinId) -> Floor;
 
-    /// What its clock says. Asked for changes with an idempotency key only.
+    /// Reads the owner's clock. Asked for changes with an idempotency key only.
     fn time(&self) -> OwnerTime;
 
     /// Does an observer get what this twin's device reports? Asked in every turn, so it must cost next to nothing where there is none.

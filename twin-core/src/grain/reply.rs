@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::command::Answer;
 use crate::refusal::Refusal;
 
-/// Where answers to commands go, each under a number. Called from any thread; must not block.
+/// A receiver of answers to commands, each under an index. Called from any thread; must not block.
 pub trait Answers: Send + Sync + 'static {
     /// The answer to one of them; called exactly once for each.
     fn answer(&self, index: u32, answer: Result<Answer, Refusal>);
@@ -18,7 +18,7 @@ pub struct Reply(Option<ReplyTo>);
 enum ReplyTo {
     /// A command by itself.
     Once(Box<dyn FnOnce(Result<Answer, Refusal>) + Send>),
-    /// One of a batch, whose answers come together in one place.
+    /// An indexed answer of a batch, whose answers are collected in one place.
     Shared(Arc<dyn Answers>, u32),
 }
 
@@ -28,7 +28,7 @@ impl Reply {
         Self(Some(ReplyTo::Once(Box::new(callback))))
     }
 
-    /// One of a batch; allocates nothing.
+    /// Creates the reply for one command of a batch, without allocating.
     pub fn shared(answers: Arc<dyn Answers>, index: u32) -> Self {
         Self(Some(ReplyTo::Shared(answers, index)))
     }

@@ -18,7 +18,7 @@ pub struct Grain(Arc<Mutex<Seat>>);
 /// A seat that is held without borrowing its grain.
 pub type SeatTaken = ArcMutexGuard<RawMutex, Seat>;
 
-/// What an active grain holds.
+/// An active grain's state: the loaded twin and its latest commit.
 #[derive(Default)]
 pub struct Seat {
     /// `None` until it is loaded.
@@ -30,7 +30,7 @@ pub struct Seat {
     is_broken: bool,
 }
 
-/// What a turn brought.
+/// The result of a turn: the answer and any change.
 pub(super) struct Turned {
     pub(super) answer: Result<Answer, Refusal>,
     pub(super) change: Option<Change>,
@@ -109,7 +109,7 @@ impl Seat {
         self.twin.as_ref().map_or(0, Twin::touch)
     }
 
-    /// The same, of what lies behind that.
+    /// Prefetches the twin's `reported` bytes into the CPU cache. The value returned means nothing.
     pub(super) fn touch_reported(&self) -> usize {
         self.twin.as_ref().map_or(0, Twin::touch_reported)
     }

@@ -43,7 +43,7 @@ impl<'a, O: Owner> Turns<'a, O> {
         self.seats.is_empty()
     }
 
-    /// What the commands of the turns since the last [`Turns::give`] hold until they are answered.
+    /// Holds `admission` until the commands of the turns since the last [`Turns::give`] are answered.
     pub fn hold(&mut self, admission: O::Admission) {
         self.outcomes.admissions.push(admission);
     }
@@ -111,7 +111,7 @@ impl<O: Owner> Drop for Turns<'_, O> {
     }
 }
 
-/// What turns brought and is not yet given to the owner.
+/// The results of turns that are not yet handed to the owner.
 struct Outcomes<'a, O: Owner> {
     owner: &'a Arc<O>,
     now: WallTime,

@@ -1,5 +1,5 @@
-//! What serde_json does not say: how deep a text nests before anyone recurses into it, and which of its numbers would
-//! silently become another (an integer beyond `i64` becomes a float).
+//! Scans JSON for what serde_json does not report: how deep a text nests, before anything recurses into it, and which of its numbers would
+//! silently change (an integer beyond `i64` becomes a float).
 
 use std::collections::HashSet;
 
@@ -51,7 +51,7 @@ fn string_end(text: &[u8], open: usize) -> usize {
     text.len()
 }
 
-/// The same text without what stands between its tokens.
+/// Removes the white space between a JSON text's tokens.
 pub(super) fn without_white_space(text: &str) -> String {
     let (mut kept, mut at) = (String::with_capacity(text.len()), 0);
     let bytes = text.as_bytes();
@@ -119,7 +119,8 @@ enum Level<'a> {
     Object(&'a str),
 }
 
-/// Where the number that begins at `at` ends by JSON's grammar, and whether it is an integer: of `2026-01-05` the first four bytes are one.
+/// Returns the end of the number that begins at `at`, by JSON's grammar, and whether it is an integer: in `2026-01-05` the first four bytes
+/// are one.
 fn number_end(bytes: &[u8], at: usize) -> (usize, bool) {
     let digits = |from: usize| from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let sign = usize::from(bytes.get(at) == Some(&b'-'));

@@ -22,7 +22,7 @@ pub struct HotRow {
     pub attached: bool,
     /// The mark of that attachment's gateway.
     pub mark: Option<Mark>,
-    /// What the device reported.
+    /// The `reported` section, packed.
     pub reported: PackedReported,
 }
 

@@ -1,5 +1,5 @@
-//! What stands in a hot row before `reported`, written by hand: every report writes it anew, and through serde it took a twelfth of all that
-//! a report costs a node. The bytes are serde's, which reads them back.
+//! A hand-written encoder for the fields before `reported` in a hot row: every report rewrites them, and through serde that took a twelfth
+//! of a report's cost on a node. The bytes are serde's, which reads them back.
 
 use std::ops::Deref;
 
@@ -9,7 +9,7 @@ use super::FORMAT;
 use crate::mark::Mark;
 use crate::numbers::{AttachmentNo, OutboxId};
 
-/// It fits into so many bytes, unless names are long.
+/// The encoded fields fit into this many bytes, unless names are long.
 const USUAL_BYTES: usize = 128;
 
 /// The beginning of a row, up to `reported`.

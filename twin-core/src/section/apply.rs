@@ -128,8 +128,7 @@ impl<S: Stamp> Section<S> {
         Some(effective)
     }
 
-    /// What stays equal keeps its version, its time and its state of convergence: a replacement of an object is the
-    /// difference to what stands.
+    /// Replaces an object by applying the difference to the current one, so that equal members keep their version, time and convergence state.
     fn replace(&mut self, path: Path, members: Members, change: &mut Change, effective: &mut Vec<Op>) {
         let standing = if path.is_root() {
             Some(&self.root)
@@ -189,7 +188,7 @@ fn sets_leaf(op: &Op) -> bool {
     matches!(op, Op::Set { value, .. } if !matches!(value, Value::Object(_)))
 }
 
-/// One version being made: what it stamps, and the section's measures as they become.
+/// A version under construction: its stamp, and the section's running size and node count.
 struct Change {
     version: Version,
     now: WallTime,

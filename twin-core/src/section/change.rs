@@ -59,7 +59,7 @@ impl<S: Stamp> Section<S> {
         })
     }
 
-    /// What no path leads further from, if it stands on the way to this one.
+    /// The leaf that blocks the way to `at`, if one of its ancestors is not an object.
     fn leaf_on_way(&self, at: &Path) -> Option<(Path, &Value)> {
         let (_, way) = at.keys().split_last()?;
         let mut object: &Object<S> = &self.root;

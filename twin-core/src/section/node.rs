@@ -11,7 +11,7 @@ use crate::value::{Members, Value};
 pub enum Node<S: Stamp> {
     /// A scalar or an array, which is replaced whole.
     Leaf {
-        /// Its value.
+        /// The leaf's value.
         value: Value,
         /// The change that set it.
         stamp: S,
@@ -51,7 +51,7 @@ impl<S: Stamp> Object<S> {
         self.members.iter().map(|(key, node)| (&**key, node))
     }
 
-    /// Its last change: its own, or that of anything below it.
+    /// The stamp of the latest change to the object or to anything below it.
     pub fn stamp(&self) -> S {
         self.stamp
     }
@@ -85,7 +85,7 @@ impl<S: Stamp> Node<S> {
         }
     }
 
-    /// Its last change.
+    /// The stamp of the node's latest change.
     pub fn stamp(&self) -> S {
         match self {
             Self::Leaf { stamp, .. } => *stamp,

@@ -155,7 +155,7 @@ impl<'a> Ops<'a> {
         Ok(Self { left: list.len(), list, effective: Effective::default(), hint: 0 })
     }
 
-    /// What an operation says of this member of the object at `trail`, if one does; it is carried out with that.
+    /// Finds the operation, if any, that concerns this member of the object at `trail`, and marks it as done if it sets the member.
     #[inline]
     fn take(&mut self, trail: &[&[u8]], key: &[u8]) -> Says<'a> {
         for at in (self.hint..self.list.len()).chain(0..self.hint.min(self.list.len())) {
@@ -177,17 +177,17 @@ impl<'a> Ops<'a> {
     }
 }
 
-/// What an operation says of a member.
+/// The effect of the report's operations on a member.
 enum Says<'a> {
     Nothing,
-    /// It is an object with something in it.
+    /// The member is an object, and an operation concerns something inside it.
     Holds,
-    /// It is this, by the operation at this place.
+    /// The operation at this index sets the member to this scalar.
     Is(usize, Scalar<'a>),
 }
 
-/// One walk over the stored object, with the report beside it. What stays as it is is copied in pieces, each from one change to
-/// the next; every time is written anew, as all of them count from when the section last changed.
+/// A single pass that merges a report into the stored object. Unchanged bytes are copied in runs, from one change to the next; every
+/// timestamp is rewritten, as all are relative to the section's last change.
 struct Merge<'a, 'o> {
     ops: Ops<'a>,
     root: &'a [u8],

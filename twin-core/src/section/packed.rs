@@ -20,7 +20,7 @@ const JSON_BYTES_PER_BYTE_MAX: usize = 6;
 
 /// Bytes left before a root that was just merged: a hot row's head fits in, so that the row is made without a copy.
 const HEAD_ROOM_BYTES: usize = 128;
-/// What a report makes a root longer by, mostly, at most.
+/// Bytes by which a report usually grows a root at most.
 const GROWTH_BYTES: usize = 32;
 /// Longest form of what stands before the root.
 const SECTION_HEAD_BYTES_MAX: usize = 1 + 9 + 9;
@@ -56,12 +56,12 @@ impl PartialEq for PackedReported {
     }
 }
 
-/// What became of a report that was to be merged into the stored bytes.
+/// The result of merging a report directly into the stored bytes.
 #[derive(Debug, PartialEq)]
 pub enum Overwrite {
     /// All of it stood there already.
     Unchanged,
-    /// One version more, by these operations of the report.
+    /// The section at its next version, and the operations of the report that had an effect.
     Changed(PackedReported, Effective),
     /// Not all of it overwrites a leaf by a scalar that obeys the rules: ask the tree.
     NeedsTree,

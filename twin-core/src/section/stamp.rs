@@ -1,11 +1,11 @@
-//! What each section remembers of its nodes.
+//! The metadata that each section keeps for its nodes.
 
 use std::fmt::Debug;
 
 use crate::limits::{DESIRED_BYTES_MAX, REPORTED_BYTES_MAX, TAGS_BYTES_MAX};
 use crate::numbers::{Version, WallTime};
 
-/// Which section.
+/// The three sections of a twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SectionKind {
     /// Back office only.
@@ -17,7 +17,7 @@ pub enum SectionKind {
 }
 
 impl SectionKind {
-    /// Its name in the document.
+    /// The section's name in the document.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Tags => "tags",
@@ -26,7 +26,7 @@ impl SectionKind {
         }
     }
 
-    /// Its bound, in bytes of compact JSON.
+    /// The section's size limit, in bytes of compact JSON.
     pub const fn size_bytes_max(self) -> usize {
         match self {
             Self::Tags => TAGS_BYTES_MAX,
@@ -36,12 +36,12 @@ impl SectionKind {
     }
 }
 
-/// What a section remembers about each node. The three kinds of stamp are the three sections: a type says what is paid
-/// for, so that `reported` carries no versions and `tags` nothing at all.
+/// The metadata that a section keeps for each node. The three kinds of stamp are the three sections: a type says what is paid for, so that
+/// `reported` carries no versions and `tags` nothing at all.
 pub trait Stamp: Copy + Debug + PartialEq + Send + Sync + 'static {
     /// The section that carries this stamp.
     const KIND: SectionKind;
-    /// What an object remembers of its birth.
+    /// The metadata that an object keeps of its creation.
     type Birth: Copy + Debug + PartialEq + Send + Sync + 'static;
     /// The stamp of a change.
     fn new(version: Version, now: WallTime) -> Self;
@@ -49,7 +49,7 @@ pub trait Stamp: Copy + Debug + PartialEq + Send + Sync + 'static {
     fn birth(version: Version) -> Self::Birth;
     /// When the node last changed.
     fn changed_at(self) -> Option<WallTime>;
-    /// Which version changed it last.
+    /// The version that last changed the node, if the section records it.
     fn changed_by(self) -> Option<Version>;
     /// Stored form of a leaf's stamp, relative to the section's version and time, so that it is mostly one byte.
     type LeafWire: serde::Serialize + serde::de::DeserializeOwned;
@@ -65,8 +65,7 @@ pub trait Stamp: Copy + Debug + PartialEq + Send + Sync + 'static {
     fn object_from_wire(wire: Self::ObjectWire, base: Base) -> (Self, Self::Birth);
 }
 
-/// What stored stamps are relative to: the section's own version and time. Wrapping, hence without loss whatever a wall
-/// clock does.
+/// The base that stored stamps are relative to: the section's own version and time. Wrapping, hence without loss whatever a wall clock does.
 #[derive(Clone, Copy, Debug)]
 pub struct Base {
     /// The section's version.
@@ -161,7 +160,7 @@ impl Stamp for Timed {
 /// A version and a time per node, and a birth per object: `desired`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Versioned {
-    /// Which version changed it last.
+    /// The version that last changed the node.
     pub version: Version,
     /// When that was.
     pub at: WallTime,

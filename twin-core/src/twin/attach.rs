@@ -1,4 +1,4 @@
-//! Which gateway serves the device.
+//! Attaching and detaching: decides which gateway serves the device.
 //!
 //! A stay attaches once. A compare-and-set on the last number that the gateway saw keeps an attach that was under way
 //! for long from taking the device away from the gateway that serves it now.
@@ -22,7 +22,7 @@ pub(super) struct Attaching {
     pub(super) sender: Sender,
     /// The last attachment number that its gateway saw.
     pub(super) saw: AttachmentNo,
-    /// It was opened in the gateway's present boot.
+    /// The stay was opened in the gateway's current boot.
     pub(super) is_new: bool,
 }
 

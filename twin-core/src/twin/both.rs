@@ -17,7 +17,7 @@ use crate::rows::{ChangedRows, RowKind};
 use crate::section::PackedReported;
 use crate::view::state_version;
 
-/// What is to become of both sections.
+/// Changes to `desired` and `reported` that are made in one step.
 pub(super) struct BothChanges {
     pub(super) desired: Option<SectionChange>,
     pub(super) reported: Option<SectionChange>,

@@ -1,4 +1,4 @@
-//! What comes up from the device: reports, acknowledgements, rejections, events.
+//! Handles messages from the device: reports, acknowledgements, rejections, events.
 
 use super::life::Life;
 use super::{Effect, StepContext};
@@ -17,7 +17,7 @@ use crate::rows::{ChangedRows, RowKind};
 use crate::rules::{check_name, check_ops, check_path};
 use crate::section::{Overwrite, PackedReported, SectionKind};
 
-/// What a numbered message of the twin-state class says.
+/// The content of a numbered message of the twin-state class.
 #[derive(Debug, PartialEq)]
 pub(super) enum Said {
     /// A report as it came.

@@ -1,4 +1,4 @@
-//! One life of a twin id: what exists between a creation and a delete.
+//! An incarnation of a twin id: the state that exists between a creation and a delete.
 
 use crate::alarm::Alarms;
 use crate::delta::Desired;
@@ -52,7 +52,7 @@ impl Life {
         }
     }
 
-    /// What the numbers of this life started above.
+    /// The value above which this incarnation's counters started.
     pub(super) fn base(&self) -> u64 {
         self.head.incarnation.get() - 1
     }
@@ -109,7 +109,7 @@ impl Life {
         self.head.tags.version().get() + self.desired.section().version().get() + self.hot.reported.version().get() - 2
     }
 
-    /// What `If-Match` compares: changes with tags and desired only, and never returns in a later life.
+    /// The etag that `If-Match` compares: changes with tags and desired only, and never recurs in a later incarnation.
     pub(super) fn steering_etag(&self) -> String {
         format!("{}-{}-{}", self.head.incarnation, self.head.tags.version(), self.desired.section().version())
     }

@@ -120,7 +120,7 @@ impl Life {
         Ok(life)
     }
 
-    /// What became of the twin, in brief.
+    /// Builds the brief answer to a change: versions and etag, without the document.
     pub(super) fn steered(&self, created: bool) -> Answer {
         Answer::Steered {
             created,

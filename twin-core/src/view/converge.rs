@@ -11,7 +11,7 @@ use crate::numbers::{Version, WallTime};
 use crate::path::Path;
 use crate::value::{Members, Value};
 
-/// One property of `desired`.
+/// A property of `desired` with its convergence state.
 #[derive(Debug)]
 pub(super) struct Property {
     /// JSON pointer.

@@ -118,7 +118,7 @@ impl<'a> StoredTwin<'a> {
         }))
     }
 
-    /// The same as a value, whatever it is. Plain, without versions and times.
+    /// The value of any type at a path of a section, without versions and times.
     pub fn value(&self, kind: SectionKind, at: &Path) -> Result<Option<Value>, ViewError> {
         self.section(kind)?.value(at)
     }

@@ -12,7 +12,7 @@ use crate::section::{PackedReported, Section, Tags, Versioned};
 /// Bytes of a view beside `reported`, about: numbers, and a small `desired`.
 const HEAD_BYTES: usize = 160;
 
-/// What is packed.
+/// The fields to be packed into a view.
 pub(crate) struct Shown<'a> {
     pub(crate) incarnation: Incarnation,
     pub(crate) attachment: AttachmentNo,
@@ -60,7 +60,7 @@ fn record(out: &mut Vec<u8>, record: &impl Serialize) {
     }
 }
 
-/// What `write` appends, as bytes behind their length.
+/// Appends the output of `write` as a length-prefixed MessagePack binary.
 fn section(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend_from_slice(&[0xc6, 0, 0, 0, 0]);
     let from = out.len();

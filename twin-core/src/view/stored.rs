@@ -7,7 +7,7 @@ use crate::msgpack::{Item, Malformed, Reader};
 use crate::numbers::{Version, WallTime};
 use crate::section::{Base, STAMP_KEY};
 
-/// Which section: says what its stamps look like.
+/// The kind of section, which determines the layout of its stamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Tags,
@@ -37,7 +37,7 @@ pub(super) struct Changed {
 /// A node that was entered; what it holds comes next.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Entered {
-    /// Its value comes next; `behind` it are so many values that a newer release knows.
+    /// A leaf, whose value comes next, followed by `behind` values that only a newer release knows.
     Leaf { changed: Changed, behind: usize },
     /// So many pairs of key and node come next.
     Object { changed: Changed, members: usize },

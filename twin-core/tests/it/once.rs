@@ -292,7 +292,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// What a life remembers, naively: everything that ever had an effect in it, and when.
+/// A naive model of an incarnation's memory: every change that ever had an effect in it, and when.
 #[derive(Default)]
 struct Model {
     /// Key, body, when by the time of the world, and the answer's outcome.

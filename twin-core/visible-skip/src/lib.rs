@@ -20,7 +20,7 @@ pub fn skipped(what: &str) {
     }
 }
 
-/// One line, whatever was said.
+/// Formats the notice as a single line, collapsing any white space.
 fn line_of(what: &str) -> String {
     format!("SKIPPED {}\n", what.split_whitespace().collect::<Vec<_>>().join(" "))
 }
@@ -36,7 +36,7 @@ mod tests {
 
     use super::*;
 
-    /// What the other test runs, in a process of its own.
+    /// Run by the other test, in a process of its own.
     #[test]
     #[ignore = "it is no claim: run by the test beside it"]
     fn a_test_that_skips() {

@@ -6,7 +6,7 @@ use crate::field::field;
 use crate::question::{Function, Item, Selection, Source};
 use crate::token::{Segment, Token};
 
-/// Where an item stands.
+/// The position of a selected item in the query text.
 pub(super) struct Named {
     pub(super) position: usize,
 }

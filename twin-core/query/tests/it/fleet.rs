@@ -50,7 +50,7 @@ pub(crate) fn json(text: &str) -> Value {
     parse(text.as_bytes(), "test").unwrap()
 }
 
-/// One twin a line.
+/// Parses a fleet from JSON lines, one twin per line.
 pub(crate) fn fleet(lines: &str) -> Vec<Twin> {
     lines.lines().filter(|line| !line.trim().is_empty()).map(|line| Twin(json(line))).collect()
 }
@@ -92,7 +92,7 @@ pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, AnswerE
     }
 }
 
-/// The same, as JSON.
+/// Runs the query over the fleet and returns the rows as compact JSON.
 pub(crate) fn shown(fleet: &[Twin], text: &str) -> String {
     let rows = answer(fleet, text).unwrap().into_iter().map(Value::Object).collect();
     twin_core::json::to_compact(&Value::Array(rows))

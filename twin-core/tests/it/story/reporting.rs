@@ -111,8 +111,7 @@ fn the_hot_row_of_a_usual_report_stays_small() {
     assert!(row_bytes < 600, "{row_bytes} B for {json_bytes} B with metadata");
 }
 
-/// What observers may come back for is kept for a while, 65,536 events of it: each would keep the frame that it came in, with all the
-/// other reports in it.
+/// Up to 65,536 events are kept for observers that resume. None may keep alive the frame that it came in, with all the other reports in it.
 #[test]
 fn an_event_keeps_neither_the_frame_that_its_report_came_in_nor_the_table_of_its_stream() {
     let (mut twin, g1) = (Stored::registered(), sender("g1", 1, 0));

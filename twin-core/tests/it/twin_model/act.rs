@@ -6,7 +6,7 @@ use twin_core::value::Value;
 
 use crate::arbitrary::{object, ops};
 
-/// What a random history is made of.
+/// An action in a random history.
 #[derive(Clone, Debug)]
 pub(super) enum Act {
     Put {

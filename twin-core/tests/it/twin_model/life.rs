@@ -12,7 +12,7 @@ use twin_core::value::Value;
 
 use super::act::{Body, Who};
 
-/// One life, naively.
+/// A naive model of one incarnation of a twin.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Life {
     pub(super) base: u64,
@@ -241,7 +241,7 @@ impl Life {
     }
 }
 
-/// What stands at a path.
+/// The value at a path.
 pub(super) fn at<'a>(value: &'a Value, path: &Path) -> Option<&'a Value> {
     path.keys().iter().try_fold(value, |value, key| value.as_object()?.get(key))
 }
