@@ -20,7 +20,7 @@ use crate::limits::{
     CREDIT_WINDOW_BYTES_MIN, EVENTS_FULL_PERMILLE, MESSAGE_CREDIT_BYTES,
 };
 
-/// What a batch costs: the bytes of its frame, with the length before it, and a share for each message.
+/// The credit that a batch costs: the bytes of its frame, including the length prefix, plus a fixed amount per message.
 pub const fn cost(frame_bytes: usize, messages: usize) -> u64 {
     frame_bytes as u64 + messages as u64 * MESSAGE_CREDIT_BYTES
 }
@@ -150,7 +150,7 @@ impl Allowance {
         news
     }
 
-    /// What is left; `None`: as much as one likes.
+    /// The remaining credit; `None` means unlimited.
     pub fn left(&self) -> Option<u64> {
         Some(self.granted?.saturating_sub(self.sent))
     }
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(allowance.left(), None);
     }
 
-    /// One gateway of the model: its two sides, with what is on the way between them.
+    /// A gateway in the model: both ends of its stream, and the data in flight between them.
     struct Pair {
         granter: Granter,
         allowance: Allowance,

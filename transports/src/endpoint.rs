@@ -28,9 +28,9 @@ pub enum EndpointError {
     /// The UDP socket.
     #[error("cannot bind UDP {addr}: {source}")]
     Bind {
-        /// Where.
+        /// The address that could not be bound.
         addr: SocketAddr,
-        /// What happened.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
     /// Certificates.
@@ -42,17 +42,17 @@ pub enum EndpointError {
     /// The connection could not be begun.
     #[error("cannot connect to {addr}: {source}")]
     Connect {
-        /// Where to.
+        /// The node's address.
         addr: SocketAddr,
-        /// What happened.
+        /// The underlying QUIC error.
         source: quinn::ConnectError,
     },
     /// The connection did not come to be.
     #[error("no connection to {addr}: {source}")]
     Connection {
-        /// Where to.
+        /// The node's address.
         addr: SocketAddr,
-        /// What happened.
+        /// The underlying QUIC error.
         source: quinn::ConnectionError,
     },
 }
@@ -127,7 +127,7 @@ pub fn quic_client_config(ca_pem: &str) -> Result<quinn::ClientConfig, EndpointE
     quic_client_config_as(ca_pem, None)
 }
 
-/// The same of a gateway that shows this certificate.
+/// The QUIC client configuration of a gateway that presents the certificate `shown`, if any.
 pub fn quic_client_config_as(
     ca_pem: &str,
     shown: Option<&ClientCertificate>,

@@ -7,7 +7,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 #[error("the operating system gave no random bytes; without them no challenge can be made")]
 pub struct EntropyError;
 
-/// Where nonces and keys come from. A simulation hands in its seeded source.
+/// A source of random bytes for nonces and keys. A simulation hands in its seeded source.
 pub trait Entropy: Send + Sync + 'static {
     /// Fills the buffer with random bytes.
     fn fill(&self, out: &mut [u8]) -> Result<(), EntropyError>;

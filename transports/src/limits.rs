@@ -4,30 +4,30 @@ use std::time::Duration;
 
 /// Streams that a node may have open to another on one connection: each forwarded request is one.
 pub const PEER_STREAMS_MAX: u32 = 4096;
-/// What may be under way on a stream between nodes: a few entries of the log at their largest.
+/// Bytes in flight on a stream between nodes: a few log entries of the largest size.
 pub const PEER_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// Likewise on all of a connection's together.
+/// Bytes in flight on all streams of a connection between nodes together.
 pub const PEER_WINDOWS_BYTES: u32 = 4 * PEER_WINDOW_BYTES;
-/// What may be under way on a stream that carries a REST request between nodes: some 12 MB/s where the nodes are 10 ms apart.
+/// Bytes in flight on a stream that carries a REST request between nodes: some 12 MB/s where the nodes are 10 ms apart.
 pub const REQUEST_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
-/// Likewise on all of them together: as much as they may hold, so that clients who do not read their answers keep nobody else from one.
+/// Bytes in flight on all request streams together: the sum of their windows, so that clients who do not read their answers block nobody else.
 pub const REQUEST_STREAMS_WINDOW_BYTES: u32 = PEER_STREAMS_MAX * REQUEST_STREAM_WINDOW_BYTES;
-/// What may be under way on a stream that carries a backup or an export between nodes: some 40 MB/s where the nodes are 100 ms apart.
+/// Bytes in flight on a stream that carries a backup or an export between nodes: some 40 MB/s where the nodes are 100 ms apart.
 pub const DOWNLOAD_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Likewise on all of them together, and so what a standby holds of them at most. A node gives one backup and eight exports at a time; the
-/// others are ends that clients have not read yet.
+/// Bytes in flight on all download streams together, and so the most that a standby buffers of them. A node serves one backup and eight
+/// exports at a time; the other streams are tails that clients have not read yet.
 pub const DOWNLOAD_STREAMS_WINDOW_BYTES: u32 = 16 * DOWNLOAD_STREAM_WINDOW_BYTES;
 /// Devices' connections that a standby may have open to the active node: all that it serves, and those that have not signed in.
 pub const DEVICE_STREAMS_MAX: u32 = 16 * 1024;
-/// What may be under way on one of them: the largest message.
+/// Bytes in flight on a stream that carries a device's connection between nodes: the largest message.
 pub const DEVICE_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
-/// Likewise on all of them together: hundreds that send more than is committed leave room for the others.
+/// Bytes in flight on all device streams together: hundreds of devices that send more than is committed still leave room for the others.
 pub const DEVICE_STREAMS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// What may be under way to a device that speaks MQTT over QUIC: the largest message.
+/// Bytes in flight to a device that speaks MQTT over QUIC: the largest message.
 pub const DEVICE_SEND_WINDOW_BYTES: u64 = 64 * 1024;
 /// Silence after which its connection is gone: longer than any keep-alive of MQTT, by which the node ends it.
 pub const DEVICE_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How often a silent link between nodes is tried: well within a leader's lease.
+/// Keep-alive interval of an idle link between nodes: well within a leader's lease.
 pub const PEER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// A link between nodes that is silent for this long is dead: longer than a lease, so that a leader is lost before its links are.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ pub const INTERNED_PATHS_MAX: usize = 16_384;
 pub const INTERNED_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Batches that a gateway may have unacknowledged on a stream.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
-/// What a message costs of a stream's credit besides its bytes: what it weighs besides its payload while it waits on the node.
+/// Credit that a message costs on top of its bytes: its memory overhead while it waits on the node.
 pub const MESSAGE_CREDIT_BYTES: u64 = 768;
 /// Largest window of credit: more than a gateway has under way, which is [`BATCHES_IN_FLIGHT_MAX`] full batches of usual reports (about
 /// 2 MiB), so that it is never what holds up a gateway whose node has room.
@@ -80,13 +80,13 @@ pub const CREDIT_SHRINKS_PERMILLE: u64 = 750;
 pub const CREDIT_FULL_PERMILLE: u64 = 950;
 /// From here on events are refused. What is above is for reports, which would wait behind a storm of events otherwise.
 pub const EVENTS_FULL_PERMILLE: u64 = 750;
-/// How often the node looks whether it has credit again for a stream that waits for nothing else.
+/// Interval at which the node checks whether it can grant credit again to a stream that waits for nothing else.
 pub const CREDIT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A stream that got none for so long may send one batch all the same, and get `busy`.
 pub const CREDIT_PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long a handshake may take, from the connection to the welcome.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the node asks for a heartbeat.
+/// The heartbeat interval that the node asks for.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Devices attached through one session.
 pub const SESSION_TWINS_MAX: usize = 16_384;
@@ -129,7 +129,7 @@ const _: () = assert!(NESTING_MAX >= DEPTH_MAX + 2, "a section of a document nes
 pub const DATAGRAM_BYTES_MAX: usize = 1024;
 /// A reader's buffer grows by this much at a time while bytes arrive.
 pub const READ_CHUNK_BYTES: usize = 64 * 1024;
-/// What an idle reader's buffer holds: three streams of ten thousand gateways wait in 120 MB.
+/// Size of an idle reader's buffer: three streams each of ten thousand gateways take 120 MB.
 pub const READ_BYTES_MIN: usize = 4 * 1024;
 /// A reader or writer keeps its buffer for the next frame up to this size.
 pub const KEPT_BUFFER_BYTES: usize = 64 * 1024;
@@ -172,7 +172,7 @@ pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A gateway whose way through another one is known to be open asks the node itself after so much silence: only a fault between the two that neither
 /// of them sees is found by it.
 pub const OPEN_WAY_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
-/// How often the node looks whether anything came on a QUIC connection: so much earlier than after [`LINK_SILENCE_MAX`] it may end.
+/// Interval at which the node checks a QUIC connection for incoming traffic; a silent one may end this much earlier than [`LINK_SILENCE_MAX`].
 pub const SILENCE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a link whose own session is over stays for the gateways that it carries: they ask the holder several times a second how it is, and
 /// move to its next link.
@@ -211,7 +211,7 @@ pub const TCP_BACKLOG: i32 = 1024;
 pub const HANDED_OVER_MAX: usize = 64;
 /// How long nothing is accepted after it failed.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// Where the system chooses the port, how often it may choose one that is taken for TCP.
+/// Attempts to get a system-chosen port that is free for TCP as well.
 pub const PORT_TRIES: usize = 16;
 /// Connections per node: 35 KB each.
 pub const CONNECTIONS_MAX: usize = 12_000;
@@ -233,12 +233,12 @@ pub const DELTA_BYTES_MAX: usize = 256 * 1024;
 pub const DELTAS_BUSY: Duration = Duration::from_millis(10);
 /// ...wait this long for others: a change by itself goes at once, and many go together.
 pub const DELTAS_LINGER: Duration = Duration::from_millis(2);
-/// How often a session passes on to its twins what was delivered. What the device says that it applied within one to two of these needs
-/// none: most devices follow at once, and a commit is saved for each.
+/// Interval at which a session tells its twins which desired versions were delivered. A version that the device reports as applied within
+/// one to two intervals needs no such note: most devices follow at once, which saves a commit each.
 pub const DELIVERED_INTERVAL: Duration = Duration::from_millis(500);
 /// Frames are written together up to about this size.
 pub const WRITE_BYTES: usize = 32 * 1024;
-/// How often failed fetches of a session are tried again.
+/// Interval between retries of a session's failed fetches.
 pub const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When a gateway may connect again whose node has become a standby: a planned change of the active node takes milliseconds.
 pub const STANDBY_RETRY_AFTER: Duration = Duration::from_millis(50);

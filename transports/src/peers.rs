@@ -27,8 +27,8 @@ use crate::limits::{
 use crate::refuse::is_of_certificate;
 use crate::tls::{PeerTls, SERVER_NAME};
 
-/// What the connection id of a client's first packet begins with where the connection is for devices, for requests, or for backups and
-/// exports. It decides about windows only, and nodes that do not know it give such a connection those of any other.
+/// Prefixes of the connection id in a client's first packet, which mark a connection as for devices, for requests, or for backups and
+/// exports. They only select the windows; nodes that do not know a prefix use the usual ones.
 const FOR_DEVICES: [u8; 8] = *b"devices/";
 const FOR_REQUESTS: [u8; 8] = *b"requests";
 const FOR_DOWNLOADS: [u8; 8] = *b"download";

@@ -93,7 +93,7 @@ codes! {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", code.as_str())]
 pub struct SessionRefusal {
-    /// Which.
+    /// The reason for the refusal, as a code.
     pub code: RefusalCode,
     /// For people.
     pub message: String,

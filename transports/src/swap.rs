@@ -52,7 +52,7 @@ impl ResolvesServerCert for Swappable {
 pub struct CertificateFiles {
     /// The certificate, and those between it and its CA.
     pub chain: PathBuf,
-    /// Its key.
+    /// The file with the certificate's private key.
     pub key: PathBuf,
 }
 

@@ -46,8 +46,8 @@ use crate::swap::{CertificateFiles, Swappable};
 
 /// Name of the protocol in TLS's ALPN. The number is the protocol's version.
 pub const ALPN: &[u8] = b"twinmesh/1";
-/// What a node offers in its place while it serves no gateways. TLS then refuses them at once, and they ask the next node. (Without any name
-/// it would take everybody.)
+/// The ALPN name that a node offers instead of the usual one while it serves no gateways. TLS then refuses them at once, and they ask the
+/// next node. (With no name at all it would accept everybody.)
 pub const STANDBY_ALPN: &[u8] = b"twinmesh-standby/1";
 /// The name in a node's certificate unless configured otherwise. Gateways verify this name whatever address they dial.
 pub const SERVER_NAME: &str = "twinmesh-node";
@@ -76,7 +76,7 @@ pub struct NodeCertificates {
     ca: CaOptions,
 }
 
-/// What a reload came to.
+/// The result of reloading the certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reloaded {
     /// The CA is another one than before: gateways need credentials that carry it.
@@ -174,8 +174,8 @@ impl NodeCertificates {
         self.ca.own.as_ref().map_or(Ok(None), |own| own.known())
     }
 
-    /// What a backup needs of the CA: names and contents of its files, the key `in_clear`, or sealed if it is here. Files that are not
-    /// those of the CA in use are refused: with them nothing could be restored.
+    /// Returns the names and contents of the CA's files for a backup, with the key `in_clear`, or sealed if it is sealed here. Files that
+    /// are not those of the CA in use are refused: with them nothing could be restored.
     pub fn ca_files(&self, in_clear: bool) -> Result<CaFiles, TlsError> {
         let (key, files) = read_ca(&self.dir, self.ca.seal.as_ref(), in_clear)?;
         if digest_of(&key, &files[0].1) != *self.issued_by.read() {

@@ -15,7 +15,7 @@ use crate::limits::{CERTIFICATE_BYTES_MAX, CERTIFICATE_CHAIN_BYTES_MAX, CERTIFIC
 /// Length of a SHA-256.
 const SHA256_BYTES: usize = 32;
 
-/// What a node keeps of a gateway's credentials: never a secret.
+/// The public part of a gateway's credentials that a node stores; never a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatewayKey {
     /// Ed25519 public key, whose seed is the gateway's secret.
@@ -34,12 +34,12 @@ impl GatewayKey {
     }
 }
 
-/// What a node needs of a certificate.
+/// The facts that a node needs about a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateKey {
     /// SHA-256 of its SubjectPublicKeyInfo.
     pub sha256: [u8; SHA256_BYTES],
-    /// Its end; `None`: it has none.
+    /// The certificate's expiry time; `None` if it never expires.
     pub ends_at: Option<WallTime>,
     /// By which other services know it.
     pub thumbprints: Thumbprints,
@@ -75,7 +75,7 @@ pub enum CertificateError {
         "a certificate has {bytes} bytes, the limit is {CERTIFICATE_BYTES_MAX}: issue one with fewer names and extensions"
     )]
     TooLarge {
-        /// Its size.
+        /// The input's size, in bytes.
         bytes: usize,
     },
     /// Too many in the chain.
@@ -97,7 +97,7 @@ pub enum CertificateError {
     /// Not PEM, or no certificate in it.
     #[error("this is not the PEM text of a certificate: {message}")]
     Pem {
-        /// What is wrong.
+        /// Description of the PEM error.
         message: String,
     },
     /// A private key where it should never be.
@@ -106,7 +106,7 @@ pub enum CertificateError {
     /// Not an X.509 version 3 certificate that this node can read.
     #[error("this is not an X.509 version 3 certificate that can be used: {message}")]
     Unreadable {
-        /// What is wrong.
+        /// The reason why the certificate cannot be read.
         message: String,
     },
     /// A key with which no signature can be verified here.

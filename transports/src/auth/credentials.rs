@@ -1,4 +1,4 @@
-//! What a gateway needs to speak for its site; its owner gets it once, from `twinctl gateway add` or REST.
+//! The credentials that a gateway needs to speak for its site; its owner gets them once, from `twinctl gateway add` or REST.
 //!
 //! [`super::credentials_format`] is their text, [`super::credentials_file`] the files that they are in.
 
@@ -14,13 +14,13 @@ use super::secret::SecretError;
 /// Everything that a gateway needs to speak for its site.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// Its site.
+    /// The gateway's site.
     pub site: SiteId,
-    /// Its name in the site.
+    /// The gateway's name in the site.
     pub name: GatewayName,
     /// Product key.
     pub product_key: String,
-    /// What it proves itself by.
+    /// The secret or certificate with which the gateway authenticates.
     pub identity: Identity,
     /// PEM text of the CA that signs the node's certificate. Nothing else is trusted.
     pub ca: String,
@@ -31,7 +31,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Whose they are.
+    /// The id of the gateway that the credentials belong to.
     pub fn gateway(&self) -> GatewayId {
         GatewayId { site: self.site.clone(), name: self.name.clone() }
     }
@@ -43,15 +43,15 @@ pub enum CredentialsError {
     /// The file.
     #[error("credentials file {path}: {source}")]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying read error.
         source: SmallFileError,
     },
     /// Not what a credentials file looks like.
     #[error("these are not gateway credentials: {message}; make new ones with `twinctl gateway add`")]
     Format {
-        /// What is wrong.
+        /// Description of the format error.
         message: String,
     },
     /// A format of another release.
@@ -70,19 +70,19 @@ pub enum CredentialsError {
         "field \"ca\" must be the node's CA certificate as PEM text, but {message}; make new credentials with `twinctl gateway add`"
     )]
     Ca {
-        /// What is wrong.
+        /// The reason why the CA certificate is unusable.
         message: String,
     },
     /// The certificate.
     #[error("the gateway's certificate cannot be used: {message}")]
     Certificate {
-        /// What is wrong.
+        /// The reason why the certificate is unusable.
         message: String,
     },
-    /// Its key.
+    /// The certificate's private key is unusable.
     #[error("the key of the gateway's certificate cannot be used: {message}")]
     Key {
-        /// What is wrong.
+        /// The reason why the key is unusable.
         message: String,
     },
     /// The file is another gateway's now.
@@ -90,17 +90,17 @@ pub enum CredentialsError {
         "these are the credentials of gateway {found} now, and this is {expected}, which it stays until it is started again"
     )]
     OtherGateway {
-        /// Whose they are.
+        /// The gateway that the credentials name now.
         found: GatewayId,
-        /// Whose they were.
+        /// The gateway that they named before.
         expected: GatewayId,
     },
-    /// What a file holds.
+    /// A file's content is invalid.
     #[error("credentials file {path}: {source}")]
     Content {
-        /// Which file.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The error in the file's content.
         source: Box<CredentialsError>,
     },
 }

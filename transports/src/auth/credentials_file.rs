@@ -84,7 +84,7 @@ pub(super) mod tests {
     use crate::entropy::SystemEntropy;
     use crate::tls::{NodeCertificates, SERVER_NAME};
 
-    /// One CA for all: two calls give the same credentials but for the secret.
+    /// A CA shared by all tests, so that two calls give the same credentials except for the secret.
     fn ca() -> String {
         static CA: std::sync::OnceLock<String> = std::sync::OnceLock::new();
         let make = || {

@@ -45,7 +45,7 @@ pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
 pub(super) enum End {
     /// Then.
     At(WallTime),
-    /// It says that it has no end.
+    /// The certificate declares that it never expires.
     Never,
 }
 

@@ -1,4 +1,4 @@
-//! What a gateway proves itself by.
+//! The secret or certificate with which a gateway authenticates.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::limits::PEM_BYTES_MAX;
 use crate::private_file;
 use crate::tls::{TlsError, certified};
 
-/// What a gateway proves itself by.
+/// The means by which a gateway authenticates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// A secret that the node made.
@@ -54,7 +54,7 @@ pub struct ClientCertificate {
     /// The gateway's own one first.
     chain: Arc<[CertificateDer<'static>]>,
     key: Arc<PrivateKeyDer<'static>>,
-    /// Where they were read from: certificate and key.
+    /// The files that the certificate and the key were read from.
     files: Option<(PathBuf, PathBuf)>,
 }
 

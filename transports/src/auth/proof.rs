@@ -1,4 +1,4 @@
-//! What is signed.
+//! The message that a gateway signs to authenticate.
 
 use crate::frames::session::{Challenge, Hello};
 

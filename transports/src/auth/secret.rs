@@ -36,7 +36,7 @@ impl GatewaySecret {
         &self.0
     }
 
-    /// What the node keeps.
+    /// The public key, which the node stores.
     pub fn public_key(&self) -> [u8; PUBLIC_KEY_BYTES] {
         let mut out = [0; PUBLIC_KEY_BYTES];
         out.copy_from_slice(self.key_pair().public_key().as_ref());

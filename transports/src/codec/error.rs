@@ -1,4 +1,4 @@
-//! What can be wrong with a frame.
+//! Errors in reading and writing frames.
 
 /// Why a frame could not be read or written. After any of these the stream is of no more use.
 #[derive(Debug, thiserror::Error)]
@@ -6,9 +6,9 @@ pub enum FrameError {
     /// Longer than the limit that holds for this stream now. Nothing was allocated for it.
     #[error("a frame claims {claimed_bytes} bytes, the limit is {limit_bytes}; split the batch or shorten the text")]
     TooLong {
-        /// What its length says.
+        /// The size that the frame's length prefix claims.
         claimed_bytes: u64,
-        /// What is allowed.
+        /// The largest size allowed.
         limit_bytes: usize,
     },
     /// The stream ended inside a frame.
@@ -22,7 +22,7 @@ pub enum FrameError {
     /// Not MessagePack, not `[kind, body]`, or a body that does not fit its kind.
     #[error("malformed frame: {message}")]
     Malformed {
-        /// What is wrong, and where.
+        /// Description and location of the error.
         message: String,
     },
     /// The stream failed below the frames.

@@ -213,7 +213,7 @@ pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
     Ok(Some(frame))
 }
 
-/// What a newer release puts behind a body is skipped.
+/// Skips the values that a newer release appends after a frame's body.
 fn skip_behind(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
     let mut behind = Reader::new(bytes);
     while !behind.is_at_end() {

@@ -1,4 +1,4 @@
-//! One walk over a frame's MessagePack before serde sees it.
+//! A single pass over a frame's MessagePack before serde decodes it.
 //!
 //! serde reserves memory by the length that an array *claims* and recurses as deep as the input says. After the skim both are
 //! bounded: a claim never exceeds the bytes that are left (each element takes at least one), and depth has a limit. The walk

@@ -33,7 +33,7 @@ record! {
 }
 
 record! {
-    /// One message: covers the numbers `first..=last` of (stay, state class).
+    /// A state message, which covers the numbers `first..=last` of (stay, state class).
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateMessage {
         /// Index into the table of twin ids.
@@ -44,7 +44,7 @@ record! {
         pub first: Seq,
         /// How many numbers more; 0 unless coalesced or lost.
         pub more: u64,
-        /// What.
+        /// The message's content.
         pub body: WireBody,
     }
 }
@@ -101,7 +101,7 @@ record! {
 }
 
 record! {
-    /// One event.
+    /// A device's event in a batch.
     #[derive(Clone, Debug, PartialEq)]
     pub struct EventMessage {
         /// Index into the table of twin ids.

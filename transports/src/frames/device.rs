@@ -22,7 +22,7 @@ record! {
 }
 
 record! {
-    /// One device.
+    /// A request to attach one device.
     #[derive(Clone, Debug, PartialEq)]
     pub struct AttachItem {
         /// The device.
@@ -65,7 +65,7 @@ record! {
         pub twin: TwinId,
         /// The latest attachment.
         pub last: AttachmentNo,
-        /// Whose it is.
+        /// The gateway that now holds the device.
         pub gateway: GatewayName,
     }
 }
@@ -99,11 +99,11 @@ record! {
     pub struct Desired {
         /// The device.
         pub twin: TwinId,
-        /// Who says so.
+        /// The rank of the twin's owner that sent this frame.
         pub owner: OwnerOrder,
-        /// What the gateway must know already.
+        /// The version that the gateway must already have.
         pub from: Version,
-        /// What it knows afterwards.
+        /// The version that the gateway has afterwards.
         pub to: Version,
         /// `ops` replace everything known.
         pub snapshot: bool,
@@ -138,7 +138,7 @@ record! {
     pub struct Call {
         /// The device.
         pub twin: TwinId,
-        /// Who says so.
+        /// The rank of the twin's owner that sent this frame.
         pub owner: OwnerOrder,
         /// Committed number of the call.
         pub call: CallNo,
@@ -159,12 +159,12 @@ record! {
         pub twin: TwinId,
         /// The call answered.
         pub call: CallNo,
-        /// What came of it.
+        /// The outcome of the call.
         pub outcome: CallOutcome,
     }
 }
 
-/// What came of a method call on the gateway.
+/// The outcome of a method call on the gateway.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CallOutcome {
     /// The handler answered.

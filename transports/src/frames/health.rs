@@ -5,7 +5,8 @@ use twin_core::record;
 use crate::limits::{BATTERY_PERCENT_MAX, LOAD_HUNDREDTHS_MAX, RSSI_DBM_MAX, RSSI_DBM_MIN};
 
 record! {
-    /// What is known of the box. All of it may be missing: an operating system that does not say, a box without a battery.
+    /// Health data about a gateway's machine. Any field may be missing: the operating system may not report it, or the machine may have no
+    /// battery.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
     pub struct Health {
         /// For how long the oldest message has been in the outbox, in this run of the gateway, in milliseconds.
@@ -37,9 +38,9 @@ record! {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} is {value}, but it is from {min} to {max}")]
 pub struct HealthError {
-    /// Which.
+    /// The name of the invalid field.
     pub what: &'static str,
-    /// Its value.
+    /// The invalid value.
     pub value: i64,
     /// Lowest value.
     pub min: i64,

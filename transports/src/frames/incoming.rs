@@ -34,7 +34,7 @@ pub struct IncomingBatch {
     pub trace: Option<String>,
 }
 
-/// One message, see [`StateMessage`](super::batch::StateMessage).
+/// A state message as the node decodes it, see [`StateMessage`](super::batch::StateMessage).
 #[derive(Debug, PartialEq)]
 pub struct IncomingMessage {
     /// Index into the table of twin ids.
@@ -45,7 +45,7 @@ pub struct IncomingMessage {
     pub first: Seq,
     /// How many numbers more.
     pub more: u64,
-    /// What.
+    /// The message's content.
     pub body: IncomingBody,
 }
 

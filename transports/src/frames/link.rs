@@ -1,4 +1,4 @@
-//! What links over a byte stream say to each other: QUIC has it by itself.
+//! Control frames for links over a byte stream; QUIC has these functions built in.
 
 use twin_core::record;
 
@@ -12,7 +12,7 @@ record! {
 }
 
 record! {
-    /// It is.
+    /// The answer to a `Ping`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Pong {
         /// That of the [`Ping`].

@@ -41,7 +41,7 @@ record! {
     }
 }
 
-/// What an answer that was read stands for on the wire: `{"Ok": bytes}`, as serde writes it.
+/// The wire prefix of a successful reading, `{"Ok": bytes}`, as serde writes it.
 const OK: [u8; 4] = [0x81, 0xa2, b'O', b'k'];
 
 /// Appends a [`Get`] as a frame's MessagePack.

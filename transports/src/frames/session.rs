@@ -10,7 +10,7 @@ use super::health::Health;
 /// Version of the protocol that this release speaks. Others are refused by name.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// What a stream is for; the first frame on it says so.
+/// The purpose of a stream, declared in its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StreamClass {
     /// Handshake, attach, and everything that goes down.
@@ -45,27 +45,27 @@ record! {
         pub protocol: u32,
         /// The site it wants to speak for: its own.
         pub site: SiteId,
-        /// Its name in the site.
+        /// The gateway's name in the site.
         pub name: GatewayName,
         /// Product key of its credentials.
         pub product_key: String,
         /// 16 random bytes, new for each connection.
         pub nonce: [u8; 16],
-        /// Its outbox.
+        /// The id of the gateway's outbox.
         pub outbox: OutboxId,
-        /// How often the outbox was opened. The node commits it.
+        /// Number of times that the outbox was opened. The node commits it.
         pub boot: Boot,
         /// 16 random bytes, new for each boot: distinguishes a reconnect from a rolled-back disk with the same boot number.
         pub boot_nonce: [u8; 16],
         /// Name and version of the software, for people. At most 128 bytes.
         pub agent: String = String::new(),
-        /// It takes [`DesiredMany`](super::device::DesiredMany).
+        /// The gateway accepts [`DesiredMany`](super::device::DesiredMany).
         pub desired_many: bool = false,
-        /// It keeps to credit, see [`crate::credit`].
+        /// The gateway respects credit, see [`crate::credit`].
         pub credit: bool = false,
-        /// It proves itself by the certificate that TLS showed: no challenge follows, but the welcome.
+        /// The gateway authenticates by its TLS certificate: the welcome follows without a challenge.
         pub by_certificate: bool = false,
-        /// Where other gateways of the site reach it, as `host:port`; `None`: they cannot go through it.
+        /// The `host:port` at which other gateways of the site reach this one; `None` if they cannot go through it.
         pub lan: Option<String> = None,
     }
 }
@@ -98,15 +98,15 @@ record! {
         pub session: u64,
         /// Position of this owner among all owners.
         pub owner: OwnerOrder,
-        /// How often the node wants a heartbeat, in milliseconds.
+        /// The heartbeat interval that the node asks for, in milliseconds.
         pub heartbeat_ms: u32,
         /// Most bytes in a frame.
         pub frame_bytes_max: u32,
-        /// It takes [`StreamClass::Alarms`].
+        /// The node accepts [`StreamClass::Alarms`].
         pub alarms: bool = false,
-        /// What each stream may send at first; `None`: there is no credit, the gateway sends as it likes.
+        /// The initial credit of each stream; `None` if credit is not used and the gateway may send freely.
         pub credit: Option<FirstCredit> = None,
-        /// Where gateways reach the cluster's nodes, as `host:port`. Empty: it does not say.
+        /// The `host:port` addresses at which gateways reach the cluster's nodes. Empty if the node names none.
         pub nodes: Vec<String> = Vec::new(),
     }
 }

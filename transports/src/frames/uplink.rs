@@ -9,13 +9,13 @@ record! {
     /// Node to gateway, on control: how the gateways of its site reach the node. Only to a gateway that gives its LAN address in its hello.
     #[derive(Clone, Debug, PartialEq, Eq, Default)]
     pub struct Uplink {
-        /// One gateway holds it for all. `false`: each has its own.
+        /// Whether one gateway holds the uplink for all. If `false`, each has its own.
         pub one: bool = false,
         /// Rises with each change of the holder.
         pub epoch: u64 = 0,
-        /// Who holds it.
+        /// The gateway that holds the uplink.
         pub holder: Option<GatewayName> = None,
-        /// Who holds it whenever it can, by the operator's word.
+        /// The gateway that the operator chose to hold the uplink whenever it can.
         pub pinned: Option<GatewayName> = None,
         /// The site's gateways with LAN addresses, in the order in which they claim the uplink.
         pub neighbours: Vec<Neighbour> = Vec::new(),
@@ -52,9 +52,9 @@ record! {
     /// A gateway that others can go through.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Neighbour {
-        /// Its name.
+        /// The gateway's name.
         pub name: GatewayName,
-        /// Where the others reach it, as `host:port`.
+        /// The `host:port` at which the other gateways reach it.
         pub address: String,
     }
 }
@@ -91,7 +91,7 @@ record! {
 }
 
 record! {
-    /// It is.
+    /// The holder's answer that it still holds the uplink.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAnswer {
         /// That of the question.
@@ -107,7 +107,7 @@ record! {
     pub struct NeighbourAsked {
         /// Carry me: if the answer says that there is a session, what follows on the connection goes to the node.
         pub carry: bool,
-        /// Who asks; `None`: an earlier release does not say.
+        /// The asking gateway; `None` from an earlier release, which does not send it.
         pub from: Option<GatewayName> = None,
         /// Ask me back before you answer, at the address that the node gives for me: do you reach me?
         pub ask_back: bool = false,
@@ -124,11 +124,11 @@ record! {
     /// The answer.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NeighbourAnswer {
-        /// Who answers.
+        /// The answering gateway.
         pub name: GatewayName,
         /// For how long it has had no link of its own to the node, in milliseconds; `None`: it has one.
         pub away_ms: Option<u64>,
-        /// What it knows of the uplink, for those who cannot hear it from the node.
+        /// The uplink's state as the answering gateway knows it, for gateways that cannot hear it from the node.
         pub uplink: Uplink,
         /// Rises with each link that it has to the node, its own or through another gateway: those who go on an older one move to this.
         pub link: u64 = 0,
@@ -139,7 +139,7 @@ record! {
         pub beats_in_ms: Option<u64> = None,
         /// As many go through it as can.
         pub is_full: bool = false,
-        /// It has no link of its own, and passes those who want to be carried on to the gateway that it goes through itself.
+        /// The gateway has no link of its own, and passes relay requests on to the gateway that it goes through itself.
         pub passes_on: bool = false,
     }
 }

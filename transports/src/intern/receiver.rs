@@ -15,7 +15,7 @@ use crate::frames::batch::WireBody;
 use crate::frames::incoming::{IncomingBatch, IncomingBody, IncomingMessage};
 use crate::limits::{INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 
-/// What is wrong with a batch's use of the tables. The peer breaks the protocol: the stream is of no more use.
+/// A batch's invalid use of the intern tables. The peer breaks the protocol: the stream is of no more use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InternError {
     /// Too many twin ids.
@@ -84,7 +84,7 @@ pub struct ReceivedState {
     pub first: Seq,
     /// Last number covered.
     pub last: Seq,
-    /// What.
+    /// The message's content.
     pub body: Received,
 }
 

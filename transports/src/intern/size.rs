@@ -14,12 +14,12 @@ fn text_bytes_max(text: &str) -> usize {
     PREFIX_BYTES + text.len()
 }
 
-/// What an entry counts towards [`crate::limits::INTERNED_BYTES_MAX`], on both sides; at least its encoded size.
+/// Bytes that an interned twin id counts towards [`crate::limits::INTERNED_BYTES_MAX`], on both sides; at least its encoded size.
 pub(super) fn twin_weight_bytes(twin: &TwinId) -> usize {
     PREFIX_BYTES + twin.as_str().len()
 }
 
-/// What an interned path counts towards [`crate::limits::INTERNED_BYTES_MAX`]; at least its encoded size.
+/// Bytes that an interned path counts towards [`crate::limits::INTERNED_BYTES_MAX`]; at least its encoded size.
 pub fn path_weight_bytes(path: &Path) -> usize {
     PREFIX_BYTES + path.keys().iter().map(|key| text_bytes_max(key)).sum::<usize>()
 }

@@ -33,7 +33,7 @@ pub enum PushError {
     BadRange,
 }
 
-/// Whose message it is, and its numbers.
+/// A message's twin, stay and numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct Stamp<'a> {
     /// The sender's own number for the twin: small, dense, the same for as long as the stream lives.
@@ -70,7 +70,7 @@ pub struct Splicer {
     added_bytes: usize,
 }
 
-/// What must be added to the tables for a message.
+/// The table entries that must be added for a message.
 struct Additions {
     new_twin: bool,
     weight_bytes: usize,

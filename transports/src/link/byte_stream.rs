@@ -1,4 +1,4 @@
-//! What carries a link that is not QUIC's, and how much it has carried.
+//! The byte stream under a link that is not QUIC, and its traffic counters.
 
 use std::fmt;
 use std::io;
@@ -26,7 +26,7 @@ impl fmt::Debug for dyn ByteStream {
 /// Any of them.
 pub(crate) type BoxedStream = Box<dyn ByteStream>;
 
-/// What was seen of the way to the other side.
+/// Traffic and round-trip measurements of a byte stream.
 #[derive(Debug)]
 pub(super) struct Traffic {
     begun: Instant,
@@ -85,8 +85,8 @@ impl Traffic {
     }
 }
 
-/// What Yamux writes before anything else: a ping. By the answers it lets windows grow, which ours do not, and on an idle link they would be half of
-/// what passes. This one is not sent: Yamux waits for its answer, and sends no other.
+/// The ping that Yamux writes before anything else, which is suppressed. Yamux uses the answers to grow windows, but ours are fixed, and on
+/// an idle link the pings would be half of the traffic. Yamux keeps waiting for the first answer and so sends no other ping.
 const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// A byte stream that notes what passes.
@@ -95,7 +95,7 @@ pub(super) struct Noted {
     /// Was read before, and comes first.
     ahead: BytesMut,
     traffic: Arc<Traffic>,
-    /// It takes nothing more for now.
+    /// The stream accepts no more writes for now.
     is_full: bool,
     /// Something was written.
     has_begun: bool,

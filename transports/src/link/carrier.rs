@@ -50,7 +50,7 @@ impl Carrier {
         *self.0.passengers.borrow()
     }
 
-    /// One more; `None`: there is no place.
+    /// Reserves a slot for one more relayed session; `None` if all are taken.
     pub fn board(&self) -> Option<Passenger> {
         let has_place = self.0.passengers.send_if_modified(|passengers| {
             let has_place = *passengers < PASSENGERS_MAX;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf, Wr
 
 use super::byte_stream::BoxedStream;
 
-/// What this side writes.
+/// The sending half of a stream.
 #[derive(Debug)]
 pub enum SendStream {
     /// Of a QUIC connection.
@@ -17,7 +17,7 @@ pub enum SendStream {
     Stream(WriteHalf<BoxedStream>),
 }
 
-/// What the other side writes.
+/// The receiving half of a stream.
 #[derive(Debug)]
 pub enum RecvStream {
     /// Of a QUIC connection.

@@ -41,7 +41,7 @@ impl Life {
         self.ended.cancel();
     }
 
-    /// It is over, unless it was before.
+    /// Ends the link with this error, unless it has already ended.
     pub(super) fn end(&self, error: LinkError) {
         // Only the first counts.
         drop(self.error.set(error));

@@ -1,4 +1,4 @@
-//! What a session runs on.
+//! Links: the connections that sessions run on.
 //!
 //! A [`Link`] opens and accepts streams, carries small messages that may get lost, and ends. Sessions know nothing else of it, on the node
 //! and on the gateway.
@@ -45,7 +45,7 @@ use crate::refuse::SessionRefusal;
 pub enum Link {
     /// A QUIC connection.
     Quic(Connection),
-    /// One over a byte stream.
+    /// A link over a byte stream.
     Stream(StreamLink),
 }
 
@@ -66,7 +66,7 @@ pub enum LinkError {
     /// The node said no, or no more.
     #[error("{}: {}", .0.code, .0.message)]
     Refused(Refused),
-    /// It failed, or one of the sides closed it.
+    /// The link failed, or one side closed it.
     #[error("{0}")]
     Lost(String),
 }
@@ -80,7 +80,7 @@ impl From<ConnectionError> for LinkError {
     }
 }
 
-/// What a link has seen of the way to the other side.
+/// A link's statistics about the network path to the other side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Path {
     /// The usual round trip.
@@ -170,8 +170,8 @@ impl Link {
         }
     }
 
-    /// The same where it is known from elsewhere that the way is open: over a byte stream the other side does not answer, and is not asked whether
-    /// it is there. QUIC acknowledges every message.
+    /// Sends a message like `send_message`, for when the path is known to be open: over a byte stream the other side neither answers nor is
+    /// probed. QUIC acknowledges every message.
     pub fn send_unanswered(&self, message: Bytes) -> Result<(), LinkError> {
         match self {
             Self::Quic(_) => self.send_message(message),
@@ -273,7 +273,7 @@ impl Link {
         }
     }
 
-    /// What is known of the way.
+    /// The statistics of the network path.
     pub fn path(&self) -> Path {
         match self {
             Self::Quic(connection) => {
@@ -310,7 +310,7 @@ impl Link {
         }
     }
 
-    /// Where the other side is.
+    /// The other side's address.
     pub fn remote_address(&self) -> SocketAddr {
         match self {
             Self::Quic(connection) => connection.remote_address(),

@@ -1,4 +1,4 @@
-//! One of the streams on a byte stream.
+//! A stream multiplexed onto a byte stream.
 
 use std::future::Future as _;
 use std::io;
@@ -29,7 +29,7 @@ impl Multiplexed {
         self.over.get_or_insert_with(|| Box::pin(self.life.over())).as_mut().poll(cx)
     }
 
-    /// What a write came to, if the link is not over.
+    /// Passes on the result of a write, but fails a pending one once the link has ended.
     fn unless_over<T>(&mut self, polled: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if polled.is_pending() {
             ready!(self.poll_over(cx));

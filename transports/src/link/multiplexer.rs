@@ -32,7 +32,7 @@ const OWN: u32 = 1;
 /// Number of the control stream: the second one.
 const CONTROL: u32 = 3;
 
-/// What a link asks its multiplexer for.
+/// A link's handle to its multiplexer.
 pub(super) struct Multiplexer {
     orders: mpsc::Sender<oneshot::Sender<BoxedStream>>,
     accepted: Mutex<mpsc::Receiver<BoxedStream>>,

@@ -62,7 +62,8 @@ fn is_of_certificate(alert: AlertDescription) -> bool {
     CERTIFICATE_ALERTS.contains(&u8::from(alert))
 }
 
-/// What the end of a handshake's stream means for the gateway. TLS 1.3 refuses its certificate when the gateway takes the connection for made.
+/// Recognises a refusal of the gateway's certificate in the error that ended a handshake's stream. TLS 1.3 refuses it only after the
+/// gateway considers the connection established.
 pub(super) fn refusal_in(error: &io::Error) -> Option<LinkError> {
     let Some(TlsFailure::AlertReceived(alert)) = failure(error) else { return None };
     is_of_certificate(*alert).then(|| {
@@ -82,7 +83,7 @@ impl Link {
         Self::accept_hello(hello, address, None, tls).await
     }
 
-    /// The same, where the first words of TLS were read before, or the byte stream came on the link of another gateway.
+    /// Accepts a link whose TLS client hello was already read, or whose byte stream came over the link of another gateway.
     pub(crate) async fn accept_hello<S: ByteStream>(
         hello: StartHandshake<S>,
         address: SocketAddr,

@@ -19,7 +19,7 @@ use crate::limits::{
     FAREWELL_TIMEOUT, FRAME_BYTES_MAX_UNAUTHENTICATED, KEEP_ALIVE_INTERVAL, LINK_SILENCE_MAX, OPEN_WAY_SILENCE_MAX,
 };
 
-/// What it takes.
+/// The channels and state needed to serve the link's own stream.
 pub(super) struct OwnStream {
     /// On the node it comes when the gateway has opened it.
     pub(super) stream: oneshot::Receiver<BoxedStream>,

@@ -26,7 +26,7 @@ use crate::limits::FRAME_BYTES_MAX;
 #[derive(Clone)]
 pub struct StreamLink(Arc<Inner>);
 
-/// What TLS says of the other side.
+/// The other side of a link, as TLS identifies it.
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<CertificateDer<'static>>,

@@ -17,7 +17,8 @@ impl Link {
     }
 }
 
-/// What both sides ask of a TCP connection: to send at once, and to take no more than can soon be sent, so that alarms need not wait for it.
+/// Sets the options that both sides use on a TCP connection: send at once, and buffer no more than can soon be sent, so that alarms need
+/// not wait behind it.
 pub fn set_tcp_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     #[cfg(any(target_os = "linux", target_os = "android"))]

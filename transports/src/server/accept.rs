@@ -62,7 +62,7 @@ pub struct Server<B: Backend> {
     views_waiting: Arc<ViewsWaiting>,
 }
 
-/// What a connection takes up.
+/// The slots that a connection occupies.
 pub(super) struct ConnectionPlace {
     /// Until it has authenticated.
     pub(super) unauthenticated: Place,
@@ -81,12 +81,12 @@ pub struct ServerHandle {
 }
 
 impl ServerHandle {
-    /// Where the server listens.
+    /// The address that the server listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// What it counts.
+    /// The server's counters.
     pub fn stats(&self) -> &Arc<TransportStats> {
         &self.stats
     }
@@ -142,7 +142,7 @@ impl<B: Backend> Server<B> {
         Ok(Self { options, backend, endpoint, arrivals, carried, verifier, handle, views_waiting: Arc::default() })
     }
 
-    /// Its handle.
+    /// Returns a handle to the server.
     pub fn handle(&self) -> ServerHandle {
         self.handle.clone()
     }

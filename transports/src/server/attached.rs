@@ -1,4 +1,4 @@
-//! Which twins a session serves, and what of `desired` is still to be fetched for them. Plain data: no task, no clock.
+//! Tracks the twins that a session serves, and the changes of `desired` still to be fetched for them. Plain data: no task, no clock.
 //!
 //! **No lost wake-up.** A change sets `dirty`; a fetch takes `dirty` away *before* it begins. So a change that happens while
 //! the fetch is under way leaves `dirty` set, and when the fetch ends the twin is queued again.
@@ -14,22 +14,22 @@ use twin_core::numbers::{Stay, Version};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fetch {
     pub(super) twin: TwinId,
-    /// What the gateway knows, or will know once everything sent has arrived.
+    /// The version that the gateway has, or will have once everything sent has arrived.
     pub(super) since: Version,
     ticket: u64,
 }
 
-/// What a change means to a session.
+/// The action that a desired change requires of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum News {
-    /// It does not serve the twin.
+    /// The session does not serve the twin.
     Nothing,
-    /// What was sent ends right before it.
+    /// The change directly follows the last version sent.
     Follows {
-        /// Where that is.
+        /// The last version sent.
         from: Version,
     },
-    /// It does not, or something is under way: what is lacking must be fetched.
+    /// The change does not follow the last version sent, or a fetch is under way: the missing part must be fetched.
     Fetch,
 }
 

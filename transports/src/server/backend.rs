@@ -1,4 +1,4 @@
-//! What a session needs of the cluster behind it.
+//! The interface through which a session uses the cluster.
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -19,15 +19,15 @@ use crate::frames::session::Heartbeat;
 use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, Release, Uplink};
 use crate::link::Way;
 
-/// What gateways hear whose node is no longer the active one.
+/// The message to gateways whose node is no longer the active one.
 pub(super) const HANDED_ON: &str = "the active node changed: connect again";
 
-/// What the node keeps of a gateway's credentials: never the secret.
+/// The node's record of a gateway's credentials; never the secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayCredential {
     /// Product key.
     pub product_key: String,
-    /// Its key.
+    /// The gateway's public key or certificate fingerprint.
     pub key: GatewayKey,
     /// The key before it, while that still works.
     pub ending_key: Option<GatewayKey>,
@@ -39,21 +39,21 @@ pub struct GatewayCredential {
 /// A hello whose proof was verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedHello {
-    /// Who.
+    /// The authenticated gateway.
     pub gateway: GatewayId,
-    /// Its outbox.
+    /// The id of the gateway's outbox.
     pub outbox: OutboxId,
-    /// Its boot.
+    /// The outbox's boot number.
     pub boot: Boot,
     /// New for each boot.
     pub boot_nonce: [u8; 16],
     /// Software, for people.
     pub agent: String,
-    /// Where it connects from, for people.
+    /// The gateway's remote address, for display.
     pub peer: String,
     /// The way that it comes by.
     pub way: Way,
-    /// Where other gateways of its site reach it, as it says.
+    /// The LAN address that the gateway announces for other gateways of its site.
     pub lan: Option<String>,
     /// The key that its proof was made with.
     pub key: GatewayKey,
@@ -74,13 +74,13 @@ pub struct SessionGrant {
 
 /// A numbered message on its way to its twin.
 pub struct Submission {
-    /// Which twin.
+    /// The twin that the command is for.
     pub twin: TwinId,
     /// A [`Command::State`] or [`Command::Event`].
     pub command: Command,
-    /// What it weighs for admission.
+    /// The command's weight for admission, in bytes.
     pub bytes: usize,
-    /// Where the answer goes.
+    /// The destination of the answer.
     pub reply: Reply,
 }
 
@@ -115,7 +115,7 @@ pub trait Backend: Send + Sync + 'static {
         let _ = (gateway, count, how);
     }
 
-    /// What a device sent by MQTT was refused. `device` names it, or a client that is none. For the operators.
+    /// Tells operators that an MQTT message was refused. `device` names the device, or a client that is not one.
     fn device_message_refused(&self, gateway: &GatewayId, device: &str, how: &str) {
         let _ = (gateway, device, how);
     }
@@ -163,8 +163,8 @@ pub trait Backend: Send + Sync + 'static {
         Load { budget_bytes: ADMITTED_BYTES_MAX as u64, fill_permille: 0 }
     }
 
-    /// Where gateways reach the nodes of the cluster, this one included, as `host:port`; they get these when a session begins, and keep
-    /// them. Empty: they know only what their options say.
+    /// The `host:port` addresses at which gateways reach the cluster's nodes, this one included. Gateways get them when a session begins,
+    /// and keep them. If empty, they know only the nodes in their options.
     fn gateway_addresses(&self) -> Vec<String> {
         Vec::new()
     }
@@ -190,7 +190,7 @@ pub trait Backend: Send + Sync + 'static {
 
 /// Hears that twins changed, and looks for itself what did. Called with locks held: it only takes a note.
 pub trait Watcher: Send + Sync {
-    /// This one did.
+    /// Notes that `twin` changed.
     fn changed(&self, twin: &TwinId);
 }
 
@@ -206,7 +206,7 @@ pub struct CallPayloads {
     pub any_json: bool,
 }
 
-/// What the backend can send a session. Calls never block and never queue without bound: a desired change is only a note that
+/// The backend's handle for sending to a session. Calls never block and never queue without bound: a desired change is only a note that
 /// there is something newer to fetch.
 pub trait Downlink: Send + Sync {
     /// `desired` of a twin is (being) newer than before; the session fetches the delta and sends it if the twin is attached

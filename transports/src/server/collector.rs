@@ -1,4 +1,4 @@
-//! One place where the answers to many commands come together.
+//! Collects the answers to many commands in one place.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +7,7 @@ use twin_core::command::Answer;
 use twin_core::grain::{Answers, Reply};
 use twin_core::refusal::Refusal;
 
-/// What is done with the answers. Called from any thread; must not block.
+/// A consumer of the collected answers. Called from any thread; must not block.
 pub(super) trait Gather: Send + Sync + 'static {
     /// The answer to command `index`.
     fn settle(&self, index: usize, result: Result<Answer, Refusal>);

@@ -13,7 +13,7 @@ use crate::credit::{Granter, Load, Overdrawn};
 use crate::frames::session::{FirstCredit, StreamClass};
 use crate::limits::CREDIT_LOOK_INTERVAL;
 
-/// What the streams of a new session may use before the node has said more: their windows, and a few messages where the node is full.
+/// The initial credit of a new session's streams: their windows, or a few messages if the node is full.
 pub(super) fn first_credit<B: Backend>(backend: &B, stats: &TransportStats) -> FirstCredit {
     let window = |class| window_bytes(class, backend.load(), stats).max(1);
     FirstCredit {
@@ -33,7 +33,7 @@ fn window_bytes(class: StreamClass, load: Load, stats: &TransportStats) -> u64 {
     load.window_bytes(stats.sessions_open.get())
 }
 
-/// What another look at the node's load finds.
+/// The result of checking the node's load again for a starved stream.
 enum Look {
     /// The node is still full.
     Starves,
@@ -94,7 +94,7 @@ impl StreamCredit {
         total
     }
 
-    /// What became of a starved stream.
+    /// Checks whether a starved stream can be granted credit now.
     fn look_again(&self) -> Look {
         let window_bytes = window_bytes(self.class, (self.load)(), &self.stats);
         let mut granter = self.granter.lock();

@@ -26,7 +26,7 @@ type Notes = HashMap<TwinId, Version>;
 /// what is left out it says again after the next attach.
 const NOTES_MAX: usize = 2 * SESSION_TWINS_MAX;
 
-/// What twins do not know yet: of at most [`NOTES_MAX`] twins.
+/// Deliveries that are not yet noted in their twins, for at most [`NOTES_MAX`] twins.
 #[derive(Default)]
 pub(super) struct Undelivered(Mutex<Generations>);
 
@@ -64,7 +64,7 @@ impl Undelivered {
         }
     }
 
-    /// What is to go out now: a part of it, not more at a time than a gateway may say in one frame.
+    /// Takes the notes that are due now, at most as many at a time as a gateway may send in one frame.
     pub(super) fn take(&self) -> Vec<(TwinId, Version)> {
         let mut notes = self.0.lock();
         if notes.due.is_empty() {
@@ -106,7 +106,7 @@ struct DeliveryGather {
 }
 
 impl Gather for DeliveryGather {
-    /// What a busy twin could not take is noted again.
+    /// Queues a note again if its twin was too busy to take it.
     fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
         let (Err(refusal), Some((twin, version))) = (result, self.items.get(index)) else { return };
         if refusal.retry_after().is_none() {

@@ -19,7 +19,7 @@ const DESIRED_KIND: u64 = 22;
 /// Kind of [`DesiredMany`](crate::frames::device::DesiredMany).
 const DESIRED_MANY_KIND: u64 = 28;
 
-/// One delta: the fields of a [`Desired`](crate::frames::device::Desired).
+/// A borrowed delta: the fields of a [`Desired`](crate::frames::device::Desired).
 #[derive(Clone, Copy)]
 pub(super) struct Delta<'a> {
     pub(super) twin: &'a TwinId,
@@ -54,7 +54,7 @@ impl DeltaFrame {
     }
 }
 
-/// What waits for the writer, in the order in which it must arrive.
+/// The deltas queued for the writer, in the order in which they must arrive.
 #[derive(Debug, Default)]
 pub(super) struct Deltas {
     frames: VecDeque<DeltaFrame>,

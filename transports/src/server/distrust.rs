@@ -1,4 +1,4 @@
-//! Who does not trust this node's certificate.
+//! Tracks the clients that do not trust this node's certificate.
 //!
 //! A gateway whose credentials carry another CA ends each handshake before it has said who it is. So what is known of it is its
 //! address, and several behind one address are one.

@@ -1,4 +1,4 @@
-//! What goes down without being asked for: desired changes and method calls.
+//! Pushes desired changes and method calls to the gateway.
 //!
 //! A desired change comes with the operations that it was made of. If the session knows the version before, they are the delta, and
 //! are encoded at once for the writer. Everything else only marks the twin as changed, and what it lacks is fetched from it: after an
@@ -83,7 +83,7 @@ impl SessionDownlink {
         }
     }
 
-    /// What the gateway's release understands.
+    /// Records the features that the gateway's release supports.
     pub(super) fn takes(&self, takes: &Takes) {
         self.deltas.lock().is_many = takes.desired_many;
     }

@@ -20,7 +20,7 @@ use crate::limits::{FIRST_PACKETS_AT_ONCE, FIRST_PACKETS_GIVEN_BACK, FIRST_PACKE
 use crate::source::source;
 
 const SLOTS: usize = 4_096;
-/// What one packet uses up, in microseconds.
+/// The share of the rate limit that one packet uses up, in microseconds.
 const EACH: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
 
 /// The allowances of all sources.

@@ -39,7 +39,7 @@ impl From<EntropyError> for HandshakeError {
     }
 }
 
-/// What the gateway's release understands, by its hello.
+/// The features that the gateway's release supports, according to its hello.
 pub(super) struct Takes {
     /// [`DesiredMany`](crate::frames::device::DesiredMany).
     pub(super) desired_many: bool,
@@ -201,7 +201,7 @@ async fn by_certificate<B: Backend>(
     Ok((key, shown.ends_at))
 }
 
-/// What operators hear of a gateway, with the one that it came through: its address is that one's.
+/// Adds the relaying gateway, if any, to a message for operators, since the address shown is the relay's.
 pub(super) fn and_through(how: &str, carrier: Option<&GatewayId>) -> String {
     carrier.map_or_else(|| how.to_owned(), |carrier| format!("{how}; it came through gateway {carrier}"))
 }

@@ -1,4 +1,4 @@
-//! What a server is given.
+//! The server's options.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ pub type OnTraceparent = fn(&tracing::Span, &str);
 /// Options of a [`Server`](super::Server).
 #[derive(Clone)]
 pub struct ServerOptions {
-    /// Where to listen; port 0 lets the system choose.
+    /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
     /// Does it listen there on TCP as well, for gateways that QUIC does not get through to?
     pub tcp: bool,
@@ -22,7 +22,7 @@ pub struct ServerOptions {
     pub tls: rustls::ServerConfig,
     /// Lets gateways of an earlier process with the same key connect anew at once; none: after their idle timeout.
     pub reset_key: Option<ResetKey>,
-    /// Where challenges come from.
+    /// The source of randomness for challenges.
     pub entropy: Arc<dyn Entropy>,
     /// Connections that have not authenticated yet; beyond, new ones are refused.
     pub unauthenticated_max: usize,
@@ -30,7 +30,7 @@ pub struct ServerOptions {
     pub connections_max: usize,
     /// How long a handshake may take.
     pub handshake_timeout: Duration,
-    /// How often gateways are asked for a heartbeat.
+    /// The heartbeat interval that gateways are asked for.
     pub heartbeat_interval: Duration,
     /// Does it serve gateways from the start, or as of [`ServerHandle::serve_gateways`](super::ServerHandle::serve_gateways)?
     pub serves_gateways: bool,

@@ -1,4 +1,4 @@
-//! What goes down the control stream: a queue, the deltas of desired beside it, and one task that writes both.
+//! Output on the control stream: a queue of frames, the deltas of desired beside it, and one task that writes both.
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until};

@@ -28,7 +28,7 @@ struct Taken {
     by_source: HashMap<IpAddr, usize>,
 }
 
-/// One place, until dropped.
+/// A connection slot, held until dropped.
 #[derive(Debug)]
 pub(super) struct Place {
     source: IpAddr,

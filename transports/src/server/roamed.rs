@@ -14,7 +14,7 @@ use crate::limits::{ATTACH_ITEMS_MAX, SESSION_TWINS_MAX};
 /// left out it learns from the refusal of its next message.
 const WAITING_MAX: usize = 2 * SESSION_TWINS_MAX;
 
-/// What the gateway has not been sent yet: the latest of each device.
+/// Notices of roamed devices not yet sent to the gateway: the latest for each device.
 #[derive(Default)]
 pub(super) struct RoamedTwins {
     waiting: Mutex<HashMap<TwinId, Held>>,

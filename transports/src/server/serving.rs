@@ -23,13 +23,13 @@ use crate::tls::STANDBY_ALPN;
 pub(super) struct Serving {
     as_active: quinn::ServerConfig,
     as_standby: quinn::ServerConfig,
-    /// The same for TCP.
+    /// The active node's TLS configuration for TCP.
     tls_as_active: Arc<rustls::ServerConfig>,
     tls_as_standby: Arc<rustls::ServerConfig>,
     stats: Arc<TransportStats>,
     stop: CancellationToken,
     state: Mutex<State>,
-    /// It will serve in a moment.
+    /// Whether the node is about to serve.
     takes_over: watch::Sender<bool>,
 }
 
@@ -105,7 +105,7 @@ impl Serving {
         true
     }
 
-    /// It will serve in a moment, or [`set`](Self::set) says that it won't.
+    /// Announces that the node is about to serve, unless [`set`](Self::set) then says that it won't.
     pub(super) fn take_over(&self) {
         self.switch(false);
         self.takes_over.send_replace(true);
@@ -121,12 +121,12 @@ impl Serving {
         }
     }
 
-    /// What a gateway meets that comes by QUIC now.
+    /// The configuration for a gateway that connects by QUIC now.
     pub(super) fn quic(&self) -> quinn::ServerConfig {
         self.config(self.state.lock().serves())
     }
 
-    /// What a gateway meets that comes by TCP now.
+    /// The configuration for a gateway that connects by TCP now.
     pub(super) fn tls(&self) -> Arc<rustls::ServerConfig> {
         Arc::clone(if self.state.lock().serves() { &self.tls_as_active } else { &self.tls_as_standby })
     }

@@ -29,13 +29,13 @@ pub(super) struct Session<B: Backend> {
     pub(super) backend: Arc<B>,
     pub(super) gateway: GatewayId,
     pub(super) outbox: OutboxId,
-    /// Its present one.
+    /// The outbox's current boot number.
     pub(super) boot: Boot,
     pub(super) grant: SessionGrant,
     pub(super) downlink: Arc<SessionDownlink>,
     pub(super) on_traceparent: Option<OnTraceparent>,
     pub(super) views_waiting: Arc<ViewsWaiting>,
-    /// What the welcome grants each stream; `None`: the gateway knows no credit.
+    /// The credit that the welcome grants each stream; `None` if the gateway does not support credit.
     pub(super) first_credit: Option<FirstCredit>,
     /// Others may go through this gateway.
     pub(super) carrying: Option<Carrying>,

@@ -1,4 +1,4 @@
-//! What the transport counts. Plain atomics; the node turns them into metrics.
+//! The transport's counters. Plain atomics; the node turns them into metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,7 +15,7 @@ impl Counter {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Its value.
+    /// The counter's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -31,7 +31,7 @@ impl Gauge {
         Inside(self)
     }
 
-    /// Its value.
+    /// The gauge's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -67,7 +67,7 @@ pub struct TransportStats {
     pub carried_links: Counter,
     /// Of them, those open now.
     pub carried_links_open: Gauge,
-    /// Who ended handshakes because the node's certificate is not of a CA that it trusts.
+    /// The clients that ended handshakes because the node's certificate is not from a CA that they trust.
     pub distrust: Distrust,
     /// Sessions opened.
     pub sessions: Counter,

@@ -64,7 +64,7 @@ impl Arrived {
     }
 }
 
-/// Where connections arrive.
+/// The sources of incoming byte-stream connections.
 pub(super) struct Arrivals {
     /// `None`: another listener has the port, or gateways come by UDP only.
     listener: Option<TcpListener>,

@@ -28,7 +28,7 @@ use crate::limits::{BATCHES_IN_FLIGHT_MAX, FRAME_BYTES_MAX};
 use crate::link::{RecvStream, SendStream};
 use crate::refuse::{RefusalCode, SessionRefusal};
 
-/// What goes back on a stream.
+/// A frame that the node sends back on a stream.
 enum Written {
     /// An ack with the permit of its batch, free again when the ack is written.
     Ack(BatchAck, OwnedSemaphorePermit),
@@ -264,7 +264,7 @@ type Applied = (u32, TwinId, Version);
 /// Refusals so far, and the batch's permit until the last answer is in.
 type OpenBatch = (Vec<(u32, Refusal)>, Option<Paid>);
 
-/// What a batch takes until it is answered.
+/// The permit and credit that a batch holds until it is answered.
 struct Paid {
     permit: OwnedSemaphorePermit,
     /// Of the stream's credit.

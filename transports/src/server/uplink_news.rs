@@ -1,4 +1,4 @@
-//! What a gateway is to hear of its store's uplink.
+//! Notices to a gateway about its store's uplink.
 //!
 //! The latest state and the latest question to the holder have places of their own: they wait behind no method calls, and none is left out. A holder
 //! that is not asked would count as silent.
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use crate::codec::Frame;
 use crate::frames::uplink::{HolderAsked, Uplink};
 
-/// What the gateway has not been sent yet.
+/// The uplink notices not yet sent to the gateway.
 #[derive(Default)]
 pub(super) struct UplinkNews {
     waiting: Mutex<Waiting>,
@@ -40,7 +40,7 @@ impl UplinkNews {
         self.wake.notified().await;
     }
 
-    /// What there is to send.
+    /// Takes the pending notices as frames.
     pub(super) fn take(&self) -> impl Iterator<Item = Frame> + use<> {
         let Waiting { state, question } = std::mem::take(&mut *self.waiting.lock());
         state.map(Frame::from).into_iter().chain(question.map(Frame::from))

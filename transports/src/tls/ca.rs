@@ -21,34 +21,34 @@ use crate::private_file;
 
 const CA_NAME: &str = "Twinmesh node CA";
 
-/// What to do about a CA that is not in the directory.
+/// The policy for a CA that is missing from the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AbsentCa {
-    /// It is made: nobody trusts another one.
+    /// A new CA is created: nobody trusts another one yet.
     IsMade,
     /// The directory is refused: gateways trust the one that was there.
     IsRefused,
-    /// Its operator says that a new one is to be made. The directory's own, if it is there, is refused, so that the word is given once a
-    /// loss; another one is the new one.
+    /// The operator asked for a new CA. The directory's own CA is refused if it is still there, so that the request counts for one loss
+    /// only; any other CA found there is taken as the new one.
     IsGivenUp,
 }
 
-/// Where a directory keeps which CA is its own: not in the CA's files, which are as good when they are another node's.
+/// The record of which CA is a directory's own. It is kept apart from the CA's files, which look just as valid when they are another node's.
 pub trait OwnCa: Send + Sync {
     /// SHA-256 of its public key, in hexadecimal; `None`: the directory has none yet.
     fn known(&self) -> Result<Option<String>, TlsError>;
-    /// It is this one from now on, durably.
+    /// Durably records the CA with this fingerprint as the directory's own.
     fn remember(&self, sha256: &str) -> Result<(), TlsError>;
 }
 
-/// What is known of a directory's CA beside its files.
+/// The settings for opening a directory's CA.
 #[derive(Clone)]
 pub struct CaOptions {
-    /// What to do where there is none.
+    /// The policy if the directory has no CA.
     pub absent: AbsentCa,
     /// Seals its key in the file, also one that was not sealed before.
     pub seal: Option<KeySeal>,
-    /// Which one is the directory's own; `None`: whichever is there is taken.
+    /// The record of the directory's own CA; with `None`, any CA found there is accepted.
     pub own: Option<Arc<dyn OwnCa>>,
 }
 
@@ -58,12 +58,12 @@ impl CaOptions {
     }
 }
 
-/// What to do about a CA that is not the directory's own.
+/// The policy for a CA that is not the directory's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AnotherCa {
-    /// It came there by mistake: gateways trust the directory's own.
+    /// The CA is refused as a mistake: gateways trust the directory's own.
     IsRefused,
-    /// Its files were put there for this.
+    /// The CA is accepted: its files were put there on purpose.
     IsTaken,
 }
 

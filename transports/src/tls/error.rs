@@ -12,9 +12,9 @@ pub enum TlsError {
     /// A file.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// `ca.pem` without its key.
@@ -23,7 +23,7 @@ pub enum TlsError {
          --new-ca (every gateway then needs new credentials)"
     )]
     KeyMissing {
-        /// Where the key should be.
+        /// The expected path of the key.
         path: PathBuf,
     },
     /// The directory was a node's, and the CA that its gateways trust is not in it.
@@ -33,9 +33,9 @@ pub enum TlsError {
          then needs new credentials)"
     )]
     CaLost {
-        /// Where the certificate should be.
+        /// The expected path of the certificate.
         pem: PathBuf,
-        /// Where the key should be.
+        /// The expected path of the key.
         key: PathBuf,
     },
     /// Asked to begin a new CA where there is one.
@@ -44,10 +44,10 @@ pub enum TlsError {
          ca.key away first"
     )]
     CaPresent {
-        /// What is there.
+        /// The CA file that exists.
         present: PathBuf,
     },
-    /// The same where only the certificate is left, with which no start does.
+    /// A new CA was asked for, but the old certificate is still there without its key, and the node cannot start with that.
     #[error(
         "--new-ca was given, but {pem} is there, and only its key {key} is lost: put that back from a backup and start without --new-ca, or, \
          if it cannot be had, move ca.pem away and start with --new-ca again (every gateway then needs new credentials)"
@@ -55,7 +55,7 @@ pub enum TlsError {
     CaKeyLost {
         /// The certificate.
         pem: PathBuf,
-        /// Where its key should be.
+        /// The expected path of the certificate's key.
         key: PathBuf,
     },
     /// The CA of another node, or an older one.
@@ -68,7 +68,7 @@ pub enum TlsError {
     CaOfAnother {
         /// The certificate.
         pem: PathBuf,
-        /// Its key.
+        /// The path of the CA's key.
         key: PathBuf,
         /// Fingerprint of what is there.
         found: String,
@@ -83,7 +83,7 @@ pub enum TlsError {
     CaNotInUse {
         /// The certificate.
         pem: PathBuf,
-        /// Its key.
+        /// The path of the CA's key.
         key: PathBuf,
     },
     /// `ca.key` is not what was written.
@@ -94,7 +94,7 @@ pub enum TlsError {
     KeyDamaged {
         /// The key.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Description of the damage.
         why: String,
     },
     /// `ca.pem` is not what was written.
@@ -105,7 +105,7 @@ pub enum TlsError {
     CaDamaged {
         /// The certificate.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Description of the damage.
         why: String,
     },
     /// The key of another CA.
@@ -131,13 +131,13 @@ pub enum TlsError {
     Pair {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the certificate and key cannot be used.
         message: String,
     },
     /// `ca.pem` is gone.
     #[error("{path} is missing: restore it; the certificate in use stays")]
     CaMissing {
-        /// Where it should be.
+        /// The expected path of the CA's file.
         path: PathBuf,
     },
     /// No randomness.
@@ -149,7 +149,7 @@ pub enum TlsError {
     /// Not PEM, or no certificate in it.
     #[error("the CA is not a PEM certificate: {message}")]
     Pem {
-        /// What is wrong.
+        /// Description of the PEM error.
         message: String,
     },
     /// TLS refuses the configuration.

@@ -68,7 +68,7 @@ impl NodeKey {
         self.sha256
     }
 
-    /// What the node shows before it belongs to a cluster, whose CA it knows from its invitation.
+    /// The self-signed TLS identity that a node uses before it joins a cluster, whose CA it knows from its invitation.
     pub fn as_guest(&self, ca_pem: &str) -> Result<PeerTls, TlsError> {
         PeerTls::new(params()?.self_signed(&self.key)?.der().clone(), &self.key, ca_pem)
     }
@@ -85,7 +85,7 @@ fn params() -> Result<CertificateParams, TlsError> {
 }
 
 impl NodeCertificates {
-    /// What a member shows to other nodes: its own key under the cluster's CA.
+    /// The TLS identity that a member presents to other nodes: its own key, certified by the cluster's CA.
     pub fn peer_tls(&self, node: &NodeKey) -> Result<PeerTls, TlsError> {
         let (ca_key, _) = read_ca(&self.dir, self.ca.seal.as_ref(), false)?;
         let issuer = Issuer::new(ca_params(), ca_key);

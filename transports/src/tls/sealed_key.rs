@@ -14,7 +14,7 @@ use ring::hmac;
 
 use crate::entropy::{EntropyError, SystemEntropy, random_array};
 
-/// What the file begins with.
+/// The marker at the start of a sealed key file.
 const NAME: &str = "twinmesh-sealed-key";
 const VERSION: &str = "1";
 const SALT_BYTES: usize = 32;
@@ -43,7 +43,7 @@ pub enum NotOpened {
          ca.pem away and start once with --new-ca (every gateway then needs new credentials)"
     )]
     KeyMissing,
-    /// It was sealed with another one.
+    /// The file was sealed with another key.
     #[error(
         "is sealed with another state key than the one given: give that one, or put back the ca.key that belongs to this node, from a backup \
          if need be"

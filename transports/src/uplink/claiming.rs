@@ -1,4 +1,4 @@
-//! What a gateway does: which way it goes, and when it claims the uplink.
+//! The gateway's rules: which route it takes, and when it claims the uplink.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ pub const CLAIM_AGAIN_MIN: Duration = Duration::from_secs(1);
 /// ...up to this.
 pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// What the holder says on the LAN.
+/// The holder's status as heard on the LAN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Heard {
-    /// It was not asked yet.
+    /// The holder has not been asked yet.
     #[default]
     Unasked,
-    /// It has a link to the node.
+    /// The holder has a link to the node.
     Linked,
-    /// It has had none for this long.
+    /// The holder has had no link for this long.
     Away(Duration),
     /// Nothing, for this long.
     Silent(Duration),
@@ -36,18 +36,18 @@ pub enum Heard {
 /// A gateway's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Open {
-    /// It goes through another gateway.
+    /// The session is relayed by another gateway.
     pub is_carried: bool,
     /// For how long the gateway has had sessions without a break.
     pub open_for: Duration,
 }
 
-/// What a gateway knows.
+/// A gateway's knowledge, the input of the rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Known<'a> {
-    /// Its name.
+    /// The gateway's own name.
     pub me: &'a GatewayName,
-    /// What the node said last.
+    /// The uplink's state as the node last announced it.
     pub uplink: &'a Uplink,
     /// How long ago that was new.
     pub known_for: Duration,
@@ -55,18 +55,18 @@ pub struct Known<'a> {
     pub holder: Heard,
     /// For how long the node has not been reached through the holder, though that answers on the LAN.
     pub not_carried_for: Option<Duration>,
-    /// Its session.
+    /// The gateway's open session, if any.
     pub session: Option<Open>,
     /// How long it has been running.
     pub up_for: Duration,
-    /// How often it claimed this epoch's end in vain, and how long ago the last time was.
+    /// Number of failed claims to end this epoch, and the time since the last one.
     pub claimed: Option<(u32, Duration)>,
 }
 
 /// The way that a gateway's session shall take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted<'a> {
-    /// Its own link to the node.
+    /// The gateway's own link to the node.
     Own,
     /// Through this one.
     Through(&'a Neighbour),

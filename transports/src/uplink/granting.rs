@@ -1,4 +1,4 @@
-//! What the node does with a claim.
+//! The node's rules for deciding a claim of the uplink.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const CALM_MAX: Duration = Duration::from_secs(5 * 60);
 /// Why a gateway holds the uplink. The words are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// Nobody held it.
+    /// No gateway held the uplink.
     Free,
     /// The operator wants it.
     Pinned,
@@ -42,7 +42,7 @@ impl Why {
     }
 }
 
-/// What becomes of a claim.
+/// The node's decision on a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling {
     /// Nothing: the claimant hears how things are.
@@ -62,7 +62,7 @@ pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> Ruling {
     if uplink.holder.is_none() { Ruling::Granted(Why::Free) } else { Ruling::AskHolder }
 }
 
-/// What the node knows of a claim when it has asked the holder.
+/// The facts about a claim once the node has asked the holder.
 #[derive(Clone, Copy, Debug)]
 pub struct Contest {
     /// The holder's answer, if one came in time.
@@ -109,7 +109,7 @@ impl Changes {
         (is_pinned && self.pin_is_new) || self.since(now) >= self.pause()
     }
 
-    /// It has changed, by a claim of the pinned gateway or of another.
+    /// Records a change of holder, by a claim of the pinned gateway or of another.
     pub fn changed(&mut self, is_pinned: bool, now: Duration) {
         if is_pinned && std::mem::take(&mut self.pin_is_new) {
             return;
