@@ -87,7 +87,7 @@ impl<B: Backend> Asking<B> {
     }
 }
 
-/// One answer. The command goes on if the connection has to go meanwhile.
+/// Submits a command and waits for its answer. The command goes on even if the connection must close meanwhile.
 async fn answer(
     backend: &impl Backend,
     device: &TwinId,

@@ -20,11 +20,11 @@ use crate::text::{field, url_decoded};
 
 /// The device listens for answers about its twin. They are sent whether it does or not.
 pub(crate) const TWIN_ANSWERS: &str = "$iothub/twin/res/#";
-/// It listens for desired changes.
+/// The topic filter for desired changes.
 pub(crate) const DESIRED: &str = "$iothub/twin/PATCH/properties/desired/#";
-/// It listens for method calls.
+/// The topic filter for method calls.
 pub(crate) const CALLS: &str = "$iothub/methods/POST/#";
-/// What telemetry is called among a twin's events.
+/// The name of telemetry among a twin's events.
 pub(crate) const TELEMETRY: &str = "telemetry";
 
 /// Does the device listen for messages that a back office sends to it?
@@ -33,7 +33,7 @@ pub(crate) fn is_for_messages(filter: &str, device: &TwinId) -> bool {
     rest == Some("/messages/devicebound/#")
 }
 
-/// What a device publishes.
+/// The kinds of messages that a device publishes.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Said<'a> {
     GetTwin { request: &'a str },
@@ -42,7 +42,7 @@ pub(crate) enum Said<'a> {
     Telemetry { properties: &'a str },
 }
 
-/// What a topic stands for; `None`: nothing that this device may publish.
+/// Parses a topic; `None` if this device may not publish to it.
 pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<Said<'a>> {
     let request = |fields| field(fields, "$rid");
     if let Some(fields) = topic.strip_prefix("$iothub/twin/GET/?") {
@@ -62,7 +62,7 @@ pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<Said<'a>> {
     Some(Said::Telemetry { properties: properties.trim_start_matches(['/', '?']) })
 }
 
-/// Where the answer to a request goes.
+/// The topic for the answer to a request.
 pub(crate) fn answer_topic(status: u16, request: &str) -> String {
     format!("$iothub/twin/res/{status}/?$rid={request}")
 }

@@ -27,7 +27,7 @@ pub(crate) struct Unheard {
     sent_at: Instant,
 }
 
-/// What a device is to be sent.
+/// A desired change to be sent to a device.
 struct News {
     topic: String,
     /// Sent before, where a merge patch alone would not lead there.

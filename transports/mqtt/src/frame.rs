@@ -18,7 +18,7 @@ use crate::{version3, version5};
 /// First byte of a CONNECT.
 const CONNECT: u8 = 0x10;
 
-/// What came is no packet that a device may send.
+/// The reasons why received bytes are not a packet that a device may send.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error("a packet of {bytes} bytes, the limit is {max}")]
@@ -50,7 +50,7 @@ pub(crate) struct Packets {
     terms: Terms,
     /// For packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
     room: Option<Arc<Semaphore>>,
-    /// What this connection has of it for the packet that is read.
+    /// This connection's share of `room` for the packet being read.
     reserved: Option<OwnedSemaphorePermit>,
     /// And for the one that was taken last, which is worked on.
     in_hand: Option<OwnedSemaphorePermit>,
@@ -76,7 +76,7 @@ impl Packets {
         }
     }
 
-    /// What the CONNECT has said, as soon as it was taken.
+    /// The terms of the CONNECT packet, once it has been taken.
     pub(crate) fn terms(&self) -> &Terms {
         &self.terms
     }
@@ -105,7 +105,7 @@ impl Packets {
         }
     }
 
-    /// What has come and was not taken.
+    /// The bytes received but not yet consumed.
     pub(crate) fn untaken(&self) -> &[u8] {
         &self.buffer
     }
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(room.available_permits(), 300_000);
     }
 
-    /// What clients of a version send, one packet of each kind.
+    /// Encodes one packet of each kind that clients of this protocol level send.
     fn spoken(level: u8) -> Vec<Vec<u8>> {
         // Properties: none, where the version has them.
         let none: &[u8] = if level == 5 { &[0] } else { &[] };

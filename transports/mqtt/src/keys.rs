@@ -66,7 +66,7 @@ fn derived(master: &hmac::Key, device: &TwinId) -> DeviceKey {
     DeviceKey(hmac::sign(master, device.as_str().as_bytes()).as_ref().to_vec())
 }
 
-/// What a device signs in with.
+/// The symmetric key that a device signs in with.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DeviceKey(Vec<u8>);
 
@@ -90,12 +90,12 @@ pub(crate) enum TokenError {
 }
 
 impl DeviceKey {
-    /// One that was made elsewhere, as connection strings have it. `None`: it is none, or has less or more than Azure's keys have.
+    /// Decodes a key made elsewhere, in the Base64 of connection strings. `None` if it is not Base64, or is shorter or longer than Azure's keys.
     pub fn from_base64(text: &str) -> Option<Self> {
         STANDARD.decode(text).ok().filter(|key| KEY_BYTES.contains(&key.len())).map(Self)
     }
 
-    /// Its bytes.
+    /// The key's raw bytes.
     pub fn into_bytes(self) -> Vec<u8> {
         self.0
     }

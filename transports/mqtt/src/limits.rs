@@ -31,12 +31,12 @@ pub const WRITTEN_FRAME_BYTES_MAX: usize = 16 * 1024;
 pub const UNAUTHENTICATED_MAX: usize = 512;
 /// Connections that wait for such a place: what is let in within a second. Those behind them the system keeps, or asks to come again.
 pub const WAITING_MAX: usize = 4 * UNAUTHENTICATED_MAX;
-/// What each that has a place has before it may have to go, and the next one waits: two round trips of 100 ms, and TLS. So a node that was started
-/// again takes 2,000 devices a second that come at once, and as many that say nothing keep others waiting.
+/// Time that an unauthenticated connection keeps its slot before it may be evicted for a waiting one: two round trips of 100 ms, and TLS.
+/// So a restarted node admits 2,000 devices a second that come at once, and it takes as many silent connections to keep others waiting.
 pub const SIGN_IN_MIN: Duration = Duration::from_millis(250);
 /// How long TLS and signing in may take together.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is looked whether kept wills are due.
+/// Interval between checks for stored wills that are due.
 pub const WILLS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that devices have to come back once a node has become the active one, before their wills are published: after a power cut a store's network is back
 /// later than the node.
@@ -51,7 +51,7 @@ pub const CLIENT_KEEP_ALIVE_MIN: Duration = Duration::from_secs(30);
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Desired changes that a device has yet to confirm: as many messages as AWS has under way to a client. Past it changes wait, and come as one.
 pub const UNCONFIRMED_MAX: u16 = 100;
-/// What a device says so long after it was sent something with QoS 0 was not under way before: longer than a packet takes anywhere.
+/// A packet that a device sends this long after a QoS 0 message to it cannot have been in flight before: no packet takes longer.
 pub const HEARD_AFTER: Duration = Duration::from_secs(1);
 /// How long devices may take to leave when the node stops.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,16 +83,16 @@ pub const CLIENT_FILTERS_MAX: usize = 50;
 pub const CLIENT_TOKEN_BYTES_MAX: usize = 64;
 /// Waiting for the system to accept; a fleet comes at once when a node restarts. Linux keeps no more unless it is set otherwise.
 pub const BACKLOG: u32 = 4096;
-/// What clients of AWS's shadows heard last of the things that they listen to, in sum: a thousand of the largest, and of usual ones as many as
-/// there may be. Past it no more are listened to.
+/// Total bytes kept of the last states that AWS shadow clients were sent of their subscribed things: a thousand of the largest, or as many
+/// usual ones as are allowed. Past it, no more things can be subscribed to.
 pub const HEARD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Updates of `desired` that a connected device has yet to hear as they were made; past it, the device hears them as one.
 pub const UPDATES_MAX: usize = 16;
 /// Memory for such updates of all devices, in sum: a hundred that change whole sections, and of usual ones as many as there may be.
 pub const UPDATES_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// How often it is looked whether devices would still be let in: a token that has ended, or a device that was disabled, is good for so long at most.
+/// Interval at which connected devices are checked again for admission: an expired token or a disabled device stays valid this long at most.
 pub const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
 /// So many are looked at before others have their turn: some hundred microseconds.
 pub const ADMISSIONS_AT_ONCE: usize = 100;
-/// How often the log counts the clients that are not let in.
+/// Interval at which the count of refused clients is logged.
 pub const TOLD_EVERY: Duration = Duration::from_secs(60);

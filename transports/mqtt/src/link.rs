@@ -1,4 +1,4 @@
-//! What a connected device is to be sent, and whether it has to go. The way from the cluster to the device's session.
+//! The messages pending for a connected device, and whether it must disconnect. The way from the cluster to the device's session.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::updates::Updates;
 /// Shared by the device's session and its [site](crate::site).
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// Its stay, rising with each connection of any device of the site.
+    /// The connection's stay number, which rises with each connection of any device of the site.
     pub(crate) number: u64,
     pub(crate) peer: SocketAddr,
     waiting: Mutex<Waiting>,

@@ -1,4 +1,4 @@
-//! What a device has subscribed to. The twin keeps it for the next connection, since some SDKs subscribe once in their life.
+//! A device's subscriptions. The twin keeps them for the next connection, since some SDKs subscribe once in their life.
 //!
 //! A device may come as Azure's SDK and as a plain client in turn, as where an operator looks at it by hand. Each dialect has subscriptions of its
 //! own, and neither touches the other's.
@@ -8,13 +8,13 @@ use twin_core::numbers::Version;
 
 use crate::login::Dialect;
 
-/// It hears desired changes.
+/// The device subscribes to desired changes.
 const DESIRED: u32 = 1;
-/// They are sent with QoS 1.
+/// Desired changes are sent with QoS 1.
 const CONFIRMS: u32 = 1 << 1;
-/// It takes method calls.
+/// The device subscribes to method calls.
 const CALLS: u32 = 1 << 2;
-/// It hears what was refused.
+/// The device subscribes to refusals.
 const REFUSALS: u32 = 1 << 3;
 /// In place of the others: the device has a session, and listens for nothing. Earlier releases see no subscription in it, which is true.
 const EMPTY: u32 = CONFIRMS;
@@ -53,8 +53,8 @@ impl Listening {
     }
 }
 
-/// What the twin keeps: the sessions of all dialects. A session that exists with nothing in it is told from none, since clients that hear of none
-/// throw away the messages that they have yet to send again.
+/// The sessions of all dialects, as the twin stores them. An empty session is distinguished from none, since clients that are told of none
+/// discard the messages that they have yet to resend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kept(pub(crate) u32);
 

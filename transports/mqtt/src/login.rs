@@ -1,4 +1,4 @@
-//! Who a CONNECT comes from.
+//! Identifies and authenticates the sender of a CONNECT.
 
 use std::time::Duration;
 
@@ -19,10 +19,10 @@ use crate::plain;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
 
-/// Which topics a device speaks.
+/// The topic scheme that a device uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
-    /// Those of Azure IoT Hub.
+    /// The topics of Azure IoT Hub.
     Azure,
     /// Our own.
     Plain,
@@ -33,7 +33,7 @@ pub(crate) enum Dialect {
 pub(crate) struct Login {
     pub(crate) device: TwinId,
     pub(crate) dialect: Dialect,
-    /// It wants nothing of earlier connections.
+    /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
     /// To a topic that it may publish to.
     pub(crate) will: Option<Will>,
@@ -49,13 +49,13 @@ pub(crate) struct Login {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Refused {
     pub(crate) denial: Denial,
-    /// Who it says that it is.
+    /// The id that the client claims.
     pub(crate) device: String,
     /// For people.
     pub(crate) why: String,
 }
 
-/// What is known of devices.
+/// The keys, certificates and time against which devices are authenticated.
 pub(crate) struct Known<'a> {
     pub(crate) keys: Option<MasterKey>,
     pub(crate) certificates: &'a dyn Certificates,

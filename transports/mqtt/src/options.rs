@@ -1,4 +1,4 @@
-//! What a server is given.
+//! The MQTT server's options.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,21 +21,21 @@ use crate::keys::MasterKey;
 use crate::places::MqttStats;
 use crate::websocket::ReadAhead;
 
-/// What should not happen where all is well.
+/// An incident that does not occur in normal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Happened {
     /// A device was not let in.
     Refused {
-        /// Who it said that it is; any text.
+        /// The id that the client claimed; may be any text.
         device: String,
-        /// Where it came from.
+        /// The client's address.
         peer: SocketAddr,
         /// Why.
         why: String,
     },
     /// TLS with whatever came did not come to be.
     TlsFailed {
-        /// Where it came from.
+        /// The client's address.
         peer: SocketAddr,
         /// The client refused the node's certificate.
         distrusts: bool,
@@ -44,18 +44,18 @@ pub enum Happened {
     },
     /// A device signed in from another address while it was connected: the older connection was closed.
     Replaced {
-        /// Which.
+        /// The device's id.
         device: String,
-        /// Where the newer one came from.
+        /// The address of the newer connection.
         peer: SocketAddr,
-        /// Where the older one came from.
+        /// The address of the older connection.
         standing: SocketAddr,
     },
 }
 
-/// What is registered about keys and certificates. Asked on tasks: it waits for nobody.
+/// Looks up registered keys and certificates. Called from async tasks, so it must not block.
 pub trait Certificates: Send + Sync {
-    /// What lets a device in; `None`: it cannot be read now.
+    /// A device's credentials; `None` if they cannot be read now.
     fn of_device(&self, device: &TwinId) -> Option<Credentials>;
 
     /// The site of a client of AWS's shadows, by the SHA-256 of its certificate's public key; `None`: the certificate is none's, or there is
@@ -101,10 +101,10 @@ pub trait ClientSessions: Send + Sync {
     fn sweep(&self) -> Later<Result<(), Refusal>>;
 }
 
-/// What TLS says of a client. It is the same on whichever node it ended.
+/// A client as TLS identifies it, which is the same whichever node terminated TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Client {
-    /// Where it came from.
+    /// The client's address.
     pub addr: SocketAddr,
     /// The certificate whose key it has proven to hold; nobody has looked at who that is.
     pub certificate: Option<CertificateKey>,
@@ -117,7 +117,7 @@ pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A connection to the node that serves devices.
 pub struct SentOn {
-    /// What the device says there, and hears.
+    /// The byte stream to and from the device.
     pub stream: Box<dyn ByteStream>,
     /// Resolves when that node no longer serves devices.
     pub over: Later<()>,
@@ -137,7 +137,7 @@ pub type WillsLeft = Vec<(TwinId, Will)>;
 
 /// Knowledge of which node serves devices, the way there, and what devices left with it.
 pub trait Nodes: Send + Sync {
-    /// The same for one client, where it depends on who that is; `None`: one node serves all.
+    /// The routing for one client, if it depends on who the client is; `None` if one node serves all.
     fn of_client(&self, whose: &mut dyn FnMut() -> Option<Whose>) -> Option<Arc<dyn Nodes>> {
         let _ = whose;
         None
@@ -176,7 +176,7 @@ pub type ServeHttp = Arc<dyn Fn(ReadAhead<TlsStream<TcpStream>>, SocketAddr) + S
 /// it, or HTTP.
 #[derive(Clone)]
 pub struct HttpsPort {
-    /// Where to listen; port 0 lets the system choose.
+    /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
     /// Takes the connections that are not MQTT.
     pub serve: ServeHttp,
@@ -185,7 +185,7 @@ pub struct HttpsPort {
 /// Options of an [`MqttServer`](crate::MqttServer).
 #[derive(Clone)]
 pub struct MqttOptions {
-    /// Where to listen, by TCP and by UDP; port 0 lets the system choose.
+    /// The address to listen on, by TCP and by UDP; port 0 lets the system choose.
     pub addr: SocketAddr,
     /// By which devices learn that the node was killed and started again.
     pub reset_key: ResetKey,
@@ -205,7 +205,7 @@ pub struct MqttOptions {
     pub on_happened: Arc<dyn Fn(Happened) + Send + Sync>,
     /// By whose wall clock tokens end.
     pub clock: Arc<dyn Clock>,
-    /// Where it counts.
+    /// The counters that the server updates.
     pub stats: Arc<MqttStats>,
 }
 

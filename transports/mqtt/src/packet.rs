@@ -1,4 +1,4 @@
-//! What clients send, whichever version of MQTT they speak.
+//! The packets that clients send, independent of the MQTT version.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) enum Packet {
     DisconnectWithWill,
 }
 
-/// Who a client says that it is.
+/// A CONNECT packet: the identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Connect {
     pub(crate) protocol: Protocol,
@@ -28,12 +28,12 @@ pub(crate) struct Connect {
     pub(crate) password: Option<Bytes>,
     /// 0: none is asked for.
     pub(crate) keep_alive_seconds: u16,
-    /// It wants nothing of earlier connections.
+    /// The client asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
     pub(crate) will: Option<Will>,
 }
 
-/// What is to be published for a client when its connection ends without its leave.
+/// The message to publish for a client when its connection ends without a DISCONNECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Will {
     pub(crate) qos: QoS,
@@ -41,7 +41,7 @@ pub(crate) struct Will {
     pub(crate) payload: Bytes,
 }
 
-/// What a client wants to hear.
+/// A subscription that a client asks for.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Wanted {
     pub(crate) filter: TopicFilter,
@@ -89,9 +89,9 @@ pub(crate) struct Terms {
     pub(crate) keep_alive_seconds: u16,
     /// In words, also where a message was refused.
     pub(crate) wants_reasons: bool,
-    /// It wants to sign in by more than one packet.
+    /// The client asks for authentication in more than one packet.
     pub(crate) wants_exchange: bool,
-    /// It has no client id.
+    /// The client sent no client id.
     pub(crate) wants_id: bool,
 }
 
@@ -126,7 +126,7 @@ pub(crate) enum Denial {
     Version,
     Identifier,
     Unauthorized,
-    /// It signs in by more than one packet, which nobody does here.
+    /// The client asks for authentication in more than one packet, which is not supported.
     Exchange,
     Unavailable,
 }

@@ -16,11 +16,11 @@ pub enum NotLetIn {
     Full,
     /// The process has so many files open that the last are kept for others.
     Files,
-    /// It was signing in while too many others did, and had to make room.
+    /// The client was evicted while signing in, because too many others were too.
     Crowded,
     /// TLS did not come to be: it distrusts the node, or its certificate is odd.
     Tls,
-    /// It did not show that it is a registered device.
+    /// The client did not prove that it is a registered device.
     Credentials,
     /// No node serves devices now, or it is too busy.
     Unavailable,
@@ -56,7 +56,7 @@ impl NotLetIn {
     }
 }
 
-/// What a server counts. Made before it, and read at any time.
+/// The MQTT server's counters. Created before the server, and readable at any time.
 #[derive(Debug, Default)]
 pub struct MqttStats {
     connected: AtomicU64,

@@ -8,7 +8,7 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 
-/// What a device publishes.
+/// The kinds of messages that a device publishes.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Said<'a> {
     /// A merge patch of `reported`.
@@ -17,12 +17,12 @@ pub(crate) enum Said<'a> {
     Alarm(&'a str),
 }
 
-/// What follows `twins/{id}/` in a topic of this device.
+/// The part of a topic after `twins/{id}/`, if the id is this device's.
 pub(crate) fn own<'a>(topic: &'a str, device: &TwinId) -> Option<&'a str> {
     topic.strip_prefix("twins/")?.strip_prefix(device.as_str())?.strip_prefix('/')
 }
 
-/// What a topic stands for; `None`: nothing that this device may publish.
+/// Parses a topic; `None` if this device may not publish to it.
 pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<Said<'a>> {
     let (what, name) = match own(topic, device)? {
         "reported" => return Some(Said::Report),
@@ -52,12 +52,12 @@ pub(crate) fn alarm(name: &str, message: Value, now: WallTime) -> Result<Alarm, 
     Ok(Alarm { name: name.to_owned(), severity, raised_at: now, payload })
 }
 
-/// Where a device hears something.
+/// Builds the topic on which a device receives `what`.
 pub(crate) fn topic(device: &TwinId, what: &str) -> String {
     format!("twins/{device}/{what}")
 }
 
-/// What stands in `twins/{id}/refused`.
+/// The payload for `twins/{id}/refused`.
 pub(crate) fn refused(refusal: &Refusal, topic: &str) -> Vec<u8> {
     let text = |text: &str| Value::String(text.into());
     let members: Members = [

@@ -1,4 +1,4 @@
-//! What a device publishes: reports, events, alarms, and answers.
+//! Handles the messages that a device publishes: reports, events, alarms, and answers.
 
 use bytes::Bytes;
 use mqtt_proto::{Pid, QoS};
@@ -103,7 +103,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         }
     }
 
-    /// What was refused for good is acknowledged as well, or the device would send it for ever. A device that listens for refusals hears of it.
+    /// Acknowledges a message, also one that was refused permanently, or the device would resend it for ever. A device that subscribes to
+    /// refusals is told.
     async fn settle(&mut self, packet: Option<Pid>, topic: &str, taken: Result<(), Refusal>) -> Result<(), Ended> {
         if let Err(refusal) = &taken {
             self.tell_refused(topic, refusal);
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
     use crate::scripted::session;
 
-    /// What a device is sent that publishes an event with QoS 1 and then leaves, where the twin answers so.
+    /// The bytes sent to a device that publishes an event with QoS 1 and then leaves, when the twin gives this answer.
     async fn sent_after(answer: Refusal) -> Vec<u8> {
         let (session, mut device) = session(move |_| Err(answer.clone()), None);
         let topic = "twins/lamp/events/door";

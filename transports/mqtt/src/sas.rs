@@ -7,7 +7,7 @@ use twin_core::numbers::WallTime;
 
 use crate::text::{field, url_decoded};
 
-/// What every token begins with.
+/// The prefix of every token.
 pub(crate) const SCHEME: &str = "SharedAccessSignature ";
 
 /// A token as it was sent: `SharedAccessSignature sr={resource}&sig={signature}&se={end}[&skn={policy}]`, in any order.
@@ -36,12 +36,12 @@ impl<'a> SasToken<'a> {
         Some(Self { sent, resource: url_decoded(sent)?, signature, ends, ends_at, policy })
     }
 
-    /// What it is for: `{host}` or `{host}/devices/{device}`.
+    /// The resource that the token is for: `{host}` or `{host}/devices/{device}`.
     pub fn resource(&self) -> &str {
         &self.resource
     }
 
-    /// Whose key signed it, if it is not a device's.
+    /// The policy whose key signed the token, if it was not a device's key.
     pub fn policy(&self) -> Option<&str> {
         self.policy.as_deref()
     }

@@ -39,7 +39,7 @@ use crate::unauthenticated::Place;
 use crate::websocket::{self, Opened};
 use crate::wire::Wire;
 
-/// What all connections share.
+/// The state that all connections share.
 pub(crate) struct Door<B: Backend> {
     pub(crate) options: MqttOptions,
     pub(crate) addr: SocketAddr,
@@ -52,7 +52,7 @@ pub(crate) struct Door<B: Backend> {
     pub(crate) heard: Arc<Semaphore>,
 }
 
-/// What a port serves.
+/// The protocols that a port serves.
 #[derive(Clone)]
 pub(crate) struct Port {
     pub(crate) tls: TlsAcceptor,
@@ -71,7 +71,7 @@ pub(crate) struct Stranger<S> {
     pub(crate) until: Instant,
 }
 
-/// Who has shown who it is.
+/// An authenticated device or AWS client.
 enum SignedIn {
     Device(Login),
     /// Of AWS's shadows.

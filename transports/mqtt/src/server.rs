@@ -114,17 +114,17 @@ impl MqttServer {
         Ok(Self { addr, https_addr, stop, tasks, sent_on, dismiss })
     }
 
-    /// What serves devices that other nodes send on.
+    /// The handle that serves devices forwarded by other nodes.
     pub fn sent_on(&self) -> &SentOnDevices {
         &self.sent_on
     }
 
-    /// Where it listens, with the port that was chosen.
+    /// The address that the server listens on, with the port that was chosen.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Likewise of the port that serves HTTP as well.
+    /// The address of the port that also serves HTTP, if there is one.
     pub fn https_addr(&self) -> Option<SocketAddr> {
         self.https_addr
     }

@@ -42,15 +42,15 @@ pub(crate) struct Session<S, B> {
     pub(crate) events: Seq,
     pub(crate) alarms: Seq,
     pub(crate) listening: Listening,
-    /// What the twin has of that, and of other dialects.
+    /// The subscriptions stored in the twin, of this and other dialects.
     pub(crate) kept: Kept,
     /// Up to where the twin says that `desired` was delivered.
     pub(crate) delivered: Version,
-    /// What the device has of `desired`, or will have once it has read everything.
+    /// The version of `desired` that the device has, or will have once it has read everything.
     pub(crate) known: Version,
     pub(crate) unconfirmed: Unconfirmed,
     pub(crate) unheard: Option<Unheard>,
-    /// It does not want the state that there is.
+    /// The device does not want the current state to be sent.
     skips_current: bool,
     /// The cluster keeps its will.
     pub(crate) has_kept_will: bool,
@@ -182,7 +182,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         self.wire.suback(packet, &granted).await
     }
 
-    /// What outlives the connection: of this dialect nothing, if its session ends with it.
+    /// The subscriptions that outlive the connection: none of this dialect, if its session ends with the connection.
     fn to_keep(&self) -> Kept {
         let lasts = self.wire.terms().session_seconds > 0;
         self.kept.with(lasts.then_some(self.listening), self.login.dialect)

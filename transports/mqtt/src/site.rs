@@ -36,7 +36,7 @@ pub const PRODUCT_KEY: &str = "mqtt";
 pub(crate) struct ClientKey {
     /// SHA-256 of its certificate's public key.
     pub(crate) certificate: [u8; 32],
-    /// What it calls itself.
+    /// The client id that the client chose.
     pub(crate) id: Arc<str>,
 }
 
@@ -119,7 +119,7 @@ impl Site {
         take(&self.links, device, link);
     }
 
-    /// Who sends what comes over this connection.
+    /// The sender of the messages that come over this connection.
     pub(crate) fn sender(&self, link: &Link) -> Sender {
         let stay = Stay { boot: Boot::new(link.number), counter: 1 };
         Sender { gateway: self.gateway.clone(), outbox: self.outbox, stay }

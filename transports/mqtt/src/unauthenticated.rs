@@ -115,9 +115,9 @@ pub(crate) struct Place {
 /// A new connection that may stay.
 #[derive(Debug)]
 pub(crate) enum Coming {
-    /// It has its place.
+    /// The connection got a slot.
     In(Place),
-    /// It has to wait for one.
+    /// The connection must wait for a slot.
     Waits(Waiting),
 }
 

@@ -36,7 +36,7 @@ impl Updates {
         }
     }
 
-    /// What made the next version of this one. `None`: it is not here, and what comes behind it is forgotten.
+    /// Takes the operations that made the version after `known`. Returns `None`, and discards the later updates, if that one is not queued.
     pub(crate) fn after(&mut self, known: Version) -> Option<Vec<Op>> {
         while self.0.front().is_some_and(|update| update.version <= known) {
             self.0.pop_front();
@@ -57,7 +57,7 @@ impl Updates {
     }
 }
 
-/// What an operation takes in memory, about.
+/// Approximate bytes that an operation takes in memory.
 fn weight(op: &Op) -> usize {
     /// Of a key besides its text, and of the path besides its keys.
     const KEY_BYTES: usize = 32;

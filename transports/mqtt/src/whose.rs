@@ -1,4 +1,4 @@
-//! Where a client belongs that has said its CONNECT: who it is decides which node serves it, where sites are led from several.
+//! Finds where a client belongs after its CONNECT: when several nodes lead sites, its identity decides which one serves it.
 
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use crate::limits::{ANSWER_TIMEOUT, MESSAGE_PACKET_BYTES_MAX, PACKET_BYTES_MAX, 
 use crate::packet::{Denial, Packet, SessionState, Terms, Version};
 use crate::{version3, version5};
 
-/// What packets come and go by. Nothing is lost where a wait for one is given up.
+/// A connection that reads and writes packets. Reading is cancel-safe: nothing is lost if a wait for a packet is abandoned.
 pub(crate) struct Wire<S> {
     stream: S,
     packets: Packets,
@@ -35,7 +35,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(())
     }
 
-    /// What has come and was not taken.
+    /// The bytes received but not yet consumed.
     pub(crate) fn untaken(&self) -> &[u8] {
         self.packets.untaken()
     }
@@ -127,7 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.send(puback).await
     }
 
-    /// What each filter was granted; `None`: nothing.
+    /// Sends a SUBACK with the QoS granted for each filter; `None` refuses a filter.
     pub(crate) async fn suback(&mut self, packet: Pid, granted: &[Option<QoS>]) -> Result<(), Ended> {
         match self.terms().version {
             Version::Three => self.write(&version3::suback(packet, granted)).await,

@@ -1,4 +1,4 @@
-//! What a client asks for, and its answers.
+//! Carries out a client's shadow requests and answers them.
 
 use bytes::Bytes;
 use mqtt_proto::QoS;
@@ -21,13 +21,13 @@ use crate::asking::unexpected;
 use crate::ended::Ended;
 use crate::packet::Publish;
 
-/// What an accepted request is answered.
+/// The answer to an accepted request.
 struct Accepted {
     body: Value,
     change: Option<Change>,
 }
 
-/// What a request did to its thing: the twin after it, and its state version before.
+/// A request's effect on its thing: the twin after it, and its state version before.
 struct Change {
     view: TwinView,
     before: u64,

@@ -1,4 +1,4 @@
-//! What clients are sent about a shadow. Times are Unix seconds, as AWS has them.
+//! The shadow documents sent to clients. Times are Unix seconds, as AWS has them.
 
 use twin_core::numbers::WallTime;
 use twin_core::recovery::short_version;
@@ -29,7 +29,7 @@ impl Shadow {
         })
     }
 
-    /// What a thing had before it was made.
+    /// The empty shadow of a thing that does not exist yet.
     pub(crate) fn none() -> Self {
         let [desired, reported, desired_times, reported_times] = [(); 4].map(|()| Value::empty_object());
         Self { version: 0, desired, reported, desired_times, reported_times }
@@ -40,7 +40,7 @@ impl Shadow {
         [&self.desired, &self.reported].into_iter().any(|section| *section != Value::empty_object())
     }
 
-    /// What is desired and not reported; `None`: nothing.
+    /// The desired values that are not reported; `None` if there are none.
     fn delta(&self) -> Option<Value> {
         lacking(&self.reported, &self.desired)
     }

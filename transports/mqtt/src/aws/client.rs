@@ -1,4 +1,4 @@
-//! Who an AWS client is, and its way into a session.
+//! Identifies an AWS client and starts its session.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::wire::Wire;
 /// A client whose certificate is registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
-    /// Its certificate and its client id: a newer connection of both closes the older.
+    /// The client's certificate and client id: a newer connection with both the same closes the older.
     pub(crate) key: ClientKey,
     pub(crate) site: SiteId,
     /// Silence after which it is gone.

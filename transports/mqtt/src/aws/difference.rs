@@ -2,12 +2,13 @@
 
 use twin_core::value::{Members, Value};
 
-/// What has to be merged into `from` so that all of `to` is in it; `None`: nothing. What only `from` has is left alone, as in a delta.
+/// The patch to merge into `from` so that it contains all of `to`; `None` if it already does. Members that only `from` has are left alone,
+/// as in a delta.
 pub(crate) fn lacking(from: &Value, to: &Value) -> Option<Value> {
     differing(from, to, false)
 }
 
-/// What has to be merged into `from` so that it is `to`, with `null` for what has to go; `None`: nothing.
+/// The merge patch that turns `from` into `to`, with `null` for removals; `None` if they are equal.
 pub(crate) fn patch(from: &Value, to: &Value) -> Option<Value> {
     differing(from, to, true)
 }

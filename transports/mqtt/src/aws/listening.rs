@@ -1,4 +1,4 @@
-//! What a client listens to, and what it is sent.
+//! A client's subscriptions, and the messages sent for them.
 
 use mqtt_proto::{Pid, QoS};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -1,4 +1,4 @@
-//! What stands in `.../rejected`: AWS's codes and words, with what this node knows more behind them.
+//! The payloads of `.../rejected`: AWS's codes and messages, followed by this node's details.
 
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;

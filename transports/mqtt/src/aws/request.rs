@@ -1,4 +1,4 @@
-//! What clients send.
+//! Parses the requests that clients send.
 
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::json::parse;
@@ -21,7 +21,7 @@ pub(crate) struct Update {
     pub(crate) version: Option<u64>,
 }
 
-/// What stands in a request. Where it is refused its token is known all the same, if it has a proper one.
+/// Parses a request's payload into its members. A valid client token is returned even if the request is refused.
 pub(crate) fn open(payload: &[u8]) -> (Token, Result<Members, Problem>) {
     if payload.is_empty() {
         return (None, Ok(Members::new()));

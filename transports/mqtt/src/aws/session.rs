@@ -42,12 +42,12 @@ pub(crate) struct Session<S, B> {
     site: Arc<Site>,
     link: Arc<Link>,
     heard: Instant,
-    /// Those that it listens to.
+    /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, Thing>,
     /// Filters of all of them.
     pub(super) filters: usize,
     pub(super) changes: Arc<Changes>,
-    /// It has published to a topic that is no shadow's.
+    /// The client has published to a topic that is not a shadow's.
     pub(super) publishes_elsewhere: bool,
     pub(super) keeping: Keeping,
 }
@@ -169,7 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         Ok(self.touches(thing))
     }
 
-    /// The same, as far as this node knows.
+    /// Whether the client's certificate may access the thing, according to this node's current state.
     pub(super) fn touches(&self, thing: &TwinId) -> bool {
         self.certificates.may_touch(&self.client.key.certificate, thing)
     }
@@ -217,11 +217,11 @@ mod tests {
     use crate::scripted::Scripted;
     use crate::site::ClientKey;
 
-    /// What a node knows of a certificate.
+    /// A test node's knowledge of a certificate.
     struct Node {
-        /// It may touch everything.
+        /// The certificate may access every thing.
         touches: AtomicBool,
-        /// The same once all is here that was committed before; `None`: others may have committed more.
+        /// The value of `touches` once all earlier commits have arrived; `None` if others may have committed more.
         committed: Option<bool>,
     }
 
@@ -291,12 +291,12 @@ mod tests {
         }
     }
 
-    /// What a client is sent that updates a shadow with QoS 1 and then leaves, where the twin answers so.
+    /// The bytes sent to a client that updates a shadow with QoS 1 and then leaves, when the twin gives this answer.
     async fn sent_after(answer: Refusal) -> Vec<u8> {
         served(Node::knowing(true, None), answer).await.1
     }
 
-    /// The same at this node, and how the session ends.
+    /// Serves such a client at `node`, and returns how the session ended and the bytes sent.
     async fn served(node: Arc<Node>, answer: Refusal) -> (Ended, Vec<u8>) {
         let (stream, mut device) = duplex(4096);
         let mut wire = Wire::new(stream);

@@ -1,4 +1,4 @@
-//! What a client hears of a thing, and which of its things have changed since the last message.
+//! A client's subscriptions to a thing, and the set of its things that changed since the last message.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -15,7 +15,7 @@ use super::topic;
 /// A thing that the client listens to.
 #[derive(Default)]
 pub(crate) struct Thing {
-    /// What stands behind `shadow/` in its filters.
+    /// The part after `shadow/` of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
     /// While it listens to what happens to the shadow, and not only to answers.
     pub(crate) watching: Option<Watching>,

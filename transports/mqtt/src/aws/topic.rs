@@ -2,7 +2,7 @@
 
 use twin_core::ids::TwinId;
 
-/// What a client asks for.
+/// The kinds of shadow requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Get,
@@ -20,7 +20,7 @@ impl Request {
     }
 }
 
-/// What a client can hear, behind `shadow/`.
+/// The topics after `shadow/` that a client can subscribe to.
 const HEARD: [&str; 8] = [
     "get/accepted",
     "get/rejected",
@@ -40,7 +40,7 @@ pub(crate) fn split(topic: &str) -> Option<(TwinId, &str)> {
     Some((TwinId::new(thing).ok()?, rest.strip_prefix("shadow/")?))
 }
 
-/// What a message asks for; `None`: nothing that a client may publish.
+/// Parses a topic into its thing and request; `None` if a client may not publish to it.
 pub(crate) fn request(topic: &str) -> Option<(TwinId, Request)> {
     let (thing, rest) = split(topic)?;
     let request =
@@ -48,7 +48,7 @@ pub(crate) fn request(topic: &str) -> Option<(TwinId, Request)> {
     Some((thing, request))
 }
 
-/// Where the client hears something.
+/// Builds the topic on which a client receives `heard` for this thing.
 pub(crate) fn of(thing: &TwinId, heard: &str) -> String {
     format!("$aws/things/{thing}/shadow/{heard}")
 }
