@@ -1,5 +1,4 @@
-//! What the fuzzer calls with any bytes, and `cargo test` with those of the corpus: no input may panic, and what can be said in two
-//! ways comes out the same.
+//! Fuzz targets, also run by `cargo test` over the corpus: no input may panic, and equivalent representations give the same result.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -26,7 +25,7 @@ pub const TARGETS: [(&str, Body); 7] = [
     ("sealed_key", sealed_key),
 ];
 
-/// One frame: what is read is written and read again as the same.
+/// Decodes one frame, and checks that it survives another round of encoding and decoding unchanged.
 fn frame(bytes: &[u8]) {
     let _any = decode_datagram(bytes);
     if let Ok(Some(frame)) = decode(bytes) {

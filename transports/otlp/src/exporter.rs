@@ -1,4 +1,4 @@
-//! What is exported, and where to.
+//! Sets up the export of spans: which ones, and to which collector.
 
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry::{Key, KeyValue};
@@ -15,7 +15,7 @@ use crate::variables::{is_off, variable};
 /// Share of the traces begun here that are kept, unless configured.
 const SAMPLE_RATIO_DEFAULT: f64 = 0.01;
 
-/// What a command line says of traces; the environment says the rest.
+/// The tracing options from the command line; the environment supplies the rest.
 #[derive(Clone, Copy, Debug)]
 pub struct ExporterOptions<'a> {
     /// Name of the service unless `OTEL_SERVICE_NAME` or `OTEL_RESOURCE_ATTRIBUTES` has one.
@@ -34,7 +34,7 @@ pub enum OtlpError {
     Endpoint {
         /// As given.
         endpoint: String,
-        /// What is wrong.
+        /// The reason why the endpoint is unusable.
         cause: String,
     },
     /// The ratio.
@@ -83,7 +83,7 @@ impl Exporter {
     }
 }
 
-/// Where spans go: as the command line says, or the environment.
+/// The URL that spans are sent to, from the command line or else the environment.
 fn endpoint(given: Option<&str>) -> Option<String> {
     if let Some(given) = given.filter(|given| !given.is_empty()) {
         return Some(traces_url(given));

@@ -1,11 +1,11 @@
 //! The specification's variables, of which an empty one is none.
 
-/// What `OTEL_<NAME>` says.
+/// The value of `OTEL_<NAME>`, unless it is blank.
 pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(format!("OTEL_{name}")).ok().filter(|value| !value.trim().is_empty())
 }
 
-/// What the exporter's variable of this name says: that of traces first, then that of all signals.
+/// The value of the exporter's variable of this name: that for traces first, then that for all signals.
 pub(crate) fn of_exporter(name: &str) -> Option<String> {
     variable(&format!("EXPORTER_OTLP_TRACES_{name}")).or_else(|| variable(&format!("EXPORTER_OTLP_{name}")))
 }

@@ -21,7 +21,7 @@ use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::server::{Backend, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello};
 
-/// What the backend does with a submitted command.
+/// The backend's way of answering a submitted command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answering {
     /// At once.

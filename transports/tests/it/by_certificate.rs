@@ -53,7 +53,7 @@ fn hello_by_certificate(credentials: &Credentials) -> Hello {
     Hello { by_certificate: true, ..hello(credentials) }
 }
 
-/// What the node says to this hello, over a connection that shows what the credentials have.
+/// Returns the node's answer to this hello, over a connection that presents these credentials.
 async fn answer(server: &TestServer, credentials: &Credentials, hello: Hello) -> (Gateway, Frame) {
     let mut gateway = Gateway::connect(server, credentials).await;
     gateway.writer.send(Open { class: StreamClass::Control }).await.unwrap();

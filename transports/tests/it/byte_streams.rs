@@ -183,7 +183,8 @@ async fn what_was_written_before_the_end_arrives() {
     assert_eq!(read.len(), BYTES);
 }
 
-/// What lies before an alarm is bounded, whatever the others have to send: here it must pass while less than their windows does.
+/// The data queued ahead of an alarm is bounded, whatever the other streams have to send: here the alarm must arrive before a full window
+/// of theirs does.
 #[tokio::test]
 async fn an_alarm_waits_for_no_backlog() {
     const CARRIED_MEANWHILE: u64 = 160 * 1024;

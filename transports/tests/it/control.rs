@@ -31,7 +31,7 @@ pub(crate) fn held(last: u64) -> Held {
     Held { last: AttachmentNo::new(last), gateway }
 }
 
-/// What a gateway gets of it.
+/// The notice that a gateway gets of the attachment `held(last)`.
 pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
     let Held { last, gateway } = held(last);
     RoamedTwin { twin: twin(index), last, gateway: gateway.name }

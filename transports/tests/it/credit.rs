@@ -24,7 +24,7 @@ async fn open(server: &TestServer) -> (Gateway, Welcome) {
     }
 }
 
-/// One small message in a batch.
+/// Builds a batch with one small message.
 fn batch(number: u64) -> StateBatch {
     let message =
         StateMessage { twin: 0, stay: Stay::default(), first: Seq::new(number), more: 0, body: WireBody::Lost };

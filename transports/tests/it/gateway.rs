@@ -49,7 +49,7 @@ impl Gateway {
         Self::connect_to(server.addr(), credentials).await
     }
 
-    /// The same by this way.
+    /// Connects to `addr` without sending anything yet.
     pub(crate) async fn connect_to(addr: SocketAddr, credentials: &Credentials) -> Self {
         let endpoint = client_endpoint(addr).unwrap();
         let connection = connect(&endpoint, addr, credentials).await.unwrap();

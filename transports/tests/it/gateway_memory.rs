@@ -1,4 +1,4 @@
-//! What a connection takes of a gateway's box, counted at the allocator.
+//! Measures a connection's memory use on a gateway, counted at the allocator.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Who gets in, and who does not.
+//! Tests of which gateways the handshake admits and refuses.
 
 use std::time::Duration;
 

@@ -105,7 +105,7 @@ proptest! {
     }
 }
 
-/// What a [`Splicer`] has written, as the receiver reads it.
+/// The batch that a [`Splicer`] has written, as the receiver decodes it.
 fn spliced(splicer: &mut Splicer) -> IncomingBatch {
     let mut writer = FrameWriter::new(std::io::Cursor::new(Vec::new()), FRAME_BYTES_MAX);
     let taken = splicer.take(None).unwrap();

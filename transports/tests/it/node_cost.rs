@@ -1,4 +1,4 @@
-//! What a report costs the node, counted rather than timed: allocations from the frame to the row, and the row's bytes.
+//! Counts what a report costs the node: allocations from the frame to the row, and the row's bytes. Nothing is timed.
 
 use bytes::BytesMut;
 use twin_core::command::{Command, Precondition, Sender, StateBody};

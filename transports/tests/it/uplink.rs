@@ -21,16 +21,16 @@ const CALM: Duration = Duration::from_secs(5 * 60);
 const ASKED_LATELY: Duration = Duration::from_secs(3);
 /// A gateway whose link carries nothing any more may notice so late.
 const NOTICED_WITHIN_S: u64 = 15;
-/// Nobody waits for a holder that has been gone for so long.
+/// A holder that has been gone for this long is no longer waited for.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 
 struct Gateway {
     name: GatewayName,
-    /// It runs.
+    /// The gateway is running.
     is_up: bool,
-    /// It has a way out of its own.
+    /// The gateway has its own route to the node.
     has_way_out: bool,
-    /// It reaches those with the same number...
+    /// The gateway reaches the gateways with the same LAN number...
     lan: u8,
     /// ...but not this way round: they do not reach it.
     is_deaf: bool,
@@ -41,7 +41,7 @@ struct Gateway {
     /// How late it notices that its own link carries nothing.
     notices_after: Duration,
     session: Option<Session>,
-    /// Its clock is so much ahead of the play's.
+    /// The amount by which the gateway's clock is ahead of the simulation's.
     ahead: Duration,
     begun_at: Duration,
     turned_at: Duration,
@@ -271,7 +271,7 @@ impl Play {
         }
     }
 
-    /// What one gateway does now.
+    /// Lets one gateway act at the current time.
     fn act(&mut self, it: usize) {
         if !self.gateways[it].is_up {
             return;
@@ -407,7 +407,7 @@ enum End {
     Whole,
     /// The LAN is in two parts.
     Halves,
-    /// Nobody reaches the first gateway, which reaches all others; and the operator wants it to hold the uplink.
+    /// No gateway reaches the first one, which reaches all others and is pinned by the operator to hold the uplink.
     DeafPin,
     /// The first gateway is alone on its LAN, and answers of holders still come late.
     Alone,

@@ -1,4 +1,4 @@
-//! What a report costs on the wire.
+//! Measures a report's size on the wire.
 
 use bytes::BytesMut;
 use twin_core::command::StateBody;

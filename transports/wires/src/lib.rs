@@ -24,11 +24,11 @@ pub enum Cut {
     BothWays,
     /// Nothing reaches it.
     Deaf,
-    /// Nobody hears it.
+    /// The packets that the address sends are dropped.
     Mute,
 }
 
-/// What happens to packets that no cut stops.
+/// The delay and loss applied to packets that no cut stops.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Weather {
     /// How late each arrives.
@@ -37,7 +37,7 @@ pub struct Weather {
     pub lost_every: Option<u64>,
 }
 
-/// What the test wants now.
+/// The network conditions that the test has set.
 #[derive(Debug, Default)]
 struct State {
     cut: HashMap<SocketAddr, Cut>,
@@ -122,7 +122,7 @@ impl Wires {
 /// The wire to one node.
 #[derive(Clone)]
 struct Wire {
-    /// Where the others send to.
+    /// The socket that the others send to.
     others: Arc<UdpSocket>,
     node: SocketAddr,
     state: Arc<Mutex<State>>,
