@@ -1,5 +1,5 @@
-//! What the fuzzer calls with any bytes, and `cargo test` with those of the corpus: a start finds something in a file or refuses it, and
-//! never panics; and what it found once it finds again.
+//! Fuzz targets, also run by `cargo test` over the corpus: opening loads or refuses any file without a panic, and finds the same content a
+//! second time.
 
 mod backup;
 mod summed_file;
@@ -29,7 +29,7 @@ pub const TARGETS: [(&str, Body); 6] = [
 pub const SLOT_BYTES: u64 = 2048;
 /// Bytes of a copy of the header.
 pub const COPY_BYTES: usize = 4096;
-/// Where the slots begin.
+/// File offset of the first slot.
 pub const SLOTS_AT: usize = 2 * COPY_BYTES;
 
 /// A file in memory, and a disk on which there is nothing else. Clones are the same.

@@ -10,7 +10,7 @@ use super::MemoryFile;
 const PAGE_BYTES: usize = 4096;
 /// Of the header's sum. The header is behind it.
 const HEADER_AT: usize = 512;
-/// What has that sum.
+/// The bytes that the header's checksum covers.
 const HEADER: Range<usize> = HEADER_AT + 4..HEADER_AT + 64;
 /// Bytes of the input that make a part of a file. The rest of a page is zero.
 const PART_BYTES: usize = 64;
@@ -66,7 +66,7 @@ fn laid(bytes: &[u8]) -> Vec<u8> {
     content
 }
 
-/// Where redb sees a page.
+/// The offset of a page as redb sees it.
 fn seen_at(page: usize) -> u64 {
     ((page - 1) * PAGE_BYTES) as u64
 }

@@ -1,4 +1,4 @@
-//! What the storage still owes the disk, counted for admission.
+//! Counts the data that the storage has yet to write to disk, for admission.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub enum Pressure {
          make room on it, writes are taken again within seconds"
     )]
     Disk {
-        /// Where the files are.
+        /// The data directory.
         directory: PathBuf,
         /// Bytes left.
         free_bytes: u64,

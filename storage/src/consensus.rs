@@ -40,12 +40,12 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Where a replica lives.
+/// The node and address of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// The node that holds the replica.
     pub node: NodeId,
-    /// Its address for other nodes, `host:port`. Empty for a node without peers.
+    /// The node's address for other nodes, `host:port`. Empty for a node without peers.
     pub address: String,
 }
 
@@ -76,17 +76,17 @@ pub type Vote = alias::VoteOf<TypeConfig>;
 pub type LeaderId = alias::LeaderIdOf<TypeConfig>;
 /// The leader's part of a [`LogId`]: its term.
 pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
-/// One entry of a group's log.
+/// An entry of a group's log.
 pub type Entry = alias::EntryOf<TypeConfig>;
-/// What an entry carries: nothing, our data or a membership.
+/// An entry's payload: blank, our data or a membership.
 pub type EntryPayload = openraft::EntryPayload<EntryData, ReplicaId, Peer>;
 /// A membership and the entry that brought it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// The replicas of a group.
 pub type Membership = openraft::Membership<ReplicaId, Peer>;
-/// What a snapshot covers.
+/// Metadata that describes the state a snapshot covers.
 pub type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 /// A snapshot: what it covers, and its rows.
 pub type Snapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
-/// What a running replica says of itself.
+/// The metrics that a running replica reports.
 pub type RaftMetrics = openraft::RaftMetrics<TypeConfig>;

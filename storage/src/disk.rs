@@ -1,4 +1,4 @@
-//! Where the files come from: the seam at which a simulation puts a disk that fails.
+//! The source of the storage's files: the seam at which a simulation injects a failing disk.
 
 use std::fmt::Debug;
 use std::io;
@@ -27,7 +27,7 @@ pub trait Disk: Debug + Send + Sync {
     /// its place is always complete: a crash before leaves no file, and the next start begins anew.
     fn put_in_place(&self, file: DataFile) -> io::Result<()>;
 
-    /// What to call the file in messages.
+    /// The path that names the file in messages.
     fn path(&self, file: DataFile) -> PathBuf;
 
     /// Bytes that this user can still write to the disk; `None` if that cannot be known.
@@ -58,7 +58,7 @@ impl DirectoryDisk {
 }
 
 impl DirectoryDisk {
-    /// Where a file is made.
+    /// The temporary path at which a file is created.
     fn new_path(&self, file: DataFile) -> PathBuf {
         self.directory.join(format!("{}.new", file.file_name()))
     }

@@ -1,4 +1,4 @@
-//! What an entry of a group's log carries: after-images of rows, chained per term.
+//! The data in an entry of a group's log: after-images of rows, chained per term.
 
 use std::fmt;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl fmt::Display for ChainLink {
     }
 }
 
-/// One row as it is after the change.
+/// The after-image of a changed row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowChange {
     /// The key family.
@@ -57,13 +57,13 @@ impl RowChange {
         Self { family, key, value: None }
     }
 
-    /// What the row counts towards [`ENTRY_BYTES_MAX`].
+    /// Bytes that the row counts towards [`ENTRY_BYTES_MAX`].
     pub fn size_bytes(&self) -> u64 {
         (self.key.len() + self.value.as_ref().map_or(0, Bytes::len)) as u64 + ENTRY_ROW_OVERHEAD_BYTES
     }
 }
 
-/// What an entry does.
+/// The change that an entry makes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Opens a term, or starts the chain anew behind a rejected or unknown entry. Changes no row.
@@ -78,7 +78,7 @@ pub enum EntryError {
     /// The batch is too large.
     #[error("an entry holds at most {ENTRY_BYTES_MAX} bytes of rows, this batch has {size_bytes}: split it")]
     TooLarge {
-        /// Its size, see [`RowChange::size_bytes`].
+        /// The entry's size, see [`RowChange::size_bytes`].
         size_bytes: u64,
     },
     /// A key is empty or too long.
@@ -86,7 +86,7 @@ pub enum EntryError {
     Key {
         /// The family of the row.
         family: Family,
-        /// Its length.
+        /// The key's length, in bytes.
         length: usize,
     },
 }
@@ -99,7 +99,7 @@ pub struct EntryData {
     change: Change,
 }
 
-/// What arrives from a disk or a peer, before its bounds are checked.
+/// An entry's data as read from a disk or a peer, before its bounds are checked.
 #[derive(Deserialize)]
 struct Unchecked {
     chain: ChainLink,
@@ -141,12 +141,12 @@ impl EntryData {
         Ok(Self { chain, change: Change::Batch(Arc::new(rows)) })
     }
 
-    /// Its place in the chain.
+    /// The entry's position in the chain.
     pub fn chain(&self) -> ChainLink {
         self.chain
     }
 
-    /// What it does.
+    /// The change that the entry makes.
     pub fn change(&self) -> &Change {
         &self.change
     }
@@ -169,13 +169,13 @@ impl fmt::Display for EntryData {
     }
 }
 
-/// What became of a committed entry.
+/// The result of applying a committed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use = "an entry that was refused changed nothing"]
 pub enum Applied {
-    /// Its rows are the state now.
+    /// The entry's rows are now part of the state.
     Applied,
-    /// It did not fit the chain and changed nothing.
+    /// The entry did not fit the chain and changed nothing.
     ChainRefused {
         /// The link that a batch would have needed (for a barrier: the lowest).
         expected: ChainLink,

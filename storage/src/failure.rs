@@ -7,11 +7,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use twin_summed_file::FirstDamage;
 
-/// What is left to an operator where a file is damaged or lost.
+/// The advice to an operator when a file is damaged or lost.
 pub const RESTORE_A_BACKUP: &str =
     "restore a backup into an empty directory with `twind restore --from FILE --data-dir DIR`";
 
-/// One of the files of a node.
+/// The data files of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DataFile {
     /// `log.redb`: whose log it is, how it is sealed, and where it begins.
@@ -26,7 +26,7 @@ impl DataFile {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Log, Self::Journal, Self::State];
 
-    /// Its name within the data directory.
+    /// The file's name within the data directory.
     pub const fn file_name(self) -> &'static str {
         match self {
             Self::Log => "log.redb",
@@ -48,9 +48,9 @@ impl fmt::Display for DataFile {
 pub struct StorageFailure {
     /// The file.
     pub file: DataFile,
-    /// What the disk or the file format said.
+    /// The error from the disk or the file format.
     pub cause: String,
-    /// What is in the file is not what was written: no other disk mends that.
+    /// The file's content differs from what was written, which another disk would not fix.
     pub damaged: bool,
     /// The disk had no room, and nobody waited for it any more, as while a node stops.
     pub no_room: bool,

@@ -44,7 +44,7 @@ pub(crate) fn guarded<T, E: From<redb::StorageError>>(work: impl FnOnce() -> Res
     quietly(work).unwrap_or_else(|panic| Err(contradiction(&*panic).into()))
 }
 
-/// What a panic of redb's says of its file.
+/// Turns a panic in redb into an error about its file.
 pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
     let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let said = said.and_then(|said| said.lines().next()).unwrap_or("no reason given");
@@ -63,7 +63,7 @@ pub(crate) struct OpenDatabase {
     database: Option<Database>,
     /// Ends all reading and writing of it.
     over: Arc<AtomicBool>,
-    /// What was met of it that is not as it was written.
+    /// The first damage found in the file.
     damage: FirstDamage,
     /// Of its writes.
     pace: Arc<Pace>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Most encoded bytes of one entry's rows. One entry is one batch of about 256 changes of 300-450 B;
 /// the bound leaves room for a few large documents and keeps an RPC and a round small.
 pub const ENTRY_BYTES_MAX: u64 = 1024 * 1024;
-/// What one row costs in an entry besides key and value: family, array and length marks.
+/// Bytes that a row costs in an entry besides key and value: family, array and length markers.
 pub const ENTRY_ROW_OVERHEAD_BYTES: u64 = 16;
 /// Longest row key. The longest we build is a site (64), a NUL and a twin id (128).
 pub const KEY_BYTES_MAX: usize = 256;
@@ -26,7 +26,7 @@ pub const LOG_ROUND_GAP: Duration = Duration::from_millis(1);
 /// Most bytes of a checkpoint that the disk is given at once, so that a round of the log does not wait for many: 16 pages, each in another
 /// place, are written in well under a millisecond.
 pub const STEADY_WRITE_BYTES: u64 = 64 * 1024;
-/// The same while the checkpoint hurries, see `pace.rs`.
+/// Most bytes of a checkpoint that the disk is given at once while the checkpoint hurries, see `pace.rs`.
 pub const HASTY_WRITE_BYTES: u64 = 512 * 1024;
 /// Rows that a checkpoint puts into the file's tree between two rests: about half a millisecond.
 pub const PACE_ROWS: u64 = 256;
@@ -70,24 +70,24 @@ pub const LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub const LOG_LASTS_S: u64 = 60;
 /// But never below so many bytes of log a second, some 20,000 small updates.
 pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
-/// One part in so many of those two comes on top for alarms. Commands may run past a bound where their rows weigh more than they did, and
-/// alarms must fit above that as well.
+/// Alarms get one part in this many of the budgets for dirty rows and for the log as extra headroom. Commands may run past a bound when
+/// their rows weigh more than they did, and alarms must fit above that as well.
 pub const ALARM_HEADROOM_PART: u64 = 4;
 /// Room on the disk below which nothing is admitted: what was admitted before (64 MiB at most) still fits into the log. A checkpoint
 /// may need more, and waits.
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// What the files of a node take at first, besides the log's slots: two redb files of about 1 MiB, and room to write them anew.
+/// Initial disk space of a node's files, besides the log's slots: two redb files of about 1 MiB, and room to rewrite them.
 pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;
-/// How often it is looked how much room the disk has, in bytes written to a file, besides once in each checkpoint interval. Some fill
-/// a reserve within a second.
+/// Free disk space is checked each time this many bytes were written to a file, and once in each checkpoint interval. Some writers fill a
+/// reserve within a second.
 pub const DISK_LOOK_BYTES: u64 = 8 * 1024 * 1024;
-/// How often a write that found the disk full is tried again.
+/// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// When a caller that was refused for want of room on the disk should ask again: room is made by people.
 pub const DISK_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// When a caller that was refused because dirty rows or log passed their budget should ask again: a checkpoint or a purge is about to end.
 pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
-/// What one dirty row costs in memory besides key and value: tree slot and two reference-counted buffers.
+/// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
 /// Rows of a group that is gone which are deleted after each checkpoint: some ten milliseconds of its thread.
@@ -111,7 +111,7 @@ pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 /// Most bytes of names of rows that changed behind the reading of a backup; beyond, the backup ends. Some 600,000 rows: ten times what a
 /// node writes in a second.
 pub const BACKUP_CHANGED_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// What a name costs besides its bytes: its place in a tree, and the allocation.
+/// Memory that a changed row's name costs besides its bytes: its tree slot and the allocation.
 pub const BACKUP_CHANGED_ROW_OVERHEAD_BYTES: u64 = 56;
 /// When that divided by this is reached, every other chunk is of rows that changed.
 pub const BACKUP_REREAD_DIVISOR: u64 = 4;
@@ -121,7 +121,7 @@ pub const BACKUP_REREAD_ROWS: usize = 640;
 pub const BACKUP_END_ROWS_MAX: usize = 64 * 1024;
 /// Most bytes of them, which are held in memory.
 pub const BACKUP_END_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// How often that may not have been enough.
+/// Most rounds in which a backup may find too many changed rows to end a group.
 pub const BACKUP_ROUNDS_MAX: u32 = 64;
 /// Rows of each family that are looked at to estimate how large a backup will be.
 pub const BACKUP_SAMPLE_ROWS: usize = 256;

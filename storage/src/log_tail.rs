@@ -1,4 +1,4 @@
-//! What the log has behind the last checkpoint, for the recovery that makes a new cluster of a node's disk.
+//! Reads the log entries after the last checkpoint, for the recovery that makes a new cluster from a node's disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -28,7 +28,7 @@ pub struct LogTail {
 /// Why the log cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum LogTailError {
-    /// Where it would begin is not known.
+    /// The state cannot be read, so the start of the tail is unknown.
     #[error(transparent)]
     State(#[from] ReadError),
     /// The log's files.

@@ -35,7 +35,7 @@ pub const FORMAT_READ: u32 = 5;
 const JOURNAL_SINCE: u32 = 3;
 
 const FORMAT: TableDefinition<'static, &str, u32> = TableDefinition::new("format");
-/// Whose file it is. Files of earlier releases have no such table until a node claims them.
+/// The table that names the node to which the file belongs. Files of earlier releases have no such table until a node claims them.
 const NODE: TableDefinition<'static, &str, &str> = TableDefinition::new("file_of_node");
 /// The one row of it.
 const NODE_ID: &str = "id";
@@ -144,7 +144,7 @@ fn refused(path: PathBuf, error: DatabaseError) -> OpenError {
     }
 }
 
-/// Whose file it is; `None`: nobody has claimed it.
+/// The node that the file belongs to; `None` if none has claimed it.
 pub(crate) fn node_of(database: &Database) -> Result<Option<String>, redb::Error> {
     guarded(|| {
         let read = database.begin_read()?;
@@ -165,16 +165,16 @@ pub(crate) fn claim(database: &Database, node: &str) -> Result<(), redb::Error> 
     Ok(())
 }
 
-/// The same with other changes of the file.
+/// Claims the file for `node` within an open write transaction.
 pub(crate) fn claim_with(write: &redb::WriteTransaction, node: &str) -> Result<(), redb::Error> {
     write.open_table(NODE)?.insert(NODE_ID, node)?;
     Ok(())
 }
 
-/// What a file held.
+/// The content found in a file when it was opened.
 #[derive(PartialEq, Eq)]
 enum Found {
-    /// It was new: the tables were made now, durably.
+    /// The file was new: its tables have just been created, durably.
     Nothing,
     Tables,
 }
@@ -229,7 +229,7 @@ pub(crate) fn raise_format(database: &Database, file: DataFile) -> Result<(), re
     Ok(())
 }
 
-/// The same with other changes of the file.
+/// Raises the file's format within an open write transaction.
 pub(crate) fn raise_format_with(write: &redb::WriteTransaction, file: DataFile) -> Result<(), redb::Error> {
     write.open_table(FORMAT)?.insert(kind(file), FORMAT_READ)?;
     Ok(())

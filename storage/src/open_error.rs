@@ -16,7 +16,7 @@ pub enum OpenError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// The disk has no room for what a start writes.
@@ -27,7 +27,7 @@ pub enum OpenError {
     NoRoom {
         /// The file.
         path: PathBuf,
-        /// What is free, if that is known.
+        /// Free disk space in bytes, if known.
         free_bytes: Option<u64>,
         /// With so much it starts.
         needed_bytes: u64,
@@ -66,7 +66,7 @@ pub enum OpenError {
     Newer {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The format version found in the file.
         found: u32,
         /// The newest that is read.
         reads: u32,
@@ -79,7 +79,7 @@ pub enum OpenError {
     Older {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The format version found in the file.
         found: u32,
     },
     /// Ours, but broken.
@@ -87,7 +87,7 @@ pub enum OpenError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is broken.
+        /// Description of the damage.
         cause: String,
     },
     /// The state was lost or rolled back: the log has already let go of entries that it lacks.
@@ -132,7 +132,7 @@ pub enum OpenError {
         /// Number of a frame that was durable at the last checkpoint, or when the node stopped last.
         durable: u64,
     },
-    /// One of the two files of the log was lost.
+    /// The log has lost one of its two files.
     #[error(
         "{lost} is {how}, but {left} is there, and neither makes sense without the other: put all files of one moment here, or \
          {RESTORE_A_BACKUP}"
@@ -140,7 +140,7 @@ pub enum OpenError {
     Lost {
         /// The file.
         lost: PathBuf,
-        /// What became of it.
+        /// The way in which the file was lost.
         how: Lost,
         /// The one that is.
         left: PathBuf,
@@ -151,13 +151,13 @@ pub enum OpenError {
          one node here, or {RESTORE_A_BACKUP}"
     )]
     Strangers {
-        /// One file.
+        /// The path of the first file.
         path: PathBuf,
-        /// Whose it is.
+        /// The node that the first file belongs to.
         node: String,
         /// Another one.
         other: PathBuf,
-        /// Whose that is.
+        /// The node that the other file belongs to.
         other_node: String,
     },
     /// A file of another node than the directory's.
@@ -168,9 +168,9 @@ pub enum OpenError {
     OtherNode {
         /// The file.
         path: PathBuf,
-        /// Whose it is.
+        /// The node that the file belongs to.
         found: String,
-        /// Whose the directory is.
+        /// The node that the directory belongs to.
         expected: String,
     },
     /// Sealed, and no key.
@@ -210,18 +210,18 @@ pub enum OpenError {
     Thread {
         /// The file that the thread would serve.
         file: DataFile,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
 }
 
-/// Where else a node could begin.
+/// The advice to use another disk, given only on a first start.
 fn elsewhere(is_first: bool) -> &'static str {
     if is_first { ", or give a data directory on another disk with --data-dir" } else { "" }
 }
 
 impl OpenError {
-    /// What redb said of a file: what the disk did to it, or what is wrong with it.
+    /// Classifies a redb error about a file as a disk failure or as a fault of the file.
     pub(crate) fn of_redb(path: PathBuf, error: redb::Error) -> Self {
         match error {
             redb::Error::Io(cause) => match cause.kind() {
@@ -235,7 +235,8 @@ impl OpenError {
         }
     }
 
-    /// Where the files beside it show that there was one of ours, the error does not advise to move away what may be left of it.
+    /// Turns `Foreign` into `Replaced` if neighbouring files show that one of ours was there, so that the error does not advise moving away
+    /// what may be left of it.
     pub(crate) fn or_replaced(self, was_there: bool) -> Self {
         match self {
             Self::Foreign { path, cause } if was_there => Self::Replaced { path, cause },
@@ -259,14 +260,14 @@ impl OpenError {
     }
 }
 
-/// What became of a file.
+/// The ways in which a file can be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// It is not there.
+    /// The file does not exist.
     Gone,
-    /// It has no byte.
+    /// The file is empty.
     Empty,
-    /// It is not the one that was there.
+    /// The file is not the one that was there before.
     New,
 }
 

@@ -15,7 +15,7 @@ use crate::seal::SealOptions;
 /// Options of [`crate::Storage::open`]. Start from [`Options::in_directory`] or [`Options::on_disk`].
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Where the files are.
+    /// The disk that holds the files.
     pub disk: Arc<dyn Disk>,
     /// Time between checkpoints. Longer means more to re-apply at a start, and fewer writes.
     pub checkpoint_interval: Duration,

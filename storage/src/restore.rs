@@ -38,7 +38,7 @@ pub enum RestoreError {
     Write {
         /// The file.
         path: PathBuf,
-        /// What was said.
+        /// The underlying database error.
         cause: redb::Error,
     },
     /// The backup contradicts itself.
@@ -46,7 +46,7 @@ pub enum RestoreError {
     Malformed {
         /// The group.
         group: CellId,
-        /// What is wrong.
+        /// The reason why the input is malformed.
         why: String,
     },
 }

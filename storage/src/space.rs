@@ -62,7 +62,7 @@ impl Space {
         self.free_bytes.store(free, Ordering::Relaxed);
     }
 
-    /// What is free, as of the last look; `None` if nobody knows.
+    /// Free disk space in bytes at the last check; `None` if unknown.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         Some(self.free_bytes.load(Ordering::Relaxed)).filter(|free| *free != UNKNOWN)
     }

@@ -12,7 +12,7 @@ use crate::stopwatch::Stopwatch;
 pub struct Count(AtomicU64);
 
 impl Count {
-    /// Its value.
+    /// The current count.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -76,7 +76,7 @@ impl UnderWay {
     }
 }
 
-/// What the storage of a node did since it was opened.
+/// Counters of a node's storage since it was opened.
 #[derive(Debug, Default)]
 pub struct StorageStats {
     /// Rounds of the log: syncs of the journal.
@@ -109,7 +109,7 @@ pub struct StorageStats {
     pub chain_refused: Count,
     /// Entries read back from the journal because they had left the memory.
     pub log_disk_reads: Count,
-    /// How often a file began to wait for room on the disk.
+    /// Number of times that a file began to wait for disk space.
     pub disk_waits: Count,
     /// Snapshots installed.
     pub snapshots_installed: Count,

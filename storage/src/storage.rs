@@ -31,7 +31,7 @@ use crate::state::{
 use crate::stats::StorageStats;
 use crate::stopwatch::Stopwatch;
 
-/// What openraft needs to run a replica of one group, and what to watch while it runs.
+/// The stores that openraft needs to run a replica of one group, and a watch on its durable state.
 #[derive(Debug)]
 pub struct Group {
     /// The group's log.
@@ -394,12 +394,12 @@ impl Storage {
         BackupSource::new(Arc::clone(&self.state))
     }
 
-    /// What the storage owes the disk, for admission.
+    /// The amounts that the storage has yet to write to disk, for admission.
     pub fn budgets(&self) -> Arc<Budgets> {
         Arc::clone(&self.budgets)
     }
 
-    /// What the storage did, for metrics.
+    /// The storage's counters, for metrics.
     pub fn stats(&self) -> Arc<StorageStats> {
         Arc::clone(&self.stats)
     }

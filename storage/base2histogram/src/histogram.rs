@@ -15,7 +15,7 @@ pub struct Histogram<T = ()> {
     of: PhantomData<T>,
 }
 
-/// What a histogram says in a line. Each percentile is the upper bound of its bucket: less than twice the sample that it stands for. All
+/// A one-line summary of a histogram. Each percentile is the upper bound of its bucket: less than twice the sample that it stands for. All
 /// are 0 where there is no sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {

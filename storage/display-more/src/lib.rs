@@ -10,7 +10,7 @@ const ITEMS_MAX: usize = 5;
 
 /// Writes an option as its value, or as `None`.
 pub trait DisplayOptionExt {
-    /// What writes it.
+    /// Returns a value that formats the option.
     fn display(&self) -> impl Display;
 }
 
@@ -25,7 +25,7 @@ impl<T: Display> DisplayOptionExt for Option<T> {
 
 /// Writes a result as `Ok(value)` or `Err(error)`.
 pub trait DisplayResultExt {
-    /// What writes it.
+    /// Returns a value that formats the result.
     fn display(&self) -> impl Display;
 }
 
@@ -40,12 +40,12 @@ impl<T: Display, E: Display> DisplayResultExt for Result<T, E> {
 
 /// Writes a slice as `[1,2,3,4,..,9]`.
 pub trait DisplaySliceExt {
-    /// What writes five of its items.
+    /// Returns a value that formats up to five items of the slice.
     fn display(&self) -> impl Display {
         self.display_n(ITEMS_MAX)
     }
 
-    /// What writes so many.
+    /// Returns a value that formats up to `items_max` items of the slice.
     fn display_n(&self, items_max: usize) -> impl Display;
 }
 
@@ -57,7 +57,7 @@ impl<T: Display> DisplaySliceExt for [T] {
 
 /// Writes a set as `[1,2,3,4,..,9]`.
 pub trait DisplayBTreeSetExt {
-    /// What writes five of its items.
+    /// Returns a value that formats up to five items of the set.
     fn display(&self) -> impl Display;
 }
 

@@ -1,4 +1,4 @@
-//! What a file holds.
+//! The content of a simulated file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

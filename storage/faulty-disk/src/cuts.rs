@@ -1,4 +1,4 @@
-//! Which power cuts a test makes.
+//! Selects the power cuts that a test makes.
 
 use crate::fate::{Chance, Fate};
 
@@ -27,7 +27,7 @@ impl Cuts {
         Chance(self.seed).below(self.stride)
     }
 
-    /// What becomes of the writes that this call finds unsynced: one after the other.
+    /// The fates to try, one after the other, for the writes that are unsynced at this call.
     pub fn fates(self, call: u64) -> Vec<Fate> {
         if self.all_fates { Fate::ALL.to_vec() } else { vec![Fate::ALL[Chance(self.seed ^ call).below(4) as usize]] }
     }

@@ -12,7 +12,7 @@ use crate::content::PAGE_BYTES;
 use crate::fate::{Chance, Fate};
 use crate::file::{FaultyFile, Unsynced};
 
-/// How often a call that is held looks whether it may go on.
+/// Interval at which a held call checks whether it may continue.
 const HELD_LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ struct Inner {
     /// The call at which the power goes, and what that does.
     cut: Option<(u64, Fate, Chance)>,
     off: bool,
-    /// How often the power came back: files that were open before are open no more.
+    /// Number of times that the power came back: files opened before that are no longer open.
     life: u64,
     /// Pages that can still be taken; `None`: no end of them.
     free_pages: Option<u64>,
@@ -70,7 +70,7 @@ impl FaultyDisk {
         Ok((Box::new(OpenFile { disk: self.clone(), name: name.to_owned(), allocates: false, life }), is_new))
     }
 
-    /// The same of a file that takes its room on the disk when its length is set, not when it is written.
+    /// Opens a file that takes its disk space when its length is set, not when it is written.
     pub fn open_allocated(&self, name: &str) -> io::Result<(Box<dyn StorageBackend>, bool)> {
         let (_, is_new) = self.open(name)?;
         let life = self.0.lock().life;
@@ -83,7 +83,7 @@ impl FaultyDisk {
         self.call(name, life, |_| 0, None, |file| file.in_place = true)
     }
 
-    /// What can still be written; `None`: there is no end of it.
+    /// Bytes that can still be written; `None` means unlimited.
     pub fn free_bytes(&self) -> Option<u64> {
         self.0.lock().free_pages.map(|pages| pages * PAGE_BYTES as u64)
     }
@@ -132,7 +132,7 @@ impl FaultyDisk {
         self.0.lock().held = true;
     }
 
-    /// What was held goes on.
+    /// Lets held calls continue.
     pub fn go_on(&self) {
         self.0.lock().held = false;
     }
@@ -146,7 +146,7 @@ impl FaultyDisk {
         }
     }
 
-    /// One of the calls at which the power may go. `pages` is what it takes of the room.
+    /// Performs a disk call at which the power may fail. `pages` computes the disk space that it takes.
     fn call(
         &self,
         name: &str,

@@ -1,6 +1,6 @@
-//! What becomes of what was not synced.
+//! The fates of writes that were not synced.
 
-/// What the power cut does to writes that were not synced.
+/// The effect of a power cut on writes that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// None is there.

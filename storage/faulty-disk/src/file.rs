@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::content::Content;
 use crate::fate::{Chance, Fate};
 
-/// What a disk writes at once, or not.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone)]

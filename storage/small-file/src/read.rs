@@ -15,13 +15,13 @@ pub enum SmallFileError {
     /// Something else has its name.
     #[error("it is a {kind}, and must be a regular file (or a link to one)")]
     NotAFile {
-        /// What it is.
+        /// The kind of object at the path.
         kind: &'static str,
     },
     /// A link that leads nowhere: what is meant to be there is not, and must not be taken for something that never was.
     #[error("it is a link to {}, which is not there: put that back, or remove the link", target.display())]
     Dangling {
-        /// Where it leads.
+        /// The link's target.
         target: PathBuf,
     },
     /// A named pipe that lies in a folder.
@@ -110,8 +110,8 @@ fn regular(file_type: FileType) -> Result<(), SmallFileError> {
     if file_type.is_file() { Ok(()) } else { Err(SmallFileError::NotAFile { kind: kind_of(file_type) }) }
 }
 
-/// One that only this process and its parent know leads nowhere: it is `pipe:[N]` in no folder. Elsewhere than on Linux that cannot be
-/// seen.
+/// Whether the path is a named pipe. An anonymous pipe, known only to this process and its parent, resolves to no path: it is `pipe:[N]`.
+/// Only Linux shows the difference.
 fn is_named_pipe(path: &Path, file_type: FileType) -> bool {
     cfg!(target_os = "linux") && kind_of(file_type) == "pipe" && fs::canonicalize(path).is_ok()
 }
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(read_small_file(&link, 10).unwrap(), b"x");
     }
 
-    /// Nobody ever writes into the pipe, and the device never ends.
+    /// A read would hang: the pipe has no writer, and the device never ends.
     #[cfg(unix)]
     #[test]
     fn what_is_no_file_is_refused_by_what_it_is_and_not_waited_for() {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use crate::{SmallFileError, read_given_file};
 
-/// Where systems keep them, the usual places first.
+/// Paths at which systems keep their trusted CA certificates, the most common first.
 const SYSTEM_FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

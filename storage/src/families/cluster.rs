@@ -61,7 +61,7 @@ impl EventKind {
     }
 }
 
-/// What a row of this family is about.
+/// The subject of a row of this family, as its key encodes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum About {
     /// The cluster.
@@ -74,7 +74,7 @@ pub enum About {
     AwsCertificate([u8; 32]),
     /// An event or alarm with this number.
     Event(EventKind, EventNo),
-    /// What is kept of events and alarms, and up to which number some were deleted.
+    /// The row that tracks the stored events and alarms, and up to which number some were deleted.
     EventsGone,
     /// The session of a client of AWS's device shadows: the SHA-256 of its certificate's public key, and its client id.
     AwsSession([u8; 32], String),
@@ -124,7 +124,7 @@ pub fn event(kind: EventKind, no: EventNo) -> Bytes {
     [&[kind.mark()], &no.term.to_be_bytes()[..], &no.n.to_be_bytes()].concat().into()
 }
 
-/// What the keys of all of a kind begin with.
+/// The key prefix of all events of a kind.
 pub fn events(kind: EventKind) -> Bytes {
     vec![kind.mark()].into()
 }
@@ -231,7 +231,7 @@ pub fn is_of_one_life(key: &[u8]) -> bool {
     matches!(key.first(), Some(&(EVENT | EVENTS_GONE | ALARM | SITE_MOVE | SITE_MARK | SITE_PART)))
 }
 
-/// What a row is about.
+/// Decodes a key into the subject of its row.
 pub fn decode(key: &[u8]) -> Result<About, KeyError> {
     match key.split_first() {
         Some((&OWN, [])) => Ok(About::Cluster),

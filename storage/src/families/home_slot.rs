@@ -27,7 +27,7 @@ impl HomeSlot {
         Self((hash % HOME_SLOTS as u64) as u16)
     }
 
-    /// Its number.
+    /// The slot's number.
     pub const fn get(self) -> u16 {
         self.0
     }

@@ -46,7 +46,7 @@ macro_rules! families {
             /// All families, in order of their numbers.
             pub const ALL: [Self; FAMILY_COUNT] = [$(Self::$name,)*];
 
-            /// Its table in `state.redb`.
+            /// The name of the family's table in `state.redb`.
             pub const fn table_name(self) -> &'static str {
                 match self {
                     $(Self::$name => $table,)*
@@ -57,7 +57,7 @@ macro_rules! families {
 }
 
 families! {
-    /// What a report writes, see [`twin_hot`].
+    /// The row that a report writes, see [`twin_hot`].
     TwinHot = 1, "twin_hot";
     /// Tags, versions and bookkeeping of a twin, see [`twin_head`].
     TwinHead = 2, "twin_head";
@@ -90,7 +90,7 @@ families! {
 }
 
 impl Family {
-    /// Its stable number.
+    /// The family's stable number.
     pub const fn number(self) -> u8 {
         self as u8
     }
@@ -105,7 +105,7 @@ impl Family {
         self != Self::Cluster || !cluster::is_of_one_life(key)
     }
 
-    /// Its place in arrays by family.
+    /// The family's index in per-family arrays.
     pub(crate) const fn at(self) -> usize {
         self as usize - 1
     }
@@ -140,7 +140,7 @@ pub struct KeyError {
     pub family: Family,
     /// The key as found, without the group.
     pub key: Vec<u8>,
-    /// What is wrong with it.
+    /// The reason why the key is invalid.
     pub why: String,
 }
 

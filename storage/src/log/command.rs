@@ -1,4 +1,4 @@
-//! What goes through the FIFO to the log thread.
+//! The commands sent through the FIFO to the log thread.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! One group's log as its openraft sees it: votes and ids in memory, the newest entries in memory, the
-//! rest in the journal.
+//! A group's log as openraft sees it: votes, ids and the newest entries in memory, the rest in the journal.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,11 +23,11 @@ use crate::stats::StorageStats;
 /// The journal's file, to read from; `None` once the storage is shut down.
 pub(crate) type SharedFile = Arc<RwLock<Option<Arc<dyn StorageBackend>>>>;
 
-/// One group's log in memory. Shared by its store, its readers and the commands in flight.
+/// The in-memory part of a group's log. Shared by its store, its readers and the commands in flight.
 pub(crate) struct GroupLog {
     pub(crate) cell: CellId,
     view: Mutex<View>,
-    /// Where the durable entries are. Only the log thread changes it, behind the view.
+    /// The journal locations of the durable entries. Only the log thread changes it, behind the view.
     places: Mutex<Places>,
     /// Number of the last append that is durable.
     flushed_seq: AtomicU64,
@@ -40,14 +39,14 @@ pub(crate) struct GroupLog {
     pub(super) budget: Arc<LogBudget>,
 }
 
-/// Where entries are, gapless.
+/// The journal locations of consecutive entries.
 #[derive(Default)]
 struct Places {
     first: u64,
     places: VecDeque<Place>,
 }
 
-/// What the log is, for openraft, at this moment; the disk follows in rounds.
+/// The current state of the log as openraft sees it; the disk follows in rounds.
 pub(super) struct View {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
@@ -62,7 +61,7 @@ pub(super) struct View {
     tail: VecDeque<TailEntry>,
     tail_bytes: u64,
     last_seq: u64,
-    /// How often entries were taken away, at either end.
+    /// Number of times that entries were removed, at either end.
     taken_away: u64,
 }
 
@@ -193,7 +192,7 @@ impl GroupLog {
         Ok((entries, used))
     }
 
-    /// Where the entry is on the disk.
+    /// The entry's location on disk.
     pub(super) fn place(&self, index: u64) -> Option<Place> {
         let places = self.places.lock();
         places.places.get(index.checked_sub(places.first)? as usize).copied()
@@ -270,12 +269,12 @@ impl View {
         self.committed = committed;
     }
 
-    /// How often entries were taken away, at either end: what was read before is of the log only while this is as it was.
+    /// Number of times that entries were removed, at either end: entries read earlier are valid only while this is unchanged.
     pub(super) fn taken_away(&self) -> u64 {
         self.taken_away
     }
 
-    /// Which entries of the range are on the disk alone.
+    /// The part of the range whose entries are only on disk.
     pub(super) fn on_disk(&self, range: &Range<u64>) -> Range<u64> {
         let end = self.last.map_or(0, |id| id.index + 1);
         let tail_first = self.tail.front().map_or(end, |front| front.entry.log_id.index);

@@ -17,13 +17,13 @@ use crate::open_error::{Lost, OpenError};
 use crate::seal::Seal;
 use crate::space::Space;
 
-/// What the disk holds of one group's log.
+/// A group's log as stored on disk.
 #[derive(Debug, Default)]
 pub(crate) struct StoredGroup {
     pub(super) roots: Roots,
     /// Of the last entry; the purged one if there is none.
     pub(super) last: Option<LogId>,
-    /// Where the entries are, from the first on.
+    /// The locations of the entries, from the first on.
     pub(super) places: Vec<Place>,
 }
 
@@ -39,7 +39,7 @@ impl StoredGroup {
     }
 }
 
-/// What [`open_journal`] found.
+/// The result of [`open_journal`].
 pub(crate) struct OpenedLog {
     pub(crate) journal: Journal,
     pub(crate) groups: BTreeMap<u32, StoredGroup>,
@@ -78,8 +78,8 @@ pub(crate) fn open_journal(
     Ok(OpenedLog { journal, groups: recovered.into_iter().map(stored).collect(), unfinished_bytes })
 }
 
-/// What a start finds in a journal of which `log.redb` says that it was made: of each group, the index of the first entry and that behind
-/// the last. Each entry is read. For the fuzz targets.
+/// Recovers a journal as a start does when `log.redb` says that it exists, and reads every entry. Returns, for each group, the index of the
+/// first entry and the one after the last. For the fuzz targets.
 #[doc(hidden)]
 pub fn recovered_entries(disk: &Arc<dyn Disk>) -> Result<Vec<(u32, u64, u64)>, OpenError> {
     let space = Arc::new(Space::new(Arc::clone(disk), Arc::default(), 0));

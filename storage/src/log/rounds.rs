@@ -22,7 +22,7 @@ use crate::limits::{LOG_COMPANY_BYTES, LOG_IDLE_FLUSH_AFTER, LOG_ROUND_GAP, RIDE
 use crate::stats::StorageStats;
 use crate::stopwatch::Stopwatch;
 
-/// What the thread works on.
+/// The state of the log thread.
 pub(crate) struct LogThread {
     journal: Journal,
     /// The journal's file, as the groups read it.
@@ -42,21 +42,21 @@ pub(crate) struct LogThread {
     last_bytes: u64,
     /// The frame that is being made; empty between rounds.
     frame: Frame,
-    /// What is true when the round is durable, in order; empty between rounds.
+    /// The effects to apply, in order, once the round is durable; empty between rounds.
     effects: Vec<Effect>,
     failure: FailureFlag,
     stats: Arc<StorageStats>,
 }
 
-/// What is true of a group once a round is durable.
+/// A change to a group that takes effect once a round is durable.
 enum Effect {
-    /// Its entry is there. The place is known when its frame is written.
+    /// An entry was written. Its location is known once its frame is written.
     Written {
         group: Arc<GroupLog>,
         index: u64,
         place: Option<Place>,
     },
-    /// Its entry was carried from one place to another.
+    /// An entry was moved from one location to another.
     Carried {
         group: Arc<GroupLog>,
         index: u64,

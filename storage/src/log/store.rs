@@ -1,4 +1,4 @@
-//! What openraft sees of a group's log.
+//! The openraft storage interface to a group's log.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -87,7 +87,7 @@ impl LogStore {
     }
 }
 
-/// One who waits.
+/// A guard that counts one waiter.
 struct WaitedFor<'a>(&'a AtomicUsize);
 
 impl<'a> WaitedFor<'a> {

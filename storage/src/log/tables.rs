@@ -15,7 +15,7 @@ use crate::consensus::{LogId, ReplicaId, Vote};
 
 const GROUPS: TableDefinition<'static, &[u8; 5], &[u8]> = TableDefinition::new("groups");
 const JOURNAL: TableDefinition<'static, &str, u32> = TableDefinition::new("journal");
-/// Its one row, and what it says.
+/// The key and value of the row in `JOURNAL` which records that the journal was created.
 const MADE: (&str, u32) = ("made", 1);
 /// [`STOPPED`] -> number of the last frame. Made by the first stop; a release that does not know it leaves the number as it is, and it is
 /// still true.
@@ -56,7 +56,7 @@ pub(crate) fn begin_behind(
     Ok(())
 }
 
-/// Where the logs of a restored node begin.
+/// Reads the starting points of a restored node's logs.
 pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, Roots>, redb::Error> {
     let read = database.begin_read()?;
     let mut groups: BTreeMap<u32, Roots> = BTreeMap::new();

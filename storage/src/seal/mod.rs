@@ -51,7 +51,7 @@ pub struct SealOptions {
     /// New files are sealed, and those that are not are refused. Otherwise the key is for what is sealed already: as the files began, so
     /// they go on.
     pub is_wanted: bool,
-    /// Where salts come from.
+    /// The source of randomness for salts.
     pub random: Arc<dyn SecureRandom + Send + Sync>,
 }
 

@@ -18,9 +18,9 @@ type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
 /// A key, or a value, in its page.
 type Guard = AccessGuard<'static, &'static [u8]>;
 
-/// One consistent view of `state.redb`, shared by all reads until the next checkpoint: opening the tables
-/// costs once a second, not once a read. It keeps the pages of its checkpoint alive, so the file carries
-/// at most one old generation for it, and longer only for a snapshot that is being sent.
+/// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that the tables are opened once a second, not once
+/// a read. It keeps the pages of its checkpoint alive, so the file carries at most one old generation for it, and longer only for a
+/// snapshot that is being sent.
 ///
 /// **Invariant:** all that is read of the file while the node runs is read here, and the first thing in it that cannot be read, or
 /// contradicts itself, ends the storage. One page that is damaged may be a row that is gone, on top of which a twin would be made anew; and
@@ -105,7 +105,7 @@ impl Base {
         self.read(|| self.families[family.at()].len())
     }
 
-    /// What the checkpoint covers of a group.
+    /// The part of a group's log that the checkpoint covers.
     pub(super) fn covered(&self, group: u32) -> Result<Covered, redb::Error> {
         let row = self.read(|| Ok(self.groups.get(group)?.map(|row| row.value().to_owned())))?;
         row.map_or_else(|| Ok(Covered::default()), |row| decode(&row))

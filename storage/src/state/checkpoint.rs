@@ -32,7 +32,7 @@ use crate::open::raise_format;
 use crate::seal::Seal;
 use crate::stopwatch::Stopwatch;
 
-/// What the checkpointer is asked for.
+/// A request to the checkpointer.
 pub(crate) enum Command {
     /// A checkpoint before its time, because dirty rows pass their share of the budget.
     Early,

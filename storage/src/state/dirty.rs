@@ -13,7 +13,7 @@ use crate::limits::DIRTY_ROW_OVERHEAD_BYTES;
 /// A row in the layer: its key, and its value unless it was deleted.
 pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
 
-/// One layer of dirty rows of a group, by family and key. `None` is a row that was deleted.
+/// A layer of a group's dirty rows, by family and key. `None` is a row that was deleted.
 ///
 /// Hot rows, which every report writes and nobody lists, are hashed and put in order once, for the checkpoint; the other
 /// families are kept in order. The hash is keyed, as ids come from outside.
@@ -24,12 +24,12 @@ pub(super) struct DirtyRows {
     bytes: u64,
 }
 
-/// Whose buffers an entry's rows are.
+/// The ownership of the buffers behind an entry's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Buffers {
     /// Each row's own: they are shared.
     OfRows,
-    /// One for all of the entry, as it was read back: what is kept is copied, so that a row does not hold its whole entry.
+    /// All rows share the entry's buffer, as it was read back: rows that are kept are copied, so that none holds its whole entry.
     OfEntry,
 }
 
@@ -47,7 +47,7 @@ fn cost(key: &Bytes, value: Option<&Bytes>) -> u64 {
 }
 
 impl DirtyRows {
-    /// What the rows cost in memory.
+    /// Memory that the rows take, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -90,7 +90,7 @@ impl DirtyRows {
         families.iter().all(|family| self.is_empty(*family))
     }
 
-    /// Which rows there are, in no order.
+    /// Iterates over the rows' families and keys, in no particular order.
     pub(super) fn keys(&self) -> impl Iterator<Item = (Family, &Bytes)> {
         let others =
             Family::ALL.into_iter().flat_map(|family| self.others[family.at()].keys().map(move |key| (family, key)));

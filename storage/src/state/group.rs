@@ -1,4 +1,4 @@
-//! One group's state in memory, and what all groups share.
+//! The in-memory state of a group, and the state that all groups share.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,12 +27,12 @@ use crate::pace::Pace;
 use crate::space::Space;
 use crate::stats::StorageStats;
 
-/// What all groups of a node share.
+/// The state that all groups of a node share.
 pub(crate) struct StateShared {
     pub(crate) groups: RwLock<BTreeMap<CellId, Arc<GroupState>>>,
-    /// Where the file holds rows. Only the checkpointer writes there, and a group that is made gets its number here.
+    /// The key prefixes under which the file holds rows. Only the checkpointer writes there, and a group that is made gets its number here.
     pub(crate) prefixes: Mutex<Prefixes>,
-    /// What a backup under way must hear of, if there is one. Its lock is taken before a group's and that of `base`.
+    /// The change tracking of the backup under way, if there is one. This lock is taken before a group's and that of `base`.
     pub(crate) backup: Mutex<Option<Tracking>>,
     /// The file as of the last checkpoint. Read it only under a group's lock, see [`GroupView`].
     pub(crate) base: RwLock<Arc<Base>>,
@@ -49,7 +49,7 @@ pub(crate) struct StateShared {
     pub(crate) pace: Arc<Pace>,
 }
 
-/// One group's state in memory.
+/// The in-memory state of a group.
 pub(crate) struct GroupState {
     pub(crate) cell: CellId,
     pub(super) view: RwLock<GroupView>,
@@ -69,7 +69,7 @@ pub(super) struct GroupView {
     pub(super) frozen: Option<Arc<DirtyRows>>,
     /// The number under which the file holds the group's rows, see [`Prefixes`].
     pub(super) prefix: u32,
-    /// What active, frozen and base together cover.
+    /// The part of the log that the active, frozen and base layers together cover.
     pub(super) covered: Covered,
     /// Whether anything was applied since the last freeze.
     pub(super) changed: bool,

@@ -120,7 +120,7 @@ impl GroupReader {
         }
     }
 
-    /// The same of these keys, in their order and all of one snapshot. Keys of which there is no row have none. Blocks.
+    /// Reads the joined rows of these keys, in their order and from one snapshot. Keys without a row yield none. Blocks.
     pub fn join_keys(&self, families: &[Family], keys: &[Bytes]) -> Result<Vec<JoinedRows>, ReadError> {
         let wanted: Vec<(Family, &Bytes)> =
             families.iter().flat_map(|family| keys.iter().map(|key| (*family, key))).collect();
@@ -207,7 +207,8 @@ fn value_at(range: &mut Peekable<BaseRange>, wanted: &[u8]) -> Result<Option<Val
 /// Values that were not read with their page: the place of the row, and of the family.
 type OnlyInFile = Vec<(usize, usize)>;
 
-/// What was read of the file, as it stands under the lock. Of rows that are new in the first family the file may have others.
+/// Overlays the dirty rows, as they stand under the lock, on a page read from the file. For a row that is new in the first family, the file
+/// may have rows in the others.
 fn overlay(
     view: &GroupView,
     families: &[Family],

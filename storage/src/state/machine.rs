@@ -1,4 +1,4 @@
-//! What openraft sees of a group's state.
+//! The openraft state machine interface to a group's state.
 
 use std::fmt;
 use std::io;
@@ -19,7 +19,7 @@ use crate::consensus::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConf
 pub struct StateMachine {
     group: Arc<GroupState>,
     shared: Arc<StateShared>,
-    /// What the last snapshot that openraft heard of covers.
+    /// The last log id covered by the latest snapshot reported to openraft.
     last_snapshot: Option<LogId>,
 }
 

@@ -163,7 +163,7 @@ impl GroupReader {
         self.scan_within(family, prefix, after, (limit, SCAN_BYTES_MAX))
     }
 
-    /// The same, which ends with the row that reaches so many bytes.
+    /// Scans like `scan`, but also stops at the row that reaches `bytes_max`.
     pub fn scan_within(
         &self,
         family: Family,
@@ -230,7 +230,7 @@ impl GroupReader {
     }
 }
 
-/// One snapshot of a group.
+/// The layers that make up a consistent snapshot of a group.
 struct Layers {
     active: Vec<LayerRow>,
     frozen: Option<Arc<DirtyRows>>,

@@ -30,7 +30,7 @@ pub enum SnapshotError {
     /// Ends early, or contradicts itself.
     #[error("not a whole snapshot: {0}; ask for it again")]
     Malformed(&'static str),
-    /// Its header cannot be read.
+    /// The snapshot's header cannot be read.
     #[error("the snapshot's header cannot be read: {0}; upgrade this node first")]
     Header(String),
 }

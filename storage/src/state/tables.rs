@@ -27,7 +27,7 @@ pub(crate) const fn rows(family: Family) -> RowTable {
     TableDefinition::new(family.table_name())
 }
 
-/// What a checkpoint or a snapshot of a group covers.
+/// The log position, membership and chain link that a group's checkpoint or snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Covered {
     pub(crate) applied: Option<LogId>,

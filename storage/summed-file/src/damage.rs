@@ -1,4 +1,4 @@
-//! What is not as it was written: which page that is, as far as it can be known.
+//! Describes damage to a file, and locates the damaged page as far as possible.
 //!
 //! A block of sums has none of its own. So where a page and its sum disagree, the other pages of the block say which of the two it is: if
 //! most of them disagree as well, it is the block. They also tell a file whose beginning is damaged from one that was never ours.
@@ -14,10 +14,11 @@ use crate::sums::Block;
 /// A file that does not begin as ours is looked through for pages of ours in its first groups: 64 MiB.
 const GROUPS_LOOKED_AT: u64 = 16;
 
-/// What was read is not what was written. Within an [`io::Error`] of the kind `InvalidData`. Pages are numbered by their place in the file.
+/// The data read differs from the data written. Carried in an [`io::Error`] of the kind `InvalidData`. Pages are numbered by their position
+/// in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Where the file says what it is.
+    /// The damage is at the start of the file, which identifies its format.
     #[error("its first page is not as it was written")]
     Beginning,
     /// A page. That it is its sum is a thousand times less likely, and cannot be ruled out.
@@ -27,7 +28,7 @@ pub enum Damage {
     Page {
         /// The page.
         page: u64,
-        /// Where its sum is.
+        /// The page that holds this page's checksum.
         sums: u64,
     },
     /// A block of sums.
@@ -80,8 +81,8 @@ pub(crate) fn has_pages(file: &dyn StorageBackend) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Which pages of a group have their sum, and which another one. Those that are one byte over and over are left out: they were never
-/// written, or are lost.
+/// Checks the pages of a group against their checksums, and says for each whether it matches. Pages of one repeated byte are left out: they
+/// were never written, or are lost.
 fn compare(file: &dyn StorageBackend, group: u64, sums: &Block) -> io::Result<Vec<(usize, bool)>> {
     let len = file.len()?;
     let mut compared = Vec::new();

@@ -14,7 +14,7 @@ use crate::place::{
 };
 use crate::sums::Sums;
 
-/// What such a file begins with. So nobody takes it for a file of redb's.
+/// The magic bytes at the start of a checksummed file, so that it is not mistaken for a plain redb file.
 const MAGIC: &[u8; 16] = b"redb+sums v1\r\n\x1a\n";
 
 /// Backend of a file with sums.
@@ -46,7 +46,7 @@ impl SummedFile {
         Self::new(Box::new(FileBackend::new(file).map_err(io::Error::other)?))
     }
 
-    /// Where the first damage will be.
+    /// A shared cell that receives the first damage found.
     pub fn damage(&self) -> FirstDamage {
         Arc::clone(&self.damage)
     }

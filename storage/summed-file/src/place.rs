@@ -1,4 +1,4 @@
-//! Where things are in the file. redb sees its own pages, one behind the other.
+//! The layout of the file. redb sees only its own pages, one after the other.
 //!
 //! ```text
 //! page 0                       page 1   pages 2..=1025    page 1026   pages 1027..
@@ -12,17 +12,17 @@ use std::ops::Range;
 pub(crate) const PAGE_BYTES: u64 = 4096;
 /// Pages whose sums fill a page.
 pub(crate) const GROUP_PAGES: u64 = PAGE_BYTES / 4;
-/// Where redb's header is: in a sector of its own, which a disk writes wholly or not at all.
+/// File offset of redb's header, in a sector of its own, which a disk writes atomically.
 pub(crate) const HEADER_AT: u64 = 512;
 /// Bytes of the header's sum, right before it.
 pub(crate) const HEADER_SUM_BYTES: usize = 4;
-/// What of the header it covers: what redb has no sum of, which is well within. Together they are one line of the processor's cache, so
-/// that even where a sector were torn, one were not there without the other. What comes behind are redb's two commits, each with a sum.
+/// Bytes of the header that its checksum covers, which include all that redb has no checksum of. Together with the checksum they fill one CPU
+/// cache line, so that even a torn sector would not have one without the other. After them come redb's two commits, each with its own checksum.
 pub(crate) const HEADER_SUMMED_BYTES: usize = 64 - HEADER_SUM_BYTES;
-/// What of redb's first page can be kept: it uses 320 bytes.
+/// Bytes of redb's first page that can be stored; redb uses 320.
 pub(crate) const HEADER_BYTES_MAX: usize = HEADER_AT as usize - HEADER_SUM_BYTES;
 
-/// Where the sums of a group are.
+/// File offset of a group's checksums.
 pub(crate) const fn sums_at(group: u64) -> u64 {
     PAGE_BYTES + group * (GROUP_PAGES + 1) * PAGE_BYTES
 }
@@ -33,12 +33,12 @@ pub(crate) const fn group_of(page: u64) -> (u64, usize) {
     (page / GROUP_PAGES, (page % GROUP_PAGES) as usize)
 }
 
-/// Where the page is that has this place in a group.
+/// File offset of the page at index `at` in a group.
 pub(crate) const fn page_within(group: u64, at: usize) -> u64 {
     sums_at(group) + (1 + at as u64) * PAGE_BYTES
 }
 
-/// Where one of redb's pages is.
+/// File offset of one of redb's pages.
 pub(crate) const fn page_at(page: u64) -> u64 {
     let (group, at) = group_of(page);
     page_within(group, at)
@@ -50,7 +50,7 @@ pub(crate) const fn outer_len(len: u64) -> u64 {
     len + behind_header.div_ceil(GROUP_PAGES * PAGE_BYTES) * PAGE_BYTES
 }
 
-/// What redb sees of a file of this length. One that was cut somewhere has the bytes that are left.
+/// The length that redb sees of a file of length `outer`. A truncated file has the bytes that are left.
 pub(crate) const fn inner_len(outer: u64) -> u64 {
     let behind_header = outer.saturating_sub(PAGE_BYTES);
     let group_bytes = (GROUP_PAGES + 1) * PAGE_BYTES;

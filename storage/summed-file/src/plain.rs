@@ -7,9 +7,9 @@ use redb::StorageBackend;
 use crate::file::SummedFile;
 use crate::place::PAGE_BYTES;
 
-/// What they begin with.
+/// The magic bytes at the start of a plain redb file.
 const MAGIC: &[u8; 9] = b"redb\x1a\x0a\xa9\x0d\x0a";
-/// What redb uses of its first page.
+/// Bytes that redb uses of its first page.
 const HEADER_BYTES: usize = 320;
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 256 * PAGE_BYTES;

@@ -45,7 +45,7 @@ impl Block {
     }
 }
 
-/// Those that were needed so far, by group.
+/// The checksum blocks loaded so far, by group.
 #[derive(Debug, Default)]
 pub(crate) struct Sums(RwLock<BTreeMap<u64, Arc<Block>>>);
 

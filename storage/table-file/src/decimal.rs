@@ -14,9 +14,9 @@ pub enum Decimal {
 /// Numbers that a cell can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spelling {
-    /// The same one with either mark, such as `12` or `1 250`.
+    /// A number that is the same under either decimal mark, such as `12` or `1 250`.
     Plain,
-    /// One with this mark, and none with the other: `12.5`, `1.234,5`.
+    /// A number under this decimal mark only: `12.5`, `1.234,5`.
     Only(Decimal),
     /// Two numbers: `1.250` is 1.25 or 1250.
     Open,

@@ -18,7 +18,7 @@ pub struct Rows {
     lines_before: Option<u64>,
 }
 
-/// Where a row stands.
+/// The position of a row in the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowAt {
     /// To read from this row on.

@@ -1,4 +1,4 @@
-//! Where a table begins in its text, and what separates its columns.
+//! Detects where a table begins in its text, and its column separator.
 
 use std::io::Read as _;
 
@@ -11,7 +11,7 @@ use crate::text::Text;
 /// Separators of columns. Of several that would do the first is taken.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
-/// Where rows begin in a text, and what separates their columns.
+/// The position at which rows begin in a text, and their column separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
     /// The character between two columns.
@@ -25,7 +25,7 @@ pub struct Start {
 /// The beginning of a text, which has the names of the columns.
 struct Head {
     bytes: Vec<u8>,
-    /// Where the first line begins that is not Excel's `sep=;`.
+    /// Offset of the first line that is not Excel's `sep=;`.
     from: usize,
     /// Separator that a line `sep=` names.
     separator: Option<u8>,

@@ -81,7 +81,7 @@ fn read_all(storage: &Storage, rows: &Rows) -> Option<Rows> {
     Some(found)
 }
 
-/// What became of a flip.
+/// The point at which a flipped bit was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Seen {
     AtTheStart,

@@ -71,7 +71,7 @@ struct Written {
     group: Group,
     cell: CellId,
     now: Rows,
-    /// What each entry changed.
+    /// The rows that each entry changed.
     entries: Vec<Vec<RowChange>>,
     random: u64,
 }
@@ -95,7 +95,7 @@ impl Written {
         (self.random >> 33) % below
     }
 
-    /// One entry of so many rows, one in eight of them removed.
+    /// Writes an entry of `rows` rows, one in eight of them a removal.
     async fn write(&mut self, rows: u64, keys: u64) {
         let families = [Family::TwinHot, Family::TwinDesired, Family::Home];
         let n = self.entries.len();

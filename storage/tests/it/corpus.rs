@@ -92,7 +92,7 @@ async fn the_corpus_is_written() {
     corpus().write("summed_file", "state", &parts.concat());
 }
 
-/// One of each kind of frame.
+/// Builds a backup with one frame of each kind.
 fn backup(rows: Vec<u8>) -> Vec<u8> {
     let manifest = Manifest {
         node: "00".repeat(16),

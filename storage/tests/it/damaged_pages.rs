@@ -43,9 +43,9 @@ async fn written() -> TempDir {
 /// In which way a page is damaged.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// What a disk gives for a sector that it lost.
+    /// Zeros, as a disk returns for a lost sector.
     Zeros,
-    /// What flash gives.
+    /// Ones, as flash returns for a lost sector.
     Ones,
     /// Another kind of page, as a misdirected write leaves it.
     Kind,
@@ -218,7 +218,7 @@ async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and
     assert!(told > 0);
 }
 
-/// What a page says may be well-formed and wrong all the same: its sum shows it.
+/// A page can be well-formed and still wrong: its checksum shows it.
 #[test]
 fn a_flipped_bit_of_a_value_of_the_small_file_beside_the_log_is_not_believed() {
     let directory = tempfile::tempdir().expect("a directory");

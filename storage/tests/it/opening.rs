@@ -320,7 +320,7 @@ async fn a_damaged_file_never_panics() {
     }
 }
 
-/// Where the frames of a journal begin.
+/// The offsets of a journal's frames.
 fn frames(journal: &[u8]) -> Vec<usize> {
     (0..journal.len()).step_by(512).filter(|at| journal[*at..].starts_with(b"TMjf")).collect()
 }

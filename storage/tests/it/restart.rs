@@ -1,4 +1,4 @@
-//! What is there after a crash or a stop.
+//! Tests of the state that survives a crash or a stop.
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_storage::consensus::Entry;
@@ -8,7 +8,7 @@ use twin_storage::{Family, Group, OpenedFiles};
 
 use crate::world::{CELL, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, log_id, open, options, put};
 
-/// What openraft reads at a time at a start.
+/// Number of entries that openraft reads at a time at startup.
 const STRETCH: u64 = 64;
 
 #[tokio::test]

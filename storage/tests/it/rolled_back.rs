@@ -26,7 +26,7 @@ async fn commit(storage: &Storage, entries: std::ops::Range<u64>) {
     }
 }
 
-/// Where the frames of a journal are, in the order in which they were written.
+/// The offsets of a journal's frames, in the order in which they were written.
 fn frames(journal: &[u8]) -> Vec<usize> {
     let mut frames: Vec<usize> =
         (0..journal.len()).step_by(512).filter(|at| journal[*at..].starts_with(b"TMjf")).collect();
@@ -101,7 +101,7 @@ async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_l
     assert_eq!(storage.reader().applied(CELL).expect("open"), Some(log_id(1, 4)));
 }
 
-/// What a group of its own has in the log is not all that there is: a vote alone must not be taken back either.
+/// A group's entries are not all that the log holds: a vote alone must not be rolled back either.
 #[tokio::test]
 async fn a_copy_that_lacks_a_vote_alone_is_refused() {
     use openraft::storage::RaftLogStorage as _;
@@ -156,7 +156,7 @@ async fn an_end_overwritten_with_zeros_is_refused_wherever_a_checkpoint_covers_i
     }
 }
 
-/// Whatever comes behind a hole was written when what was in it was on the disk.
+/// Anything after a hole was written when the hole's content was already on disk.
 #[tokio::test]
 async fn a_hole_of_zeros_with_anything_behind_it_is_refused_also_where_no_checkpoint_covers_it() {
     let (directory, whole, frames) = written(39).await;

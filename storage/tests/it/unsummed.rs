@@ -53,7 +53,7 @@ async fn the_first_start_gives_it_sums_and_a_start_that_was_killed_meanwhile_is_
     }
 }
 
-/// It would have the right sum afterwards.
+/// A damaged page would otherwise get a valid checksum.
 #[tokio::test]
 async fn what_was_damaged_before_is_given_no_sum() {
     let (directory, storage) = fresh();

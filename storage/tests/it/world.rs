@@ -1,4 +1,4 @@
-//! What the tests share: a storage in a fresh directory, and entries made short.
+//! Shared test helpers: a storage in a fresh directory, and shorthands for entries.
 
 use std::path::Path;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) fn fresh() -> (TempDir, Storage) {
     (directory, storage)
 }
 
-/// What a disk holds at this moment, as a power cut would leave it. Nothing is being written: each change of the files is waited for.
+/// Copies the files as a power cut at this moment would leave them. Nothing is being written: each change of the files is waited for.
 pub(crate) fn crash_copy(directory: &Path) -> TempDir {
     let copy = tempfile::tempdir().expect("a temporary directory");
     for file in ["log.redb", "log.journal", "state.redb"] {

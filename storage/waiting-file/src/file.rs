@@ -5,7 +5,7 @@ use std::io;
 
 use redb::StorageBackend;
 
-/// Who knows of the room on a file's disk. Called from the thread that writes.
+/// Tracks the free space on a file's disk. Called from the thread that writes.
 pub trait Room: Debug + Send + Sync + 'static {
     /// A write is about to be tried.
     fn writes(&self, offset: u64, bytes: u64) {
@@ -15,7 +15,7 @@ pub trait Room: Debug + Send + Sync + 'static {
     /// A write, or a new length, found no room. Waits a moment, and says whether it is worth another try.
     fn wait(&self) -> bool;
 
-    /// One went through. Asked at every write, so it must cost next to nothing.
+    /// Notes that a write succeeded. Called at every write, so it must cost next to nothing.
     fn went_through(&self);
 
     /// Is the file over, so that nothing may touch it any more but what closes it? Asked at every call, so it must cost next to nothing.
@@ -57,7 +57,7 @@ impl<R: Room> WaitingFile<R> {
         Self { inner, room }
     }
 
-    /// What is over is neither read nor written.
+    /// Fails if the file is being closed, when it must be neither read nor written.
     fn check(&self) -> io::Result<()> {
         if self.room.is_over() { Err(io::Error::other("the file is being closed")) } else { Ok(()) }
     }

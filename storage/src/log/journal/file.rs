@@ -29,7 +29,7 @@ pub(super) struct Slot {
     pub(super) sequence: u64,
     /// Entries in it that are of use.
     entries: u64,
-    /// Their bytes.
+    /// Total bytes of the slot's live entries.
     bytes: u64,
 }
 
@@ -41,13 +41,13 @@ pub(crate) struct Journal {
     pub(super) slots: Vec<Slot>,
     /// The slot that is being written; `None`: none ever was.
     pub(super) current: Option<usize>,
-    /// Where the next frame goes.
+    /// File offset of the next frame.
     pub(super) end: u64,
     /// Number of the last frame; 0: there is none.
     pub(super) last: u64,
     /// Number of the last frame that is durable.
     pub(super) durable: u64,
-    /// The same, for the checkpointer.
+    /// The number of the last durable frame, shared with the checkpointer.
     pub(super) durable_told: Arc<AtomicU64>,
     /// The last unused slot is kept for the next life.
     pub(super) keeps_spare: bool,
@@ -59,7 +59,7 @@ impl Journal {
         Arc::clone(&self.file) as Arc<dyn StorageBackend>
     }
 
-    /// Whose file it is.
+    /// The node that the file belongs to, once claimed.
     pub(crate) fn node(&self) -> Option<&str> {
         self.header.node.as_deref()
     }
@@ -190,7 +190,7 @@ impl Journal {
         Ok(())
     }
 
-    /// One slot more.
+    /// Extends the file by one slot.
     fn grow(&mut self) -> io::Result<usize> {
         self.file.set_len(self.slot_at(self.slots.len() + 1))?;
         self.add_slot()
@@ -219,19 +219,19 @@ impl Journal {
         (0..self.slots.len()).filter(sparse).min_by_key(|at| self.slots[*at].sequence)
     }
 
-    /// Which slot it is in.
+    /// The slot that contains this location.
     pub(in crate::log) fn slot_of(&self, place: &Place) -> usize {
         ((place.at - SLOTS_AT) / self.header.slot_bytes) as usize
     }
 
-    /// What is there is of use.
+    /// Counts the entry at this location as live in its slot.
     pub(in crate::log) fn hold(&mut self, place: &Place) {
         let slot = self.slot_of(place);
         self.slots[slot].entries += 1;
         self.slots[slot].bytes += u64::from(place.bytes);
     }
 
-    /// What is there is of no use any more, and that is durable.
+    /// Releases the entry at this location, once its removal is durable.
     pub(in crate::log) fn release(&mut self, place: &Place) {
         let slot = self.slot_of(place);
         let slot = &mut self.slots[slot];

@@ -16,15 +16,15 @@ use redb::StorageBackend;
 use super::place::Place;
 use crate::limits::{FRAME_ITEMS_MAX, LOG_NUMBER_MAX};
 
-/// What a disk writes as a whole, or not at all.
+/// The unit that a disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
 const MAGIC: [u8; 4] = *b"TMjf";
 const HEAD_BYTES: usize = 48;
 const ITEM_BYTES: usize = 21;
-/// Where the checked part of the head begins.
+/// Offset at which the checksummed part of the head begins.
 const CHECKED_FROM: usize = 8;
 
-/// What an item is.
+/// The kind of an item in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(in crate::log) enum Kind {
@@ -56,25 +56,25 @@ pub(in crate::log) struct Item {
     pub(in crate::log) kind: Kind,
     pub(in crate::log) group: u32,
     pub(in crate::log) index: u64,
-    /// Where what it says begins, from the beginning of the frame.
+    /// Offset of the item's payload from the start of the frame.
     at: u32,
     bytes: u32,
     check: u32,
 }
 
 impl Item {
-    /// Where what it says is in the file, if its frame is at `frame_at`.
+    /// The file location of the item's payload, if its frame is at `frame_at`.
     pub(in crate::log) fn place(&self, frame_at: u64) -> Place {
         Place { at: frame_at + u64::from(self.at), bytes: self.bytes, check: self.check }
     }
 }
 
-/// Which frame it is.
+/// The header fields that identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     /// Of the slot that it is in.
     pub(super) sequence: u64,
-    /// One more than that of the frame before it.
+    /// The previous frame's number plus one.
     pub(super) number: u64,
     /// All frames up to this number were durable when it was written.
     pub(super) durable: u64,
@@ -103,7 +103,7 @@ impl Frame {
         &self.items
     }
 
-    /// What the item says.
+    /// The item's payload.
     pub(in crate::log) fn payload(&self, item: &Item) -> &[u8] {
         &self.bytes[item.at as usize..(item.at + item.bytes) as usize]
     }
@@ -119,12 +119,12 @@ impl Frame {
         self.items.push(Item { kind, group, index, at, bytes, check: crc32fast::hash(payload) });
     }
 
-    /// What it takes in the file.
+    /// Bytes that the frame takes in the file, in whole sectors.
     pub(super) fn file_bytes(&self) -> u64 {
         ((self.bytes.len() + self.items.len() * ITEM_BYTES) as u64).next_multiple_of(SECTOR_BYTES)
     }
 
-    /// Its bytes as they are written.
+    /// Completes the frame and returns the bytes to write.
     pub(super) fn finish(&mut self, head: Head) -> &[u8] {
         let file_bytes = self.file_bytes() as usize;
         let body_bytes = (self.bytes.len() - HEAD_BYTES) as u32;
@@ -172,7 +172,7 @@ fn check(head: &[u8], table: &[u8]) -> u32 {
 pub(super) struct Found {
     pub(super) head: Head,
     pub(super) items: Vec<Item>,
-    /// What it takes in the file.
+    /// Bytes that the frame takes in the file.
     pub(super) file_bytes: u64,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::LOG_NUMBER_MAX;
 
-/// Where the slots begin.
+/// File offset of the first slot.
 pub(super) const SLOTS_AT: u64 = 2 * COPY_BYTES;
 const COPY_BYTES: u64 = 4096;
 const MAGIC: &[u8; 16] = b"twinmesh journal";
@@ -20,7 +20,7 @@ const CHECKED_VERSION_SINCE: u32 = 2;
 /// Magic, version, check and length stand before what the header says.
 const PREFIX_BYTES: usize = 28;
 
-/// What the header says. Written as a map, so that a later release may say more.
+/// The content of the journal's header. Written as a map, so that a later release can add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     /// Counts the openings and whatever else changed the header. The first is 1.
@@ -30,7 +30,7 @@ pub(super) struct Header {
     /// How many slots the file has at least: a file that is shorter was cut.
     #[serde(default)]
     pub(super) slots: u64,
-    /// Whose file it is, once it was claimed.
+    /// The node that the file belongs to, once claimed.
     pub(super) node: Option<String>,
 }
 
@@ -44,7 +44,7 @@ fn check(version: u32, said: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// What is at the beginning of the file.
+/// The result of reading the start of the file.
 #[derive(Debug)]
 pub(super) enum FoundHeader {
     /// The file is empty.

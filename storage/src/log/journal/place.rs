@@ -1,10 +1,10 @@
-//! Where an entry is.
+//! The location of an entry in the journal.
 
 use std::io;
 
 use redb::StorageBackend;
 
-/// Where an entry's record is in the file.
+/// The location of an entry's record in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::log) struct Place {
     /// From the beginning of the file.

@@ -23,10 +23,10 @@ use crate::space::{FileRoom, Space};
 /// How much is read at once where frames are looked for.
 const LOOK_BYTES: u64 = 1024 * 1024;
 
-/// What is known of each group, and where its entries are, from the first on.
+/// Each group's metadata and the locations of its entries, from the first on.
 pub(in crate::log) type Recovered = BTreeMap<u32, (Roots, Vec<Place>)>;
 
-/// What was found in a file.
+/// An opened journal and the groups recovered from it.
 pub(in crate::log) struct Opened {
     pub(in crate::log) journal: Journal,
     pub(in crate::log) groups: Recovered,

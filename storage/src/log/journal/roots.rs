@@ -1,4 +1,4 @@
-//! What is known of a group besides its entries.
+//! A group's log metadata, kept apart from its entries.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::frame::Kind;
 use crate::codec::{self, CodecError};
 use crate::consensus::{LogId, Vote};
 
-/// What is known of a group besides its entries; of these, which there are.
+/// A group's log metadata: its vote, its commit point, and which entries exist.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::log) struct Roots {
     pub(in crate::log) vote: Option<Vote>,

@@ -42,7 +42,7 @@ impl RowsChunk {
     }
 }
 
-/// What one row takes in a backup.
+/// Bytes that a row takes in a backup.
 pub(super) fn row_bytes(key: usize, value: usize) -> u64 {
     (HEAD_BYTES + key + value) as u64
 }

@@ -25,7 +25,7 @@ use crate::state::tables::{Covered, row_key};
 /// Why there is no backup, or no more of it.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// One at a time: each reads the whole file.
+    /// Another backup is under way. Only one runs at a time, as each reads the whole file.
     #[error("another backup is under way: wait until it has ended")]
     UnderWay,
     /// The checkpoint that a backup begins with waits.
@@ -52,7 +52,7 @@ pub enum BackupError {
     /// The system gave no random bytes.
     #[error("the system gives no random bytes to seal the backup with")]
     Entropy,
-    /// What stands in a backup is no row.
+    /// The backup contains data that is not a valid row.
     #[error("not rows of a backup: {0}")]
     Malformed(&'static str),
     /// A family that this release does not know.
@@ -96,7 +96,7 @@ pub enum BackupChunk {
     End {
         /// The group.
         group: CellId,
-        /// What they cover: opaque, for [`crate::Restorer::end_group`].
+        /// The log position and membership that the group's rows cover: opaque, for [`crate::Restorer::end_group`].
         covered: Bytes,
     },
 }
@@ -126,7 +126,7 @@ enum Phase {
     Next,
     /// Reading the group in key order.
     Rows(CellId),
-    /// What changed since is read until nothing more did; how often it was not enough.
+    /// Rereads the rows that changed meanwhile until no more do; counts the rounds that were not enough.
     Settle(CellId, u32),
 }
 
@@ -140,7 +140,7 @@ impl BackupSource {
         self.begin_with(|_| true).await
     }
 
-    /// The same of one group.
+    /// Begins a backup of one group only.
     pub async fn begin_group(&self, group: CellId) -> Result<Backup, BackupError> {
         self.begin_with(|other| other == group).await
     }

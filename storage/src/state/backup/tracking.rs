@@ -1,4 +1,4 @@
-//! Which rows changed behind the reading of a backup.
+//! Tracks the rows that changed after a backup read them.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +24,7 @@ pub(super) enum Read {
     All,
 }
 
-/// What the checkpointer notes for a backup.
+/// The changed rows that the checkpointer records for a backup.
 ///
 /// **Invariant:** it notes under the same lock under which the reading takes a checkpoint's view and says how far it came, and before
 /// that view is replaced. So a row that a checkpoint replaces was either read before, and is noted, or is read from that checkpoint or a
@@ -120,7 +120,7 @@ impl Tracking {
         }
     }
 
-    /// What the names take.
+    /// Memory that the names of the changed rows take, in bytes.
     pub(super) fn changed_bytes(&self) -> u64 {
         self.changed_bytes
     }

@@ -12,7 +12,7 @@ const COMMITS: u64 = 7;
 /// Second cuts come within so many calls.
 const OPENING_CALLS: u64 = 8;
 
-/// What was tried, and what came of it.
+/// The commits that a run attempted, and their outcome.
 struct Run {
     tried: Vec<Rows>,
     acked: usize,

@@ -13,7 +13,7 @@ const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
 const CACHE_BYTES: usize = 256 * 1024;
 /// Of a large row. A few of them take more pages than one block has sums.
 const LARGE_BYTES: usize = 1 << 20;
-/// Their keys.
+/// The keys of the large rows.
 pub(crate) const LARGE: Range<u64> = 1000..1003;
 
 pub(crate) type Rows = BTreeMap<u64, Vec<u8>>;

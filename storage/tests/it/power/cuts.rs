@@ -38,7 +38,7 @@ async fn cut(sent: &Sent, call: u64, fate: Fate, seed: u64) -> bool {
     came_so_far
 }
 
-/// What was opened after a cut takes more, and keeps it.
+/// Checks that a storage reopened after a power cut accepts and keeps further writes.
 async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], when: &str) {
     let Group { mut log, mut state_machine, .. } = storage.group(CELL);
     let state = log.get_log_state().await.expect("readable");

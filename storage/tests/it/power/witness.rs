@@ -1,4 +1,4 @@
-//! What the script saw of one group before the power went, and whether the files agree.
+//! Records what the script saw of one group before the power cut, and checks that the files agree.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ struct State {
     sure: bool,
 }
 
-/// What was tried, and what of it was acked.
+/// The writes that were attempted, and how many of them were acked.
 pub(crate) struct Witness {
     pub(crate) cell: CellId,
     votes: Vec<Option<Vote>>,
