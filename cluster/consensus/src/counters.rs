@@ -13,6 +13,6 @@ pub struct Counters {
     pub entry_bytes: AtomicU64,
     /// Entries proposed and not yet applied (level).
     pub entries_in_flight: AtomicU64,
-    /// How often a chain broke.
+    /// Number of times that a chain broke.
     pub poisonings: AtomicU64,
 }

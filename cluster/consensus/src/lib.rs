@@ -1,4 +1,4 @@
-//! One replicated group. It knows no twins: what computes on its state is a [`Host`], which is given a [`Lead`] while this node leads.
+//! A group replicated by Raft. It knows no twins: what computes on its state is a [`Host`], which is given a [`Lead`] while this node leads.
 //!
 //! - `group` starts a replica and keeps its log short;
 //! - `commit` turns many changes into one entry, under the chain rule, and proves that reads are the newest;

@@ -18,15 +18,15 @@ pub const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
 pub const DISK_FULL_ANSWER_AFTER: Duration = Duration::from_secs(1);
 /// Retry time of a caller then: room is made by people.
 pub const RETRY_DISK_FULL_MS: u64 = 2000;
-/// How often a leader looks whether a quorum has answered it.
+/// Interval at which a leader checks whether a quorum has answered it.
 pub const QUORUM_LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// A leader that no quorum answered for this long serves nobody: longer than a lease, after which another node may lead.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_millis(1200);
-/// How often it is looked whether a group's replica waits for the disk: its queue has room for a hundred times that.
+/// Interval between checks of whether a group's replica waits for the disk: its queue has room for a hundred times that.
 pub const CORE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry time of a caller when the owner changed.
 pub const RETRY_UNAVAILABLE_MS: u64 = 200;
-/// How often a leader is heard where there are other nodes, in milliseconds.
+/// The leader's heartbeat interval when there are other nodes, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 200;
 /// A follower that hears no leader for this long, and a random while more, stands for election.
 pub const ELECTION_MIN_MS: u64 = 600;
@@ -34,7 +34,7 @@ pub const ELECTION_MIN_MS: u64 = 600;
 pub const ELECTION_MAX_MS: u64 = 800;
 /// How long the last part of a snapshot may take to be installed, in milliseconds: a checkpoint of all rows.
 pub const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
-/// One part in so many of the log's budget is kept for replicas that are behind.
+/// Replicas that are behind may hold on to one part in this many of the log's budget.
 pub const LOG_KEPT_PART: u64 = 4;
 /// Past one part in so many a replica that is behind gets no more of the log, as it would keep it from being purged.
 pub const LOG_SHED_PART: u64 = 2;
@@ -47,7 +47,7 @@ pub const LOG_BEHIND_COPY_DISK_PART: u64 = 4;
 pub const COPY_AWAY_AFTER: Duration = Duration::from_secs(10);
 /// Unpurged log of a group above which a checkpoint makes it shorter, besides the bound in bytes ([`twin_storage::LogBudget::should_purge`]).
 pub const LOG_PURGE_ENTRIES: u64 = 1000;
-/// How often a long log is looked at while no checkpoint ends.
+/// Interval at which a long log is checked while no checkpoint completes.
 pub const LOG_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest frame between nodes: what one read of the log gives (4 MiB, and the entry that passes it), and a snapshot's chunk.
 pub const PEER_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;

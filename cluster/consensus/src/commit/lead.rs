@@ -14,7 +14,7 @@ use super::reads::Reads;
 use super::stall::Stall;
 use crate::refusals::{disk_full, out_of, owner_changed};
 
-/// What a change holds until it is answered, such as its share of a budget.
+/// A resource that a change holds until it is answered, such as its share of a budget.
 pub type Permit = Arc<dyn Send + Sync>;
 
 /// Hears what became of a change, or of a read.
@@ -34,7 +34,7 @@ pub(crate) struct Proposal {
     pub(crate) done: Option<Done>,
 }
 
-/// What the committer is given.
+/// A request to the committer.
 pub(crate) enum Work {
     Commit(Proposal),
     /// Answered once everything given before is applied, and it is [proven](super::reads) that this node still leads.
@@ -59,9 +59,9 @@ pub trait Host: Send + Sync + 'static {
 /// An epoch, and the way to commit in it.
 #[derive(Clone)]
 pub struct Lead {
-    /// Its number.
+    /// The number of this period of leadership.
     pub epoch: Epoch,
-    /// Its Raft term.
+    /// The Raft term of this period of leadership.
     pub term: u64,
     pub(crate) committer: CommitterHandle,
 }

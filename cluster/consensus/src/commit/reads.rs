@@ -34,11 +34,11 @@ pub(crate) struct Reads {
 
 #[derive(Default)]
 struct State {
-    /// Nobody else has a vote.
+    /// No other replica has a vote.
     is_sole_voter: AtomicBool,
     /// Number of the running epoch; 0: none.
     epoch: AtomicU64,
-    /// Its term.
+    /// The Raft term of the current lead.
     term: AtomicU64,
 }
 
@@ -94,7 +94,7 @@ impl State {
     }
 }
 
-/// One round at a time, for everything that came before it began.
+/// Runs one ReadIndex round at a time, each for all reads that came before it began.
 async fn run(raft: Raft, state: Arc<State>, mut queue: mpsc::UnboundedReceiver<Waiting>, stop: CancellationToken) {
     let mut asked = Vec::new();
     loop {

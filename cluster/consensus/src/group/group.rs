@@ -1,4 +1,4 @@
-//! One Raft group on this node: its replica, its committer, and keeping its log short.
+//! A Raft group on this node: its replica, its committer, and the purging of its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,27 +25,27 @@ pub const FOUNDING_REPLICA: ReplicaId = 1;
 #[derive(Debug, thiserror::Error)]
 #[error("group {group} does not start: {cause}")]
 pub struct GroupError {
-    /// Its name.
+    /// The group's name.
     pub group: String,
-    /// What it says.
+    /// Description of the error.
     pub cause: String,
 }
 
-/// What a group's replica is started with.
+/// The options for starting a group's replica.
 pub struct GroupOptions<H> {
-    /// Its log and its state.
+    /// The group's log and state.
     pub files: GroupFiles,
-    /// What changes need room in.
+    /// The storage budgets that changes must fit into.
     pub budgets: Arc<Budgets>,
-    /// Its name, for people.
+    /// The group's name, for display.
     pub name: String,
-    /// What computes on the state where this replica leads.
+    /// The host that computes on the state while this replica leads.
     pub host: Arc<H>,
     /// Raised by the committer.
     pub counters: Arc<Counters>,
     /// For tests of the auditor.
     pub planted: Option<PlantedBug>,
-    /// Which replica this is.
+    /// This replica's id.
     pub replica: ReplicaId,
     /// The replicas that the group is to begin with, where this one founds it unless its storage holds it already. `None`: another one does.
     ///

@@ -2,7 +2,7 @@
 
 use crate::limits::{LOG_KEPT_PART, LOG_SHED_PART};
 
-/// What that depends on. Indexes are of log entries.
+/// The facts that decide how much of the log is kept. Indexes are of log entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Log {
     /// The durable checkpoint covers it up to here.
@@ -12,20 +12,20 @@ pub(super) struct Log {
     /// The least that a replica has which was sent a copy and is catching up.
     pub(super) copied: Option<u64>,
     pub(super) bytes: u64,
-    /// Its budget where nobody was sent a copy.
+    /// The log's budget while no replica has been sent a copy.
     pub(super) bytes_max: u64,
     /// Most bytes that are kept behind a copy.
     pub(super) behind_copy_max: u64,
 }
 
-/// What becomes of the log.
+/// The decision on how much of the log to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Keep {
-    /// It may go up to here.
+    /// The log may be purged up to this index.
     pub(super) purge_upto: u64,
     /// A replica that has less gets no more of it, but a copy; 0: all get it.
     pub(super) shed_below: u64,
-    /// Those that were sent a copy are too slow: they need another one.
+    /// The replicas that were sent a copy are too slow and will need another one.
     pub(super) gives_up_copies: bool,
 }
 

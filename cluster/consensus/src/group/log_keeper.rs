@@ -65,7 +65,7 @@ impl LogKeeper {
         }
     }
 
-    /// Where others may need the log, says what may go. (Alone openraft lets go of what the snapshot covers.)
+    /// Tells openraft how far to purge, if other replicas may need the log. (Without peers, openraft purges what the snapshot covers.)
     async fn purge(&self, durable: u64) -> Result<(), openraft::errors::Fatal<twin_storage::consensus::TypeConfig>> {
         let Some(peers) = &self.peers else { return Ok(()) };
         // Only the leader knows; a follower keeps the log for those that it may have to lead.
@@ -108,7 +108,7 @@ impl LogKeeper {
         acked.is_some_and(|acked| acked.elapsed() > COPY_AWAY_AFTER)
     }
 
-    /// What each other replica has of the log; `None`: this one does not lead.
+    /// The log index that each other replica has reached; `None` if this replica does not lead.
     fn matched(&self) -> Option<BTreeMap<ReplicaId, u64>> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

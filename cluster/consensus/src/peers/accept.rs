@@ -217,7 +217,7 @@ impl Peers {
     }
 }
 
-/// One request, one answer.
+/// Reads one request from the stream and writes its answer.
 async fn reply<Q: DeserializeOwned, A: Serialize, E: std::error::Error + Send + Sync + 'static>(
     send: &mut SendStream,
     recv: &mut RecvStream,

@@ -1,5 +1,5 @@
-//! What the other replicas have acknowledged of the committed log. One that lacks some of it was set back: its disk is an older image, or lost writes
-//! that it had called durable.
+//! Tracks how much of the committed log the other replicas have acknowledged. A replica that later lacks some of it was rolled back: its
+//! disk is an older image, or lost writes that it had called durable.
 //!
 //! **Invariant:** such a replica votes no more. What was committed with its acknowledgement may be on fewer disks than a majority, and its vote
 //! could make a leader that lacks it.

@@ -24,14 +24,14 @@ impl Copies {
         self.0.lock().insert(replica, Copy { upto, installed_at: None });
     }
 
-    /// It is installed.
+    /// Records that the replica has installed its copy.
     pub(super) fn installed(&self, replica: ReplicaId) {
         if let Some(copy) = self.0.lock().get_mut(&replica) {
             copy.installed_at = Some(Instant::now());
         }
     }
 
-    /// It did not arrive.
+    /// Forgets the replica's copy, which did not arrive.
     pub(super) fn fail(&self, replica: ReplicaId) {
         self.0.lock().remove(&replica);
     }

@@ -16,7 +16,7 @@ use super::wire::{Ask, DeviceClient};
 pub type OnDevice = Arc<dyn Fn(Box<dyn ByteStream>, DeviceClient) + Send + Sync>;
 
 impl Peers {
-    /// What becomes of devices that standbys send on to this node.
+    /// Sets the handler for devices that standbys forward to this node.
     pub fn on_device(&self, serve: OnDevice) {
         let _ = self.inner.on_device.set(serve);
     }

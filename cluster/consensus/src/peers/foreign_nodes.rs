@@ -50,7 +50,7 @@ impl Peers {
         met.keys().copied().collect()
     }
 
-    /// Where nodes of another cluster are that take this one for a member of theirs.
+    /// The addresses of nodes of another cluster that take this node for a member of theirs.
     pub fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
         let mut callers = self.inner.foreign_nodes.callers.lock();
         callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_LIFE);

@@ -13,7 +13,7 @@ use super::copies::Copies;
 use super::links::{Carries, Peers};
 use super::wire::{self, Ask};
 
-/// One group's replication, as the links know it.
+/// The replication state of a group, as the links know it.
 pub(super) struct Replication {
     /// This node's replica. Set as soon as there is one.
     pub(super) raft: OnceLock<Raft>,

@@ -1,4 +1,4 @@
-//! Who lives at an address, and in which lineage: asked before this node may stand for election, and where it was reached before.
+//! Asks which node is at an address, and in which lineage: before this node may stand for election, and at addresses where it was reached before.
 
 use std::io;
 
@@ -13,12 +13,12 @@ use super::wire::{self, Ask, Header};
 use crate::commit::read_index;
 use crate::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
-/// Where another node lives.
+/// Another node's lineage, and whether it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Presence {
     /// The lineage of its cluster: one more with each restore and recovery.
     pub lineage: u64,
-    /// It leads, and a quorum has just said so.
+    /// The node leads, and a quorum has just confirmed it.
     pub leads: bool,
 }
 

@@ -53,7 +53,7 @@ pub(super) struct Inner {
     device_links: SideLinks,
     request_links: SideLinks,
     download_links: SideLinks,
-    /// Where the node's own work is done.
+    /// The runtime for the node's own work.
     pub(super) node: Handle,
     /// Replicas of nodes that said last that they leave the lead to others.
     drained: Mutex<BTreeSet<ReplicaId>>,
@@ -71,7 +71,7 @@ pub(super) struct Inner {
     pub(super) foreign_nodes: ForeignNodes,
 }
 
-/// What a connection is for.
+/// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Carries {
     /// Raft, and what nodes ask each other.
@@ -83,7 +83,7 @@ pub(super) enum Carries {
     Devices,
 }
 
-/// One connection to a node, made by the first stream that needs it.
+/// A connection to a node, made by the first stream that needs it.
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
 impl Peers {
@@ -141,17 +141,17 @@ impl Peers {
         self.inner.me
     }
 
-    /// Where it listens.
+    /// The address that this node listens on for other nodes.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.inner.endpoint.local_addr()
     }
 
-    /// Who decides about nodes that ask to join.
+    /// Sets the handler that decides on requests of nodes to join.
     pub fn on_join(&self, decide: OnJoin) {
         let _ = self.inner.on_join.set(decide);
     }
 
-    /// Who hears of what came here and was refused.
+    /// Sets the handler that is told of refused incoming traffic.
     pub fn on_refused(&self, notify: OnRefused) {
         let _ = self.inner.on_refused.set(notify);
     }
@@ -205,7 +205,7 @@ impl Peers {
         self.inner.conditions.lock().insert(replica, (condition, Instant::now()));
     }
 
-    /// What becomes of requests that standbys send on to this node.
+    /// Sets the handler for requests that standbys forward to this node.
     pub fn on_forwarded(&self, serve: OnForwarded) {
         let _ = self.inner.on_forwarded.set(serve);
     }

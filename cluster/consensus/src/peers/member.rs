@@ -1,4 +1,4 @@
-//! What nodes know of each other.
+//! The record that nodes keep of each member.
 
 use serde::{Deserialize, Serialize};
 use twin_storage::consensus::ReplicaId;
@@ -8,19 +8,19 @@ use super::wire::Life;
 /// A node of the cluster, as others need to know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number; never used again.
+    /// The node's number, which is never reused.
     pub node: u64,
-    /// Its name, for people.
+    /// The node's name, for display.
     pub name: String,
-    /// Its replica of the group.
+    /// The node's replica of the group.
     pub replica: ReplicaId,
     /// SHA-256 of its own key's public half.
     pub key: [u8; 32],
-    /// Where other nodes reach it, `host:port`.
+    /// The node's address for other nodes, `host:port`.
     pub peer: String,
-    /// Where its REST is reached.
+    /// The address of the node's REST API.
     pub http: String,
-    /// Where gateways reach it, `host:port`.
+    /// The node's address for gateways, `host:port`.
     pub quic: String,
 }
 

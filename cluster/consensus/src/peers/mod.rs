@@ -1,5 +1,5 @@
-//! What nodes say to each other: Raft and joining, over one QUIC connection from each to each, and what clients and devices say to a standby, over
-//! further ones.
+//! Traffic between nodes: Raft and joining, over one QUIC connection from each node to each other, and the traffic that a standby forwards
+//! for clients and devices, over further connections.
 //!
 //! - [`wire`] says what lies on a stream: a header that names the cluster's life and the replica it is for, then what is asked;
 //! - `links` opens streams to other nodes, `accept` serves those that they open;

@@ -28,14 +28,14 @@ use crate::limits::{SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 /// Of a copy's stream, where all others have 0: QUIC sends what is of higher priority first.
 const COPY_PRIORITY: i32 = -1;
 
-/// What a snapshot's stream begins with.
+/// The header of a snapshot's stream.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHead {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
 }
 
-/// What became of one request to append.
+/// The result of an append request.
 type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Makes links to replicas; `None`: a node by itself, which has nobody to reach.

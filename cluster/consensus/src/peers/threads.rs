@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// One for Raft's core and the links, one for what applies entries.
+/// Two threads: one for Raft's core and the links, one for applying entries.
 const THREADS: usize = 2;
 
 /// The threads; they end when this is dropped.
@@ -18,7 +18,7 @@ impl Threads {
         Ok(Self(Some(threads.build()?)))
     }
 
-    /// Where to spawn.
+    /// The runtime handle to spawn on.
     pub(super) fn handle(&self) -> Option<&Handle> {
         self.0.as_ref().map(Runtime::handle)
     }

@@ -15,7 +15,7 @@ use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES_MAX};
 /// A cluster's life: random, new with each restore and recovery.
 pub type Life = [u8; 16];
 
-/// What a stream begins with.
+/// The header at the start of every stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Header {
     pub(crate) life: Life,
@@ -32,7 +32,7 @@ impl Header {
     }
 }
 
-/// What a stream is for.
+/// The request that a stream carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
     /// Requests to append entries, and their results in the same order.
@@ -63,7 +63,7 @@ pub enum Ask {
     Question,
     /// A node that is not a member yet asks to become one. The only thing that a stranger may ask.
     Join,
-    /// Where does the node live? Any node with a certificate of the CA may ask: it may be of another lineage.
+    /// Asks for the node's lineage and whether it leads. Any node with a certificate of the CA may ask, even one of another lineage.
     Presence,
     /// Up to which committed entry has the replica that asks acknowledged the log, as far as the other node knows? The answer is an index; 0: it
     /// does not know.
@@ -74,10 +74,10 @@ record! {
     /// How a node's disk is, as the active node needs to know it before it gives the lead away or relies on a voter.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Condition {
-        /// Its disk has room for writes, and has had for a while.
+        /// The node's disk has room for writes, and has had for a while.
         pub has_room: bool,
-        /// What a round of its log usually takes, in microseconds, as slow as it was lately. `None`: it has written too little, or is of an
-        /// earlier release.
+        /// The usual duration of a round of the node's log, in microseconds, at its slowest recently. `None` if the node has written too
+        /// little, or runs an earlier release.
         pub log_round_us: Option<u64> = None,
         /// The disk has room at this moment. `None`: the node is of an earlier release.
         pub has_room_now: Option<bool> = None,
@@ -92,7 +92,7 @@ impl Condition {
         self.has_room_now.unwrap_or(self.has_room) && !self.hangs
     }
 
-    /// What a round of its log usually takes, if that is known.
+    /// The usual duration of a round of the node's log, if known.
     pub fn log_round(&self) -> Option<Duration> {
         self.log_round_us.map(Duration::from_micros)
     }
@@ -101,7 +101,7 @@ impl Condition {
 /// A device's side of a connection, as the standby knows it that the device reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceClient {
-    /// Where it came from.
+    /// The device's address.
     pub addr: SocketAddr,
     /// The certificate whose key it has proven to hold: SHA-256 of that key, and its end in milliseconds since 1970.
     pub certificate: Option<([u8; 32], Option<i64>)>,
