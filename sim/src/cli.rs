@@ -113,7 +113,7 @@ impl ChosenArgs {
 }
 
 impl DeadLettersCommand {
-    /// Where, and what.
+    /// The state directory and the task that the command names.
     pub(crate) fn task(self) -> (PathBuf, Task) {
         match self {
             Self::List { state, json } => (state.directory, Task::List { json }),
@@ -151,7 +151,7 @@ pub(crate) struct StoreArgs {
 }
 
 impl StoreArgs {
-    /// Where the REST is: of each node, if they are named.
+    /// The REST base URLs: one for each node, if they are named.
     pub(crate) fn urls(&self) -> Vec<String> {
         let at_first_node = || {
             let first = self.cluster.split(',').next().unwrap_or_default();

@@ -17,10 +17,10 @@ use twin_gateway::{
 use crate::handled::{Handled, HandledError, How};
 use crate::replay::is_replays;
 
-/// What is to be done with them.
+/// The action to take on dead letters.
 #[derive(Clone, Debug)]
 pub enum Task {
-    /// One a line; `json`: as an object, with what it says.
+    /// Lists them one per line; with `json`, as objects that include the content.
     List {
         /// As JSON?
         json: bool,
@@ -116,13 +116,13 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
     Ok(())
 }
 
-/// Those of these that are there.
+/// The dead letters with these ids that exist.
 fn those(gateway: &Gateway, ids: &[DeadLetterId]) -> impl Iterator<Item = ListedDeadLetter> {
     let ids: HashSet<DeadLetterId> = ids.iter().copied().collect();
     all_dead_letters(gateway).filter(move |listed| ids.contains(&listed.id))
 }
 
-/// Where the folder is a replay's, which counts its rows: notes what is about to be done.
+/// Records the action about to be taken, if the folder belongs to a replay, which counts its rows.
 fn note(state_dir: &Path, letters: impl Iterator<Item = ListedDeadLetter>, how: How) -> Result<(), HandledError> {
     if !is_replays(state_dir) {
         return Ok(());
@@ -134,7 +134,7 @@ fn note(state_dir: &Path, letters: impl Iterator<Item = ListedDeadLetter>, how: 
     handled.save(state_dir)
 }
 
-/// What is still there was not handled after all.
+/// Removes the record of letters that are still there, as they were not handled after all.
 fn note_those_left(gateway: &Gateway, state_dir: &Path) -> Result<(), HandledError> {
     if !is_replays(state_dir) {
         return Ok(());

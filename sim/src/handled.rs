@@ -1,5 +1,5 @@
-//! What became of dead letters in their owner's hands. The outbox only knows that they are gone; the count of rows must know
-//! whether they were said again or thrown away.
+//! Records how their owner handled dead letters. The outbox only knows that they are gone; the count of rows must know whether they were
+//! replayed or discarded.
 //!
 //! Noted durably **before** the letters are touched. A crash in between leaves letters that are noted and still there: what is there
 //! counts as there, whatever is noted.
@@ -18,7 +18,7 @@ use crate::state_file;
 const FILE: &str = "handled.json";
 const VERSION: u32 = 1;
 
-/// What was done with it.
+/// The way in which a dead letter was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum How {
@@ -49,17 +49,17 @@ pub enum HandledError {
     /// The file.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// What it says.
+    /// The file's content is invalid.
     #[error("{} is not what this program wrote: {message}; move it away, and what it said of dead letters is forgotten", path.display())]
     Content {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// What is wrong.
+        /// Description of the error.
         message: String,
     },
 }
@@ -96,7 +96,7 @@ impl Handled {
             .map_err(|source| HandledError::File { path, source })
     }
 
-    /// What was done with it last is what counts. Past the bound the oldest are forgotten.
+    /// Records how a letter was handled, replacing any earlier record of it. Past the bound the oldest are forgotten.
     pub(crate) fn note(&mut self, number: u64, letter: &DeadLetter, how: How) {
         let rows = match letter.class {
             Class::State => rows_of(letter),

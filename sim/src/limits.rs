@@ -13,9 +13,9 @@ pub const ROWS_AT_ONCE_MAX: usize = 256;
 pub const RATE_MAX: f64 = 1e9;
 /// After a wait (a full outbox, a sleeping laptop) at most this much of the rate is made up for in one go.
 pub const CATCH_UP_MAX: Duration = Duration::from_millis(100);
-/// How often a paced replay looks how many rows are due.
+/// Interval at which a paced replay checks how many rows are due.
 pub const PACE_TICK: Duration = Duration::from_millis(5);
-/// How often progress is looked at: the bar, the link, devices that wait.
+/// Interval between progress checks: the bar, the link, waiting devices.
 pub const WATCH_EVERY: Duration = Duration::from_millis(100);
 /// A replay without a terminal says how far it is this often.
 pub const REPORT_EVERY: Duration = Duration::from_secs(10);
@@ -25,12 +25,12 @@ pub const REPORT_CHANGES_EVERY: Duration = Duration::from_secs(1);
 pub const REASONS_LISTED_MAX: usize = 10;
 /// Bytes of rows appended at once, at about which it is enough: far below the smallest cap of an outbox.
 pub const ROWS_AT_ONCE_BYTES: usize = 64 * 1024;
-/// What a row weighs besides its JSON text.
+/// Bytes charged per row on top of its JSON text.
 pub const ROW_OVERHEAD_BYTES: usize = 128;
 /// How long a replay that was stopped goes on sending what it has. Whatever is left goes with the next run.
 pub const STOP_DRAIN: Duration = Duration::from_millis(500);
 
-/// How often the devices behind a simulated gateway are looked at.
+/// Interval at which the devices behind a simulated gateway are stepped.
 pub const STORE_TICK: Duration = Duration::from_millis(100);
 /// A gateway gathers the measurements of this time into one commit of its outbox: ten gateways of a simulated store share one disk,
 /// and each commit waits for it.

@@ -16,7 +16,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct RestClient {
     agent: Agent,
-    /// One of each node; the first that answers is asked.
+    /// The base URL of each node; the first that answers is used.
     bases: Arc<[String]>,
     authorization: String,
 }

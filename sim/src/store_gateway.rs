@@ -1,4 +1,4 @@
-//! One gateway of a store, as a process: it says each second how it is, and ends when nobody listens.
+//! Runs one gateway of a store as a process, which prints its status each second and ends when nobody reads it.
 
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -14,7 +14,7 @@ use twin_sim::store::{Store, StoreOptions};
 
 use crate::cli::StoreGatewayArgs;
 
-/// How often it says how it is.
+/// Interval at which the process prints its status.
 pub(crate) const SAID_EVERY: Duration = Duration::from_secs(1);
 
 /// How it is.

@@ -24,18 +24,18 @@ use crate::store_gateway::{SAID_EVERY, Said};
 
 /// A gateway that ended is started again after this: long enough to see the others go on without it.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
-/// One that ends by itself within this time would do so again.
+/// A gateway process that exits by itself within this time would do so again if restarted.
 const STARTED_AFTER: Duration = Duration::from_secs(3);
-/// One that says nothing for so long is paused, or hangs.
+/// A gateway process that prints nothing for this long is paused, or hangs.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// How long the gateways may take to drain and end.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is looked whether they have.
+/// Interval between checks of whether the gateways have ended.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Largest file of a token or a CA.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// What the gateways said last, by their places.
+/// The latest status of each gateway, by its index.
 struct Watch {
     clock: SystemClock,
     seen: Mutex<BTreeMap<usize, Seen>>,
@@ -45,7 +45,7 @@ struct Watch {
 struct Seen {
     said: Said,
     at: Duration,
-    /// What its processes before this one were acked.
+    /// Messages acked to this gateway's earlier processes.
     acked_before: u64,
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Their credentials, in `folder`.
+/// The gateways' credentials, kept in `folder`.
 fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>> {
     let read = |path: &Path| {
         let bytes = read_small_file(path, FILE_BYTES_MAX).with_context(|| path.display().to_string())?;
@@ -228,7 +228,7 @@ impl Drop for Gateway {
     }
 }
 
-/// One line of how the store is, and how much was acked so far.
+/// Returns the store's status line, and the number of messages acked so far.
 fn told(seen: &BTreeMap<usize, Seen>, now: Duration, gateways: usize, devices: u64, before: u64) -> (String, u64) {
     let (heard, silent): (Vec<&Seen>, Vec<&Seen>) =
         seen.values().partition(|seen| now.saturating_sub(seen.at) < SILENT_AFTER || !seen.said.connected);

@@ -70,7 +70,7 @@ impl Bar {
     }
 }
 
-/// What holds a replay up, if anything.
+/// Describes what holds a replay up, if anything.
 fn note(standing: &Standing) -> String {
     match standing {
         _ if standing.acked == standing.rows => String::new(),

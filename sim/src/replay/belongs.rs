@@ -1,4 +1,4 @@
-//! Whose state a folder holds. Positions say what one node got; another node got nothing of it.
+//! Checks whose state a folder holds. Its positions say what one node received; another node has received none of it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,9 +17,9 @@ pub enum StateError {
     /// The folder.
     #[error("state folder {}: {source}", path.display())]
     Folder {
-        /// Which.
+        /// The folder's path.
         path: PathBuf,
-        /// What happened.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The note in it.
@@ -27,7 +27,7 @@ pub enum StateError {
     Note {
         /// The note.
         path: PathBuf,
-        /// What is wrong.
+        /// Description of the error in the note.
         message: String,
     },
     /// Another gateway's.
@@ -38,7 +38,7 @@ pub enum StateError {
     AnotherGateway {
         /// The folder.
         path: PathBuf,
-        /// Whose it is.
+        /// The gateway that the folder belongs to.
         found: String,
         /// Is it another node's?
         other_node: bool,
@@ -52,7 +52,7 @@ pub enum StateError {
     AnotherCa {
         /// The folder.
         path: PathBuf,
-        /// What it is known by.
+        /// The file that records the folder's CA.
         note: PathBuf,
     },
 }
@@ -73,7 +73,7 @@ struct Belongs {
     ca: Option<String>,
 }
 
-/// What this release writes.
+/// The format version that this release writes.
 const VERSION: u32 = 2;
 
 /// Is it the state folder of a replay?

@@ -1,4 +1,4 @@
-//! What the columns of a recording mean.
+//! Interprets the columns of a recording.
 
 use csv::StringRecord;
 use twin_core::json::{is_rounded, to_compact};
@@ -89,7 +89,7 @@ impl Columns {
         record.get(self.timestamp).unwrap_or_default()
     }
 
-    /// What a row reports: the timestamp as text, the other cells by the kind of their columns. An empty cell says nothing about its
+    /// Builds a row's report: the timestamp as text, the other cells by the kind of their columns. An empty cell says nothing about its
     /// property, so the twin keeps what it had; `None`: nothing was measured at all.
     pub(crate) fn reported(&self, record: &StringRecord, line: u64) -> Result<Option<Value>, Wrong> {
         let mut members = Members::new();
@@ -188,8 +188,8 @@ pub(super) fn is_id(cell: &str) -> bool {
         && value(cell).is_some_and(|value| value.as_str().is_some())
 }
 
-/// What counts of a row in the mark of its recording. Texts that are numbers count as those, as earlier releases reported them: so positions hold
-/// that were kept then.
+/// The text that a row contributes to its recording's mark. Strings that spell numbers count as numbers, as earlier releases reported them,
+/// so that positions saved by those stay valid.
 pub(super) fn text_of_mark(reported: &Value) -> String {
     let number_of = |name: &str, value: &Value| value.as_str().filter(|_| name != TIMESTAMP).and_then(number_of_text);
     match reported {

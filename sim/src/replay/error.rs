@@ -25,7 +25,7 @@ pub enum ReplayError {
     /// The state folder.
     #[error(transparent)]
     State(#[from] StateError),
-    /// What is noted of dead letters.
+    /// The record of handled dead letters cannot be used.
     #[error(transparent)]
     Handled(#[from] HandledError),
     /// The outbox.
@@ -37,7 +37,7 @@ pub enum ReplayError {
     /// The disk of the outbox failed.
     #[error("the outbox cannot be written: {message}; mend the disk and run it again")]
     Disk {
-        /// What happened.
+        /// Description of the disk error.
         message: String,
     },
     /// The node will not have this gateway, and only a person can mend that.

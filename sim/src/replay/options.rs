@@ -1,4 +1,4 @@
-//! What is replayed, and to whom.
+//! The options of a replay.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use twin_table_file::Decimal;
 
 use super::rate::Rate;
 
-/// What is replayed, and to whom.
+/// The options of a replay: the node to report to, as which gateway, and how fast.
 #[derive(Clone)]
 pub struct ReplayOptions {
     /// The node, as `host:port`.
     pub cluster: String,
-    /// Who reports.
+    /// The credentials of the reporting gateway.
     pub credentials: Credentials,
     /// The site that is meant; it must be the one of the credentials.
     pub site: SiteId,
@@ -37,7 +37,7 @@ pub struct ReplayOptions {
     pub clock: Arc<dyn Clock>,
 }
 
-/// Where the state lies unless it is said: beside the credentials, named after them.
+/// The default state directory: beside the credentials file, and named after it.
 pub fn state_dir_beside(credentials_file: &Path) -> PathBuf {
     let mut name = credentials_file.file_stem().unwrap_or(credentials_file.as_os_str()).to_owned();
     name.push(".replay");

@@ -26,12 +26,12 @@ pub(super) struct Position {
     mark: u32,
 }
 
-/// What was reported of a recording.
+/// The part of a recording that was already reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reported {
-    /// Its first rows.
+    /// Number of leading rows that were reported.
     pub(super) rows: u64,
-    /// How often the row behind them was reported while it had no line end.
+    /// Number of times that the next row was reported while it had no line end.
     pub(super) next_torn: u8,
 }
 
@@ -63,7 +63,7 @@ impl Position {
         self.mark == short(mark)
     }
 
-    /// How often its last row was reported without the line end; `None`: it has one.
+    /// Number of times that the last row was reported without its line end; `None` if it has one.
     pub(super) fn times_torn(self) -> Option<u8> {
         (self.version < WHOLE).then(|| self.version + 1)
     }

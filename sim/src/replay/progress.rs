@@ -39,7 +39,7 @@ impl Standing {
     }
 }
 
-/// Where progress is shown.
+/// A display for a replay's progress.
 pub trait Progress: Send + Sync {
     /// Called every so often, and at the end.
     fn show(&self, standing: &Standing);

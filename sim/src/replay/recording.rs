@@ -84,7 +84,7 @@ impl Recording {
         Ok(recordings)
     }
 
-    /// Where it lies.
+    /// The recording's path.
     pub fn path(&self) -> &Path {
         &self.path
     }

@@ -1,4 +1,4 @@
-//! What is wrong with a recording.
+//! Errors in a recording.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,24 +25,24 @@ impl RecordingError {
         Self { path: path.to_owned(), wrong: Box::new(wrong) }
     }
 
-    /// Which file.
+    /// The path of the faulty file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// What about it.
+    /// The fault in the file.
     pub fn wrong(&self) -> &Wrong {
         &self.wrong
     }
 }
 
-/// What about it.
+/// The faults that a recording can have.
 #[derive(Debug, thiserror::Error)]
 pub enum Wrong {
-    /// It has no name that is text.
+    /// The file has no name that is valid text.
     #[error("the file's name has no stem that is UTF-8; the stem names the device")]
     Stem,
-    /// Its stem is no twin id.
+    /// The file's stem is not a valid twin id.
     #[error("the file's stem names the device: {0}")]
     Name(IdError),
     /// Two files for one device.
@@ -56,7 +56,7 @@ pub enum Wrong {
     /// A folder, a pipe.
     #[error("not a file; a recording is read twice (once to check it), so it must be one")]
     NotAFile,
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot be read: {0}")]
     Read(io::Error),
     /// The file is no text.
@@ -89,7 +89,7 @@ pub enum Wrong {
     Csv {
         /// The line.
         line: u64,
-        /// What it says.
+        /// The CSV parser's message.
         message: String,
     },
     /// No timestamp column.
@@ -150,9 +150,9 @@ pub enum Wrong {
     Time {
         /// The line.
         line: u64,
-        /// What stands there, or its beginning.
+        /// The cell's text, truncated if it is long.
         time: String,
-        /// What stands in the row before it; of the first row, in the second.
+        /// The time in the previous row; for the first row, that in the second.
         beside: String,
     },
     /// More rows than can be counted.
@@ -183,7 +183,7 @@ pub enum Wrong {
         /// The line.
         line: u64,
     },
-    /// It was cut while it was replayed.
+    /// The file was truncated while it was replayed.
     #[error("had {rows} rows when it was checked and has fewer now; leave the file alone during the replay")]
     Changed {
         /// Rows when checked.

@@ -30,8 +30,8 @@ pub struct Refused {
 }
 
 impl Refused {
-    /// What the outbox holds against these recordings, and what was thrown away of it. What it holds against others, also of the same
-    /// devices, is not theirs.
+    /// Collects the dead letters of these recordings, both those in the outbox and those discarded. Letters of other recordings do not
+    /// count, even for the same devices.
     pub(super) fn of(gateway: &Gateway, sources: &[Source], spans: &Spans, handled: &Handled) -> Option<Self> {
         let letters: Vec<(u64, Arc<DeadLetter>)> =
             all_dead_letters(gateway).map(|listed| (listed.id.number(), listed.letter)).collect();

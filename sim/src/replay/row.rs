@@ -1,9 +1,9 @@
-//! One row of a recording.
+//! A row of a recording.
 
 use csv::StringRecord;
 use twin_core::value::Value;
 
-/// What one row reports.
+/// The report made from one row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     /// The first row below the header is 1. Rows that are skipped have no number.
@@ -14,7 +14,7 @@ pub struct Row {
     pub reported: Value,
     /// Of all rows up to this one, by which they are known again.
     pub(super) mark: u64,
-    /// It is the last one and has no line end: the recorder may still be writing it.
+    /// The row is the last one and has no line end: the recorder may still be writing it.
     pub(super) is_torn: bool,
 }
 

@@ -89,7 +89,7 @@ impl Rows {
         self.columns.has_unnamed()
     }
 
-    /// What was reported of a recording that was left at this position; `None`: the rows up to the last one are not its own.
+    /// The reported part of a recording that was left at this position; `None` if the rows up to it do not match.
     pub(super) fn reported_at(&self, position: Position) -> Option<Reported> {
         let (before, with) = self.marks;
         let whole = Reported { rows: position.rows, next_torn: 0 };

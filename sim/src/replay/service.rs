@@ -50,7 +50,7 @@ impl Replay {
         self.recordings.iter().map(Recording::rows).sum()
     }
 
-    /// What stands in the recordings and is not reported: a line for each kind.
+    /// Describes the content of the recordings that is not reported, with a line for each kind.
     pub fn left_out(&self) -> Vec<String> {
         let of = |is_it: fn(&Recording) -> bool| {
             let mut files = self.recordings.iter().filter(|recording| is_it(recording)).map(Recording::path);

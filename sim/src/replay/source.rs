@@ -1,4 +1,4 @@
-//! Which recording this is: one that was reported before, as a whole or in part, or a new one.
+//! Identifies a recording: as one that was reported before, in whole or in part, or as a new one.
 
 use std::path::Path;
 

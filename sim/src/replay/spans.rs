@@ -1,5 +1,5 @@
-//! Whose rows the dead letters are. The outbox keeps the letters of everything that was ever replayed from a state folder, so
-//! the folder also says from which letter on they are of which recording.
+//! Attributes dead letters to recordings. The outbox keeps the letters of everything that was ever replayed from a state folder, so the
+//! folder also says from which letter on they are of which recording.
 //!
 //! **Invariant:** a recording's span begins before its first row is in the outbox, and after the node settled every row of
 //! those before it. Letters are buried, dropped and counted in one order, so a span is two numbers.

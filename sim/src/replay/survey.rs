@@ -1,4 +1,4 @@
-//! One look through a whole recording, to find out how it is written: what stands in its columns, and which way it goes.
+//! A pass over a whole recording to detect its format: the kinds of its columns, and the direction of its rows.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What goes on beside the rows: the link, devices that another gateway took, progress.
+//! Watches a replay's surroundings: the link, devices that another gateway took, progress.
 
 use twin_gateway::{Gateway, TwinLink};
 

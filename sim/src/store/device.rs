@@ -11,7 +11,7 @@ use twin_core::value::{Number, Value};
 
 use crate::limits::{APPLY_DELAY_MAX, APPLY_DELAY_MIN};
 
-/// What a device is.
+/// The kinds of simulated devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A shelf label: shows a price.
@@ -33,14 +33,14 @@ impl Kind {
     }
 }
 
-/// What a device says about a desired change, once it has thought about it.
+/// A device's response to a desired change, after its delay.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// It reports what it now shows: the change is applied where it is equal.
+    /// The device reports what it now shows: the change is applied where that is equal.
     Shows(Value),
-    /// It acknowledges the version.
+    /// The device acknowledges the version.
     Acks(Version),
-    /// It will not have it.
+    /// The device rejects the change.
     Rejects { path: Path, version: Version, reason: &'static str },
 }
 
@@ -74,7 +74,7 @@ impl Device {
         &self.id
     }
 
-    /// What it measures next: a merge patch.
+    /// Simulates the device's next measurement, as a merge patch.
     pub(crate) fn measure(&mut self, rng: &mut impl Rng) -> Value {
         self.battery_percent = (self.battery_percent - rng.random_range(0.0..0.02)).max(0.0);
         let signal_dbm = Value::from(-rng.random_range(45_i64..90));
@@ -128,7 +128,7 @@ impl Device {
         }
     }
 
-    /// One label in five is of a make that says "done" rather than what it shows.
+    /// Whether the device acknowledges versions rather than reporting what it shows, as one label in five does.
     fn acks(&self) -> bool {
         self.id.as_str().ends_with(['0', '5'])
     }
@@ -138,7 +138,7 @@ impl Device {
         self.thinking.as_ref().map(|(due, _)| *due)
     }
 
-    /// What it says, if it is time.
+    /// Takes the device's response, if it is due.
     pub(crate) fn speak(&mut self, now: Duration) -> Option<Verdict> {
         if self.due()? > now {
             return None;
@@ -146,7 +146,7 @@ impl Device {
         self.thinking.take().map(|(_, verdict)| verdict)
     }
 
-    /// It is asked to make itself seen.
+    /// Handles the method call that asks the device to blink.
     pub(crate) fn blink(&self) -> (u16, Value) {
         match self.kind {
             Kind::Sensor => (501, object([("error", Value::from("a sensor has no light"))])),
@@ -154,7 +154,7 @@ impl Device {
         }
     }
 
-    /// It is asked what it is.
+    /// Handles the method call that asks for the device's id and kind.
     pub(crate) fn identify(&self) -> (u16, Value) {
         (200, object([("device", Value::from(self.id.as_str())), ("kind", Value::from(self.kind.name()))]))
     }

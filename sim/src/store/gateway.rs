@@ -1,4 +1,4 @@
-//! One gateway of the store, and the devices behind it.
+//! A simulated gateway of the store, and the devices behind it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Which devices a store has, and behind which gateway.
+//! Lays out a store's devices and assigns them to gateways.
 
 use twin_core::ids::TwinId;
 
@@ -7,9 +7,9 @@ use super::device::Kind;
 /// A device and where it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// Its twin.
+    /// The id of the device's twin.
     pub id: TwinId,
-    /// What it is.
+    /// The kind of device.
     pub kind: Kind,
     /// Index of its gateway.
     pub gateway: usize,

@@ -1,4 +1,4 @@
-//! What a simulated store is made of.
+//! The options of a simulated store.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use twin_core::clock::Clock;
 use twin_gateway::{Credentials, TraceBatch};
 
-/// What a simulated store is made of. Sites, gateways and their credentials are the caller's to prepare.
+/// The options of a simulated store. Sites, gateways and their credentials are the caller's to prepare.
 #[derive(Clone)]
 pub struct StoreOptions {
     /// The node, as `host:port`.
     pub node: String,
-    /// One gateway each; all of one site. The outboxes lie in a folder each, named after the gateway.
+    /// The credentials of each gateway, all of one site. The outboxes lie in a folder each, named after the gateway.
     pub gateways: Vec<Credentials>,
-    /// Their places among all gateways of the store, from 0: the others may run elsewhere.
+    /// The indexes of these gateways among all of the store, from 0: the others may run elsewhere.
     pub place: Range<usize>,
     /// How many the store has in all.
     pub of: usize,
@@ -22,7 +22,7 @@ pub struct StoreOptions {
     pub devices: usize,
     /// Reports per second of the whole store, events and answers to desired changes not counted.
     pub reports_per_s: f64,
-    /// Where the outboxes lie.
+    /// The directory that holds the outboxes.
     pub state_dir: PathBuf,
     /// Cap of each outbox.
     pub outbox_bytes_max: u64,

@@ -22,17 +22,17 @@ pub enum StoreError {
     /// An outbox.
     #[error("gateway {gateway}: {source}")]
     Open {
-        /// Whose.
+        /// The gateway that could not be opened.
         gateway: GatewayName,
-        /// What happened.
+        /// The underlying error.
         source: OpenError,
     },
     /// A device.
     #[error("gateway {gateway} does not take its devices: {source}")]
     Attach {
-        /// Which gateway.
+        /// The gateway that could not attach a device.
         gateway: GatewayName,
-        /// What happened.
+        /// The underlying error.
         source: ReportError,
     },
 }
@@ -106,7 +106,7 @@ impl Store {
         carried.into_iter().max_by_key(|(_, count)| *count)
     }
 
-    /// What happened so far.
+    /// The store's statistics so far.
     pub fn view(&self) -> StoreView {
         let mut view = self.counts.view();
         view.gateways = self.gateways.len() as u64;

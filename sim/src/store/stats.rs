@@ -1,4 +1,4 @@
-//! What happened in a store.
+//! The statistics of a simulated store.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::latency::LatencyRecord;
 
-/// What happened in a store, from its gateways' side.
+/// A store's statistics, as its gateways see them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreView {
     /// Gateways, and how many have a session.
@@ -26,7 +26,7 @@ pub struct StoreView {
     pub refused_at_cap: u64,
     /// Messages in the outboxes.
     pub backlog_messages: u64,
-    /// Their bytes.
+    /// Bytes of the messages in the outboxes.
     pub backlog_bytes: u64,
     /// Messages refused for good.
     pub dead_letters: u64,
