@@ -3,7 +3,7 @@
 use crate::ReadError;
 use crate::limits::FILE_NAME_BYTES_MAX;
 
-/// What a frame holds. The numbers are in files: never reused, never changed.
+/// The kind of a frame. The numbers are in files: never reused, never changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -15,7 +15,7 @@ pub enum Kind {
     Group = 3,
     /// Rows.
     Rows = 4,
-    /// What a group's rows cover.
+    /// The end of a group, with the log position that its rows cover.
     GroupEnd = 5,
     /// Why there is no more.
     Failed = 254,
@@ -36,7 +36,7 @@ impl Kind {
 pub enum Frame {
     /// A file of the data directory.
     File {
-        /// Its name, without a directory.
+        /// The file's name, without a directory.
         name: String,
         /// All of it.
         content: Vec<u8>,
@@ -50,9 +50,9 @@ pub enum Frame {
         /// As the storage lays them.
         bytes: Vec<u8>,
     },
-    /// What the group's rows cover.
+    /// The end of a group, with the log position that its rows cover.
     GroupEnd {
-        /// Which group.
+        /// The group's number.
         group: u32,
         /// As the storage says it.
         covered: Vec<u8>,
@@ -75,7 +75,7 @@ impl Frame {
         }
     }
 
-    /// What comes before the last part of the payload, and that part.
+    /// Splits the payload into its encoded head and its last part, which is borrowed.
     pub(crate) fn parts(&self) -> (Vec<u8>, &[u8]) {
         match self {
             Self::File { name, content } => {

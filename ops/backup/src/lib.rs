@@ -41,7 +41,7 @@ pub const FILE_EXTENSION: &str = "twinbackup";
 /// Format of the file. Raised with any change that an older release cannot read.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// What a backup begins with.
+/// The magic bytes at the start of a backup.
 const MAGIC: &[u8; 8] = b"TWINBKUP";
 /// Bytes of a SHA-256.
 const DIGEST_BYTES: usize = 32;

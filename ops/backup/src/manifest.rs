@@ -1,4 +1,4 @@
-//! Whose backup it is.
+//! The manifest, which describes a backup and the node that made it.
 
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@ use crate::{DIGEST_BYTES, FORMAT_VERSION, Frame, Kind, MAGIC, Manifest};
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// It cannot be read.
+    /// The backup cannot be read.
     #[error("it cannot be read: {0}")]
     Io(io::Error),
     /// Something else.
@@ -22,13 +22,13 @@ pub enum ReadError {
         "it has format {0}, this release reads up to {FORMAT_VERSION}: use the release that wrote it, or a newer one"
     )]
     Newer(u32),
-    /// It breaks off.
+    /// The backup ends prematurely.
     #[error("it is cut short, after {frames} frames: take another backup, or copy it again")]
     Truncated {
         /// Whole frames in it.
         frames: u64,
     },
-    /// It is not what was written.
+    /// The backup differs from what was written.
     #[error("it is damaged ({0}): take another backup, or copy it again")]
     Damaged(String),
     /// Sealed, and not under this key.

@@ -32,7 +32,7 @@ impl Writer {
         (writer, out)
     }
 
-    /// One frame more.
+    /// Encodes the next frame.
     pub fn frame(&mut self, frame: &Frame) -> Vec<u8> {
         let (mut head, rest) = frame.parts();
         let mut out = Vec::with_capacity(5 + head.len() + rest.len() + 16);
