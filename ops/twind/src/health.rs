@@ -49,7 +49,7 @@ pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
     }
 }
 
-/// Where a node that listens on `http` is reached from its own machine: over TLS beyond loopback, as `twind dev` serves it.
+/// The base URL at which a node that listens on `http` is reached from its own machine: over TLS beyond loopback, as `twind dev` serves it.
 fn base(http: SocketAddr) -> String {
     let ip = match http.ip() {
         ip if ip.is_loopback() => return format!("http://{http}"),

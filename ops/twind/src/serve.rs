@@ -25,7 +25,7 @@ const ECHO: Duration = Duration::from_secs(2);
 /// Longest join token that is read.
 const JOIN_TOKEN_BYTES_MAX: u64 = 16 * 1024;
 
-/// What stops a node.
+/// The signals and input that stop a node.
 struct Stop {
     terminate: Signal,
     interrupt: Signal,
@@ -140,7 +140,7 @@ async fn serve(mut options: NodeOptions, stop: &mut Stop, supervisor: &Superviso
 
 /// A node that has to join anew, and where it was reached.
 struct SetBack {
-    /// Where other nodes listen for it.
+    /// The peer addresses of the other nodes.
     peers: Vec<String>,
     is_sealed: bool,
     http: SocketAddr,

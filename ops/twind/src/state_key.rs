@@ -8,7 +8,7 @@ use clap::Args;
 use twin_node::StateKey;
 use twin_small_file::read_small_text;
 
-/// Where systemd puts credentials.
+/// The environment variable that names the directory where systemd puts credentials.
 const CREDENTIALS_DIRECTORY: &str = "CREDENTIALS_DIRECTORY";
 /// The name of ours there: `LoadCredential=state.key:...` or `LoadCredentialEncrypted=`.
 const CREDENTIAL: &str = "state.key";

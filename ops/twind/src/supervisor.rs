@@ -1,4 +1,4 @@
-//! What a supervisor hears, by systemd's protocol: datagrams to the socket that `NOTIFY_SOCKET` names.
+//! Notifies a supervisor by systemd's protocol: datagrams to the socket that `NOTIFY_SOCKET` names.
 //!
 //! Without that variable nothing is sent and nothing is different.
 
@@ -15,7 +15,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pings in the time after which a supervisor without one gives up: one may be late without harm.
 const PINGS_PER_TIMEOUT: u32 = 3;
 
-/// How often a supervisor hears that a start goes on.
+/// Interval at which a supervisor is told that startup is still in progress.
 const START_PING: Duration = Duration::from_secs(10);
 
 /// The supervisor, if there is one.
@@ -113,7 +113,7 @@ impl Supervisor {
     }
 }
 
-/// Where the socket is: a path, or after an `@` a name in Linux' abstract space.
+/// Parses the socket's address: a path, or after an `@` a name in Linux's abstract namespace.
 fn address(name: &[u8]) -> io::Result<SocketAddr> {
     match name {
         [b'/', ..] => SocketAddr::from_pathname(Path::new(std::ffi::OsStr::from_bytes(name))),
@@ -125,7 +125,7 @@ fn address(name: &[u8]) -> io::Result<SocketAddr> {
     }
 }
 
-/// How often to ping a supervisor that gives up after `usec` without one; `None`: it does not, or another process is meant.
+/// The ping interval for a supervisor that gives up after `usec` without one; `None` if it never does, or if another process is meant.
 fn ping_every(usec: Option<&str>, pid: Option<&str>, own_pid: u32) -> Option<Duration> {
     let is_ours = pid.is_none_or(|pid| pid.parse() == Ok(own_pid));
     let usec = usec?.parse().ok().filter(|usec| *usec > 0)?;

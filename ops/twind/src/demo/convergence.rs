@@ -1,4 +1,4 @@
-//! What becomes of desired prices, as the REST's event stream shows it.
+//! Follows the convergence of desired prices on the REST event stream.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::BufRead;

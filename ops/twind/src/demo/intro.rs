@@ -1,4 +1,4 @@
-//! What is said at the beginning: what runs here, and what to try.
+//! The demo's introduction: what is running, and what to try.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use super::SITE;
 use super::picture::{Paint, grouped};
 
-/// What the intro shows.
+/// The values shown in the introduction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Intro<'a> {
     pub(crate) http_url: &'a str,
@@ -17,7 +17,7 @@ pub(crate) struct Intro<'a> {
     pub(crate) temporary: bool,
     pub(crate) gateways: usize,
     pub(crate) devices: usize,
-    /// One of them is killed, when `k` is pressed as well.
+    /// Number of nodes. With several, one is killed, also when `k` is pressed.
     pub(crate) nodes: usize,
     /// The usual port was taken.
     pub(crate) other_port: bool,

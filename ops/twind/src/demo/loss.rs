@@ -10,7 +10,7 @@ use super::trio::Trio;
 const KILL_AFTER: Duration = Duration::from_secs(20);
 /// The killed node is started again so long after the store went on.
 const BACK_AFTER: Duration = Duration::from_secs(3);
-/// What was acknowledged before the kill may be counted a moment later.
+/// Reports acknowledged before the kill may be counted up to this much later.
 const LATE_ACKS: Duration = Duration::from_millis(100);
 
 /// Kills, and measures.
@@ -21,12 +21,12 @@ pub(crate) struct Losses {
     last: String,
 }
 
-/// What became of the store, and what is to be done next.
+/// The course of the demo's node failures: how the store fared, and the next step.
 #[derive(Default)]
 pub(crate) struct Course {
     kill_at: Option<Duration>,
     under_way: Option<Loss>,
-    /// How often the active node was killed.
+    /// Number of times that the active node was killed.
     pub(crate) kills: usize,
     /// How long the store waited each time that it went on.
     waited: Vec<Duration>,
@@ -45,7 +45,7 @@ enum Step {
 }
 
 impl Course {
-    /// What is to be done now, with so many reports acknowledged.
+    /// The step to take now, given the number of reports acknowledged.
     fn next(&mut self, now: Duration, acked: u64) -> Option<Step> {
         let Some(loss) = &mut self.under_way else {
             return self.kill_at.is_some_and(|at| now >= at).then_some(Step::KillActive);
@@ -117,7 +117,7 @@ impl Losses {
         }
     }
 
-    /// What became of the store by now.
+    /// The course of the node failures so far.
     pub(crate) fn course(&self) -> &Course {
         &self.course
     }

@@ -12,7 +12,7 @@ use super::process::ANY;
 use super::trio::Trio;
 use super::workplace::Workplace;
 
-/// Where the REST is unless the port is taken.
+/// The REST address, unless the port is taken.
 const HTTP_USUAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8080);
 
 /// The nodes.
@@ -23,14 +23,14 @@ pub(crate) enum Nodes {
     Three(Arc<Trio>),
 }
 
-/// What the nodes do, for the picture.
+/// The nodes' activity, for the display.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodesSeen {
     /// Raft entries committed.
     pub(crate) entries: u64,
     /// Twins in memory.
     pub(crate) grains: u64,
-    /// Who is active, and how the others are; empty: there is only one.
+    /// The name and state of each node; empty if there is only one.
     pub(crate) cluster: Vec<(String, String)>,
 }
 
@@ -68,7 +68,7 @@ impl Nodes {
         }
     }
 
-    /// Where gateways connect.
+    /// The addresses that gateways connect to.
     pub(crate) fn quic(&self) -> String {
         match self {
             Self::One(node) => node.quic_addr().to_string(),
@@ -76,7 +76,7 @@ impl Nodes {
         }
     }
 
-    /// What they do now.
+    /// The nodes' current activity.
     pub(crate) fn seen(&self) -> NodesSeen {
         match self {
             Self::One(node) => {

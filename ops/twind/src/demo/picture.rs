@@ -1,4 +1,4 @@
-//! What is shown: text made of figures.
+//! Renders the demo's figures as text.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) struct Moment {
     pub(crate) memory_bytes: Option<u64>,
     /// Each node's name and how it is; empty: there is only one.
     pub(crate) cluster: Vec<(String, String)>,
-    /// What became of the store when a node was lost; empty: none was.
+    /// Describes how the store fared when a node was lost; empty if none was.
     pub(crate) loss: String,
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn picture(moment: &Moment, paint: Paint) -> String {
     out
 }
 
-/// One line for a file. While no gateway goes through another, `proxy` is `none`.
+/// Renders the figures as a single line, for output to a file. While no gateway goes through another, `proxy` is `none`.
 pub(crate) fn line(moment: &Moment) -> String {
     let Moment { store, tally, latencies, .. } = moment;
     let proxy = moment.proxy.as_ref().map_or("none", |(proxy, _)| proxy.as_str());

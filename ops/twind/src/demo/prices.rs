@@ -16,7 +16,7 @@ const PRICE_EVERY: Duration = Duration::from_millis(500);
 const OFFER_EVERY: u64 = 20;
 /// Labels of a shelf.
 const SHELF_LABELS: usize = 40;
-/// One in so many prices is a mistake, below zero, that the label rejects.
+/// The label rejects one price in this many: a deliberate mistake, below zero.
 const MISTAKE_ONE_IN: u32 = 12;
 
 /// Steers until `stop`.

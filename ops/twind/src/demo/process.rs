@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::cli::TracesArgs;
 
-/// Where a node listens. Kept, so that it is found again after a restart.
+/// The addresses that a node listens on. They are saved, so that the node is found again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Addresses {
     /// `host:port` of the REST.

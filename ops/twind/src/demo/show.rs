@@ -36,7 +36,7 @@ use super::workplace::{Workplace, resident_bytes};
 /// Between two pictures. Not in step with the gateways, which report twice a second: the pictures would all show the same one in
 /// the middle of its commit, as if its messages were stuck.
 const FRAME: Duration = Duration::from_millis(470);
-/// How often it is looked whether the store goes on after a loss.
+/// Interval between checks of whether the store has resumed after the loss of a node.
 const LOOK: Duration = Duration::from_millis(20);
 /// Blocks in the line of rates, one a frame.
 const SPARKS: usize = 36;

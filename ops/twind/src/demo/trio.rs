@@ -14,14 +14,14 @@ use ureq::http::Method;
 use super::process::{ANY, Addresses, NodeProcess, NodeStart, read_addresses};
 use crate::cli::TracesArgs;
 
-/// Where the addresses stand, in the demo's directory.
+/// The file in the demo's directory that holds the nodes' addresses.
 const ADDRESSES_FILE: &str = "nodes.json";
-/// How often the cluster is asked how it is.
+/// Interval at which the cluster's status is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long three nodes may take to become a cluster.
 const TOGETHER_WITHIN: Duration = Duration::from_secs(60);
 
-/// What is known of the cluster.
+/// The cluster's last known status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     /// Name of the active node; empty: none is known.
@@ -104,7 +104,7 @@ impl Trio {
         &self.first_url
     }
 
-    /// Where gateways connect: all nodes.
+    /// The addresses of all nodes, for gateways to connect to.
     pub(crate) fn quic(&self) -> &str {
         &self.quic
     }
@@ -170,7 +170,7 @@ fn client(urls: &[String], first: &Path) -> anyhow::Result<RestClient> {
     RestClient::of_any(urls, read("admin.token")?.trim(), Some(&read("ca.pem")?))
 }
 
-/// Where to join, and the file of a new token.
+/// Invites a node: returns the address to join, and the file with a new token.
 fn invitation(rest: &RestClient, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let made = rest.ask(Method::POST, "/nodes:invite", Some(&json!({})))?.good("inviting a node")?;
     let nodes = rest.ask(Method::GET, "/nodes", None)?.good("asking for the nodes")?;

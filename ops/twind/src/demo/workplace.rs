@@ -1,4 +1,4 @@
-//! Where the demo keeps its things.
+//! The demo's working directory.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};

@@ -35,7 +35,7 @@ impl Store {
         Self { node, way, gateway, _dirs: dirs }
     }
 
-    /// What the site says of the gateway's way.
+    /// The gateway's kind of link, as the site's resource shows it.
     fn link(&self) -> serde_json::Value {
         self.node.request("GET", "sites/s", None).1["gateways"][0]["link"].clone()
     }
@@ -116,7 +116,7 @@ async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
-    /// What one host may have of the places.
+    /// The connection slots that one host may take.
     const SHARE: usize = UNAUTHENTICATED_MAX / 4 * 3;
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let node = Twind::start(dirs[0].path());

@@ -13,7 +13,7 @@ const CLAIMS: usize = 100;
 /// The length of 4 GB, and the first byte of what shall have it.
 const FRAME: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x92];
 const WAIT: Duration = Duration::from_secs(60);
-/// What the node may grow by.
+/// The most that the node's memory may grow by.
 const LITTLE_BYTES: u64 = 64 * 1024 * 1024;
 
 #[test]

@@ -10,7 +10,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 /// Takes exports, one for each connection.
 pub struct Collector {
     pub url: String,
-    /// What it trusts; empty without TLS.
+    /// The certificate that a client must trust to reach the collector; empty without TLS.
     pub ca_pem: String,
     /// Each request as it came.
     pub exports: Receiver<Vec<u8>>,

@@ -8,10 +8,10 @@ use crate::process::twind;
 const COMPOSE: &str = include_str!("../../../deploy/compose.yml");
 const DOCKERFILE: &str = include_str!("../../../deploy/Dockerfile");
 
-/// What a node that stops gives itself for handing over and a last checkpoint.
+/// Seconds that a stopping node allows itself for the handover and a last checkpoint.
 pub const NODE_STOPS_WITHIN_S: u64 = 30;
 
-/// What a path of keys holds: scalars, one for each item of a list.
+/// The scalars of a YAML file by their key paths, with one for each item of a list.
 #[derive(Debug, Default)]
 pub struct Plain(Vec<(String, String)>);
 
@@ -96,7 +96,7 @@ fn unquoted(text: &str) -> String {
     text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text).to_owned()
 }
 
-/// What follows each such instruction of the Dockerfile's last stage, with its continued lines.
+/// The arguments of each such instruction in the Dockerfile's last stage, with continuation lines joined.
 pub fn instructions(name: &str) -> Vec<String> {
     let whole = DOCKERFILE.replace("\\\n", " ");
     let last = whole.rsplit_once("\nFROM ").unwrap().1.to_owned();

@@ -17,7 +17,7 @@ use crate::simulator::built;
 const COMPOSE: &str = include_str!("../../../deploy/compose-cluster.yml");
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-/// What the containers share.
+/// The simulated host that the containers share.
 struct Host {
     compose: Plain,
     folder: tempfile::TempDir,

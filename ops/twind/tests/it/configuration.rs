@@ -30,7 +30,7 @@ fn documented() -> Flags {
     flags
 }
 
-/// What stands between `[env: ` or `[default: ` and the end of that bracket.
+/// The text between `[env: ` or `[default: ` and the closing bracket.
 fn bracket<'a>(text: &'a str, name: &str) -> &'a str {
     text.split_once(&format!("[{name}: ")).map_or("", |(_, rest)| rest.split_once(']').unwrap().0)
 }

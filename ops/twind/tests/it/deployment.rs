@@ -1,4 +1,4 @@
-//! What is in `ops/deploy` starts this program, with options that it has.
+//! The files in `ops/deploy` start this program, with options that it has.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;

@@ -31,7 +31,7 @@ fn started(data_dir: &Path) -> (String, bool) {
     (String::from_utf8(output.stderr).unwrap(), false)
 }
 
-/// It names the disk by a path on it, what is free, what is needed, and the way out.
+/// Checks that the message names a path on the disk, the free and the needed space, and the remedy.
 fn is_told(said: &str, data_dir: &Path, when: &str) {
     for word in ["busy", "damaged", "panicked"] {
         assert!(!said.contains(word), "{when}: {said}");

@@ -62,7 +62,7 @@ impl Drop for Disk {
     }
 }
 
-/// What is asked without a token: status and body. `None`: nobody answers.
+/// Sends a GET without a token and returns status and body; `None` if nothing answers.
 pub fn ask_at(addr: SocketAddr, path: &str) -> Option<(u16, Value)> {
     let mut stream = TcpStream::connect(addr).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -247,7 +247,7 @@ fn what_the_audit_log_has_no_room_for_is_told_as_the_disk_and_not_a_thousand_tim
     assert!((1..=3 * seconds + 6).contains(&told), "{told} lines in {seconds} s for {lost} that are lost");
 }
 
-/// What a batch of these lines was answered: a result a line.
+/// Sends these lines as a batch and returns a result for each.
 fn batch(node: &Twind, path: &str, lines: &[Value]) -> Vec<Value> {
     let url = format!("{}/api/v1/{path}", node.ready["http"].as_str().unwrap());
     let body = lines.iter().fold(String::new(), |body, line| body + &line.to_string() + "\n");

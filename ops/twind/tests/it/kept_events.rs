@@ -69,7 +69,7 @@ impl Observer {
         self.id
     }
 
-    /// It has to read anew, and is sent all events that it missed.
+    /// Checks that the observer is told to read anew, and is sent all events that it missed.
     fn is_reset(&mut self, reason: &str) {
         self.is_reset_and(reason, true);
     }

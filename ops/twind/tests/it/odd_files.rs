@@ -1,4 +1,4 @@
-//! What has a file's name and is none: a start says so at once, and waits for nobody.
+//! If something other than a file has a data file's name, startup says so at once and does not block on it.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -70,7 +70,7 @@ fn no_file_of_the_data_directory_is_waited_for() {
     Twind::start(dir.path()).kill();
 }
 
-/// Where files are made before they have their names.
+/// Covers the temporary names under which files are created.
 #[test]
 fn what_lies_where_a_file_is_made_is_not_waited_for() {
     let dir = tempfile::tempdir().unwrap();

@@ -157,14 +157,14 @@ async fn link_through(proxy: SocketAddr, credentials: &Credentials) -> Link {
     Link::connect_on(stream, proxy, credentials).await.unwrap()
 }
 
-/// What the node says to a first hello there; `None`: the link is gone.
+/// The node's answer to a first hello on this link; `None` if the link is gone.
 async fn greeted_if_there(link: &Link, credentials: &Credentials) -> Option<Frame> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.ok()?;
     writer.send(hello(credentials, 1)).await.ok()?;
     timeout(PATIENCE, reader.next()).await.expect("an answer in time").ok()?
 }
 
-/// What the node says to a first hello there.
+/// The node's answer to a first hello on this link.
 async fn greeted(link: &Link, credentials: &Credentials) -> Frame {
     greeted_if_there(link, credentials).await.expect("an answer")
 }

@@ -43,7 +43,7 @@ pub struct Twind {
 }
 
 impl Twind {
-    /// What observers hear from now on.
+    /// The events that observers receive from now on.
     pub fn events(&self) -> impl Iterator<Item = Value> + use<> {
         let mut stream = self.door.connect(Duration::from_secs(120)).unwrap();
         let (addr, token) = (self.door.addr, &self.token);
@@ -64,12 +64,13 @@ impl Twind {
         Self::start_at(data_dir, "127.0.0.1:0", more)
     }
 
-    /// Where gateways know it to be. While there was no node, another socket of this machine may have been given the port.
+    /// Starts a node on the QUIC address that gateways already know. While there was no node, another socket of this machine may have been
+    /// given the port.
     pub fn start_at(data_dir: &Path, quic: &str, more: &[&str]) -> Self {
         Self::start_at_logging(data_dir, quic, more, Stdio::null())
     }
 
-    /// The same, with its log there.
+    /// Starts a node on this QUIC address, with its log going to `log`.
     pub fn start_at_logging(data_dir: &Path, quic: &str, more: &[&str], log: impl Into<Stdio>) -> Self {
         let begun = Instant::now();
         while let Err(error) = UdpSocket::bind(quic) {
@@ -89,7 +90,7 @@ impl Twind {
         Self::start_logging_among(data_dir, log, &[])
     }
 
-    /// The same, with more in its environment.
+    /// Starts a node that logs to `log`, with additional environment variables.
     pub fn start_logging_among(data_dir: &Path, log: std::fs::File, variables: &[(&str, &OsStr)]) -> Self {
         Self::spawn(data_dir, "127.0.0.1:0", &[], log.into(), variables)
     }
@@ -166,7 +167,7 @@ impl Twind {
         self.child.wait().unwrap();
     }
 
-    /// What `/metrics` says of a name, labels included.
+    /// The value in `/metrics` of a name, labels included.
     pub fn metric(&self, name: &str) -> u64 {
         let answer = self.raw("GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
         let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());

@@ -1,4 +1,4 @@
-//! What keeps a node from starting is said in one line.
+//! A node that cannot start gives the reason in one line.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -8,14 +8,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// What is done to the next bytes that go up.
+/// The tampering applied to the next bytes sent to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrong {
-    /// One of them is changed.
+    /// A byte is changed.
     Changed,
-    /// They are left out.
+    /// The bytes are dropped.
     Dropped,
-    /// They come twice.
+    /// The bytes are sent twice.
     Repeated,
 }
 
@@ -47,7 +47,7 @@ impl Relay {
         *self.wrong.lock() = Some(wrong);
     }
 
-    /// It was done.
+    /// Whether the tampering has been applied.
     pub fn has_done(&self) -> bool {
         self.wrong.lock().is_none()
     }

@@ -1,4 +1,5 @@
-//! What a gateway once sent, sent again: by itself, by another, by an eavesdropper. One effect, and the node says what it refused.
+//! Replays a gateway's earlier traffic: by itself, by another gateway, by an eavesdropper. It takes effect once, and the node reports what
+//! it refused.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ fn label() -> TwinId {
     TwinId::new("label").unwrap()
 }
 
-/// What a gateway sends on its three streams: two batches of a report each, an alarm, an event.
+/// A gateway's recorded traffic on its three streams: two batches of a report each, an alarm, an event.
 struct Recorded {
     state: Vec<u8>,
     alarms: Vec<u8>,
@@ -109,7 +110,7 @@ struct Scene {
     _dir: tempfile::TempDir,
     credentials: Credentials,
     gateway: ByHand,
-    /// What it sent to be let in.
+    /// The bytes that the gateway sent to authenticate.
     let_in: Vec<u8>,
     recorded: Recorded,
     told: (Value, Value),

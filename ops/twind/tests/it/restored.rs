@@ -139,7 +139,7 @@ async fn insist(gateway: &Loaded, twin: &TwinId, n: u64) {
     panic!("{twin} is not taken: {:?}", gateway.gateway.link(twin));
 }
 
-/// What must not go back.
+/// The twin's counters that must never go back.
 fn versions(twin: &Value) -> [u64; 4] {
     let properties = &twin["properties"];
     let incarnation = twin["etag"].as_str().unwrap().split('-').next().unwrap().trim_start_matches('"');

@@ -54,7 +54,7 @@ impl Simulator {
         Self { folder, site: site.to_owned(), quic: node.ready["quic"].as_str().unwrap().to_owned() }
     }
 
-    /// The same with a certificate of its own, made here, and no secret.
+    /// Prepares a simulator whose gateway has a certificate, generated here, instead of a secret.
     pub fn certified(node: &Twind, site: &str, gateway: &str) -> Self {
         assert!(node.request("PUT", &format!("sites/{site}"), Some(json!({"enrolment": "open"}))).0 < 300);
         let key = rcgen::KeyPair::generate().unwrap();

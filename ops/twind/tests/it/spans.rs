@@ -10,7 +10,7 @@ pub struct Span {
     pub id: Vec<u8>,
     pub parent: Vec<u8>,
     pub name: String,
-    /// Those whose values are texts.
+    /// The span's attributes that have string values.
     pub attributes: BTreeMap<String, String>,
     /// When it began and ended, nanoseconds since 1970.
     pub begun_ns: u64,

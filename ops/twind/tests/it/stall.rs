@@ -37,7 +37,7 @@ pub struct Stall {
     folder: tempfile::TempDir,
 }
 
-/// What can be stalled.
+/// The parts of a node that can be stalled.
 #[derive(Clone, Copy, Debug)]
 pub enum Part {
     Commit,

@@ -29,7 +29,7 @@ fn a_request_continues_its_callers_trace_and_the_stop_exports_it() {
     assert!(holds(b"/api/v1/twins/{id}"), "the route of the span");
 }
 
-/// Where nobody exports them reads have none: nobody else would look at it.
+/// Reads get no span unless traces are exported, since nothing else would use it.
 #[test]
 fn a_read_has_a_span_where_traces_are_exported_also_if_its_caller_traces_nothing() {
     let Collector { url, exports, .. } = Collector::start();

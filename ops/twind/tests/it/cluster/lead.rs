@@ -1,4 +1,4 @@
-//! Who is active, as operators want it.
+//! Tests of how operators choose the active node.
 
 use super::three::{Three, until};
 use crate::process::Twind;

@@ -15,7 +15,7 @@ use super::three::{Member, Three, answer, until};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-3.tar.gz");
 
-/// What a node says to the token in this file.
+/// The status with which a node answers a request that bears the token in this file.
 fn status_with(token: &Path, node: &Member) -> u16 {
     let token = std::fs::read_to_string(token).unwrap();
     let ask = || {

@@ -10,7 +10,7 @@ use super::three::{Three, gives_up, invitation_of, until};
 use crate::process::{Twind, twind};
 use crate::sealed::key_file;
 
-/// What a node says that is not let in.
+/// Starts a node whose join is refused, and returns its error output.
 fn refused(name: &str, dir: &Path, at: &str, file: &str, more: &[&str]) -> String {
     let mut serve = twind(&["serve", "--node-name", name, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", "127.0.0.1:0", "--join", at, "--join-token-file", file, "--data-dir"]).arg(dir).args(more);

@@ -1,4 +1,4 @@
-//! What back offices want of devices while the lead changes.
+//! Tests of back offices that steer devices while the lead changes.
 
 use std::time::Duration;
 

@@ -30,7 +30,7 @@ pub fn until<T: std::fmt::Debug>(what: &str, mut ask: impl FnMut() -> T, good: i
     }
 }
 
-/// What a process says that ends with an error by itself.
+/// Waits for a process to exit with an error by itself, and returns its output.
 pub fn gives_up(mut process: Child) -> String {
     let begun = Instant::now();
     while process.try_wait().unwrap().is_none() {
@@ -51,7 +51,7 @@ pub fn answer(node: &Twind, method: &str, path: &str, body: Option<Value>) -> (u
     until("an active node answers", ask, |(status, _)| !matches!(status, 503 | 504))
 }
 
-/// Where to join the cluster of a node that is its only one, and the file of a new token.
+/// Invites a node to a single-node cluster: returns the address to join, and the file with a new token.
 pub fn invitation_of(first: &Twind, folder: &Path) -> (String, String) {
     let nodes = || first.request("GET", "nodes", None).1;
     let nodes = until("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
@@ -62,7 +62,7 @@ pub fn invitation_of(first: &Twind, folder: &Path) -> (String, String) {
     (nodes["nodes"][0]["peer"].as_str().unwrap().to_owned(), token.to_str().unwrap().to_owned())
 }
 
-/// What `twinctl` shows of a node; its token goes into this folder.
+/// Runs `twinctl` against a node and returns its output; the token is written into `folder`.
 pub fn twinctl(folder: &Path, node: &Twind, arguments: &[&str]) -> String {
     let token = folder.join("token");
     std::fs::write(&token, &node.token).unwrap();
@@ -86,12 +86,12 @@ pub struct Member {
     pub name: String,
     process: Option<Twind>,
     pub data_dir: PathBuf,
-    /// Where it listens: a restart does so at the same addresses.
+    /// The addresses that the node listens on, which stay the same over a restart.
     pub http: String,
     pub quic: String,
-    /// Its own socket for the other nodes.
+    /// The node's own socket for the other nodes.
     pub peer: SocketAddr,
-    /// Where the others reach that socket.
+    /// The address at which the others reach that socket.
     pub wire: SocketAddr,
 }
 
@@ -174,7 +174,7 @@ impl Member {
         self.start_again_with(token, &[]);
     }
 
-    /// The same, with more options.
+    /// Restarts the node with additional options.
     pub fn start_again_with(&mut self, token: &str, more: &[&str]) {
         self.until_its_ports_are_free();
         let (peer, wire) = (self.peer.to_string(), self.wire.to_string());
@@ -200,7 +200,7 @@ impl Three {
         Self::start_on(None)
     }
 
-    /// The same, with the first node's data directory here.
+    /// Starts the three nodes, with the first one's data directory at `first` if given.
     pub fn start_on(first: Option<PathBuf>) -> Self {
         let (folder, wires) = (tempfile::tempdir().unwrap(), Wires::new().unwrap());
         let first = first.unwrap_or_else(|| folder.path().join("n1"));
@@ -217,7 +217,7 @@ impl Three {
         three
     }
 
-    /// Where to join, and the file of a new token.
+    /// Invites a node: returns the address to join, and the file with a new token.
     pub fn invitation(&self, name: &str) -> (String, String) {
         let (status, made) = answer(self.any(), "POST", "nodes:invite", Some(json!({})));
         assert_eq!(status, 201, "{made}");
@@ -261,7 +261,7 @@ impl Three {
         self.active_of(self.any())
     }
 
-    /// The same, as this node sees it.
+    /// The index of the active node, as `node` sees it.
     pub fn active_of(&self, node: &Twind) -> usize {
         let nodes =
             until("one is active", || node.request("GET", "nodes", None).1, |nodes| nodes["active"].is_string());

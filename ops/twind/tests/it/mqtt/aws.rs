@@ -1,4 +1,4 @@
-//! What AWS's SDK does with classic device shadows it does here.
+//! AWS's SDK works with classic device shadows on a node as it does on AWS.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the SDK does against Azure IoT Hub it does here.
+//! Azure's SDK works against a node as it does against Azure IoT Hub.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

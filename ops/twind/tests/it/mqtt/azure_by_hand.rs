@@ -1,4 +1,5 @@
-//! What Azure's SDKs say, packet by packet: also those that the other tests do not run, such as Node's, which subscribes with QoS 0.
+//! Reproduces the traffic of Azure's SDKs packet by packet, including SDKs that the other tests do not run, such as Node's, which
+//! subscribes with QoS 0.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -99,7 +100,7 @@ fn is_delivered(node: &Node, at: &str) {
     until("it is delivered", || node.twin("lamp-7"), |twin| twin["convergence"][at]["state"] == "delivered");
 }
 
-/// The same with QoS 0: while the device pings.
+/// Waits until the property is delivered with QoS 0, while the device pings.
 fn is_delivered_to(device: &mut Client, node: &Node, at: &str) {
     let look = || {
         device.send(0xC0, &[]);

@@ -30,7 +30,7 @@ fn text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
-/// Who trusts the node, and shows nothing.
+/// A TLS configuration that trusts the node and presents no certificate.
 pub fn trusting(node: &Node) -> ClientConfig {
     let ca = std::fs::read_to_string(node.ca_file()).unwrap();
     twin_transports::tls::client_config(&ca).unwrap()
@@ -192,7 +192,7 @@ impl Client {
         self.subscribe_with(filter, 1)
     }
 
-    /// What was granted.
+    /// Subscribes to `filter` and returns the QoS that was granted.
     pub fn subscribe_with(&mut self, filter: &str, qos: u8) -> u8 {
         self.send(0x82, &[vec![0, 5], text(filter), vec![qos]].concat());
         let (first, body) = self.read().unwrap();

@@ -38,7 +38,7 @@ pub fn policy(node: &Node, name: &str, more: Value) -> String {
     made["token"].as_str().unwrap().to_owned()
 }
 
-/// What was refused, by whom and how.
+/// A refused request: its status, error name and message.
 #[derive(Debug, PartialEq)]
 pub struct Refused {
     pub status: u64,
@@ -60,7 +60,7 @@ impl BackOffice {
         Some(Self::run(command, node, policy, key))
     }
 
-    /// The same for Node.
+    /// Starts a back office that uses the SDK for Node.js.
     pub fn start_node(node: &Node, policy: &str, key: &str) -> Option<Self> {
         let mut command = node_js_with("azure-iothub")?;
         command.arg(NODE_SCRIPT).env("NODE_EXTRA_CA_CERTS", node.ca_file());
@@ -255,7 +255,7 @@ fn who_has_no_policy_or_one_without_the_right_is_refused_and_told_of() {
     }
 }
 
-/// What the port answers to a request that no SDK sends: status and body.
+/// Sends a request that no SDK sends, and returns status and body.
 fn ask(node: &Node, target: &str, token: &str) -> (u16, Value) {
     let mut stream = tls(Ipv4Addr::LOCALHOST, node, trusting(node), (443, "http/1.1"));
     write!(stream, "GET {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nAuthorization: {token}\r\n\r\n").unwrap();

@@ -24,7 +24,7 @@ impl<'a> Office<'a> {
         Self::of_site(node, "default")
     }
 
-    /// One that registers devices of another site.
+    /// Creates a back office that registers devices in another site.
     pub fn of_site(node: &'a Node, site: &str) -> Self {
         let key = policy(node, "office", json!({ "scope": "operate", "azureSite": site }));
         Self { node, token: format!("{}&skn=office", token(&key, &node.host, ENDS)) }

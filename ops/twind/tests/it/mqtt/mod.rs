@@ -111,7 +111,7 @@ impl Node {
         results
     }
 
-    /// What the audit log says of security, newest first.
+    /// The security entries of the audit log, newest first.
     pub fn security(&self) -> String {
         let (status, audit) = self.twind.request("GET", "audit?kind=security", None);
         assert_eq!(status, 200, "{audit}");
@@ -146,7 +146,7 @@ impl Node {
         }
     }
 
-    /// What observers hear from now on.
+    /// The events that observers receive from now on.
     pub fn events(&self) -> impl Iterator<Item = serde_json::Value> + use<> {
         self.twind.events()
     }

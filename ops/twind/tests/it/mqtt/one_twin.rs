@@ -1,4 +1,4 @@
-//! One twin, from all sides: the gateway SDK, the REST, Azure's back office and device, and a client of AWS's shadows.
+//! Tests a single twin from all sides: the gateway SDK, the REST, Azure's back office and device, and a client of AWS's shadows.
 
 use std::time::Duration;
 

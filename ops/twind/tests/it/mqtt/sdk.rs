@@ -67,13 +67,13 @@ impl Device {
         Self::start_with(node, &format!("HostName={};DeviceId={id};x509=true", node.host), Some(certificate))
     }
 
-    /// One that takes the node for the gateway of its hub.
+    /// Starts a device that uses the node as the gateway of its hub.
     pub fn start_behind(node: &Node, hub: &str, id: &str, key: &str) -> Option<Self> {
         let connection = format!("HostName={hub};DeviceId={id};SharedAccessKey={key};GatewayHostName={}", node.host);
         Self::start_with(node, &connection, None)
     }
 
-    /// One whose tokens end after so many seconds: the SDK makes another two minutes before.
+    /// Starts a device whose tokens expire after `seconds`; the SDK renews them two minutes earlier.
     pub fn start_renewing(node: &Node, id: &str, key: &str, seconds: u32) -> Option<Self> {
         let mut command = Command::new(python_with("azure.iot.device")?);
         let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host);
@@ -97,7 +97,7 @@ impl Device {
         Some(Self::run(command))
     }
 
-    /// One of the SDK for Node.
+    /// Starts a device that uses the SDK for Node.js.
     pub fn start_node(node: &Node, id: &str, key: &str) -> Option<Self> {
         let mut command = node_js_with("azure-iot-device-mqtt")?;
         let connection = format!("HostName={};DeviceId={id};SharedAccessKey={key}", node.host);
@@ -131,7 +131,7 @@ impl Device {
         Self { input: process.stdin.take().unwrap(), process, lines, heard: Vec::new() }
     }
 
-    /// What a call gives, or the name of its exception.
+    /// Runs an SDK call and returns its result, or the name of its exception.
     pub fn try_do(&mut self, command: Value) -> Result<Value, String> {
         writeln!(self.input, "{command}").unwrap();
         loop {
@@ -165,12 +165,12 @@ impl Device {
         while self.hears(what) != *value {}
     }
 
-    /// It stays connected, and says nothing any more.
+    /// Suspends the device's process, so that it stays connected but silent.
     pub fn freeze(&self) {
         self.signal("-STOP");
     }
 
-    /// It goes on where it was frozen.
+    /// Resumes the suspended process.
     pub fn thaw(&self) {
         self.signal("-CONT");
     }

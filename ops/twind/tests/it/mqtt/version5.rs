@@ -1,4 +1,4 @@
-//! What MQTT 5 adds.
+//! Tests of the features that MQTT 5 adds.
 
 use mqtt_proto::v5::{
     Connack, Connect, ConnectReasonCode, Disconnect, DisconnectReasonCode, LastWill, PubackReasonCode, Publish,

@@ -1,4 +1,4 @@
-//! What crosses a store's uplink while nothing happens.
+//! Measures the traffic on an idle store's uplink.
 
 use super::store::{Store, lan};
 use crate::by_hand::quic_addr;

@@ -1,4 +1,4 @@
-//! One gateway of a store holds the uplink, and the others go through it.
+//! Tests of stores in which one gateway holds the uplink and the others go through it.
 
 mod cuts;
 mod failover;

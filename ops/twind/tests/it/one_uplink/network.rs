@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::limits::LAN_FRAME_BYTES_MAX;
 
-/// Who does not reach whom.
+/// The pairs of gateways of which the first cannot reach the second.
 type Cuts = HashSet<(usize, usize)>;
 
 #[derive(Default)]

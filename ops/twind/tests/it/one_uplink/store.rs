@@ -138,7 +138,7 @@ impl Store {
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()
     }
 
-    /// The same, whatever becomes of that one.
+    /// Waits until one gateway carries all others except `other`, and returns its index.
     pub async fn one_carries_all_but(&self, other: &str) -> usize {
         let site = self.until("one carries the rest", |site| carries_all_but(site, other)).await;
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()

@@ -10,7 +10,7 @@ use super::store::{PATIENCE, Store};
 use crate::by_hand::quic_addr;
 use crate::way_in::WayIn;
 
-/// It is calm if each gateway is acked so many reports under one holder.
+/// The store counts as calm once each gateway has this many reports acked under one holder.
 const CALM_REPORTS: usize = 20;
 
 /// A store whose gateways reach each other, and each the node, by wires of their own.
