@@ -55,7 +55,7 @@ pub use service::{
 };
 pub use twin_hash::twin_hash;
 
-/// What nodes say to each other.
+/// Types for the traffic between nodes.
 pub mod peers {
     pub use twin_consensus::peers::{ByteStream, DeviceClient, ForwardedStream, OnDevice, OnForwarded};
 

@@ -34,18 +34,18 @@ pub const MOVE_PATIENCE: Duration = Duration::from_secs(10);
 pub const MOVE_SPREAD_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a step of a move is tried again.
 pub const MOVE_RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How often a grain is looked at that is to leave the memory: a turn takes microseconds, a commit some milliseconds.
+/// Interval between checks of a grain that is to be evicted: a turn takes microseconds, a commit some milliseconds.
 pub const GRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(1);
-/// How often a node looks for cells that it is to replicate, and asks who leads the others.
+/// Interval at which a node checks for cells that it is to replicate, and asks who leads the others.
 pub const CELLS_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a question to another node may take: a commit's deadline and the way there and back.
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the list of nodes waits for a cell's leader to say how the cell is. It has that in memory, and whoever asks may do so because a node is lost.
 pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a node looks whether its copy of the registry has what there was when a device came.
+/// Interval at which a node checks whether its copy of the registry has caught up to the time when a device connected.
 pub const REGISTRY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a node that carries a device's connection to another one looks whether that one still leads the device's cell. It has to close the
-/// connection only where that node is gone without a word; else its end shows.
+/// Interval at which a node that forwards a device's connection checks whether the target still leads the device's cell. It only has to
+/// close the connection if that node vanished silently; otherwise the connection ends by itself.
 pub const DEVICE_LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Ids for which one question claims: an entry of a usual size.
 pub const CLAIMS_AT_ONCE_MAX: usize = 256;
@@ -62,11 +62,11 @@ pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// How long the others may take to say that they are there, to a node that has no leader to ask: longer than a dead link needs to be found out,
 /// and a node that leads nobody to know that.
 pub const PRESENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often nodes that do not answer are asked whether their cluster went on without this one.
+/// Interval at which unresponsive nodes are asked whether their cluster went on without this one.
 pub const LINEAGE_ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// A voter that has been away for this long gives its vote to a spare node that has caught up: longer than the restart of a machine takes.
 pub const VOTE_MOVES_AFTER: Duration = Duration::from_secs(300);
-/// How often the leader compares Raft's membership with the directory's nodes.
+/// Interval at which the leader compares Raft's membership with the directory's nodes.
 pub const KEEPER_INTERVAL: Duration = Duration::from_millis(500);
 /// A copy that lacks at most so many entries has caught up: about a second's worth under full load.
 pub const CAUGHT_UP_ENTRIES: u64 = 1000;
@@ -79,13 +79,13 @@ pub const HANDOVER_STEP_TIMEOUT: Duration = Duration::from_secs(5);
 pub const DRAIN_LIFE: Duration = Duration::from_secs(3600);
 /// How soon a node that gave its lead away tells the next one again that it is drained.
 pub const DRAIN_TELL_PAUSE: Duration = Duration::from_millis(20);
-/// How often a drained node looks whether others can lead.
+/// Interval at which a drained node checks whether others can lead.
 pub const DRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// A drained node that no leader answered for this long stands for election itself: twice what the others usually need for one.
 pub const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
-/// How often a node looks at the state of its disk.
+/// Interval at which a node checks the state of its disk.
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a node tells the others how its disk is.
+/// Interval at which a node reports its disk's condition to the others.
 pub const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 /// An active node whose disk has had no room for this long gives the lead away: writes stop for two seconds at most, and some files that were
 /// just deleted free their room only now.
@@ -102,7 +102,7 @@ pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
 pub const SLOW_ROUND_MIN: Duration = Duration::from_millis(50);
 /// And if it takes so many times what another node's does. Nodes that share a machine or a storage are slow together, and the lead stays.
 pub const SLOWER_TIMES: u32 = 10;
-/// How often it is looked what the rounds took.
+/// Interval at which the duration of the log's rounds is sampled.
 pub const ROUNDS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The usual round is that of this stretch: the lead leaves a disk that was slow for half of it, as gateways connect anew whenever it moves.
 pub const ROUNDS_WINDOW: Duration = Duration::from_secs(30);
@@ -116,7 +116,8 @@ pub const JOIN_ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 pub const INVITATION_LIFE: Duration = Duration::from_secs(3600);
 /// Most invitations that have not ended.
 pub const INVITATIONS_MAX: usize = 16;
-/// How often a node makes sure that its copy has all that is committed: a question to the active node, and its round to a quorum.
+/// Interval at which a node verifies that its copy has all that is committed, which costs a question to the active node and its round to a
+/// quorum.
 pub const COPY_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A standby that no leader answered for this long would have no request answered either. Two answers are 2 s apart at most, in which the
 /// copy also catches up.
@@ -127,13 +128,13 @@ pub const RETRY_BUSY_MS: u64 = 50;
 pub const GRAIN_SHARDS: usize = 64;
 /// Grains that are looked at to find the one that goes when there is no room: of so many the oldest is old.
 pub const ROOM_CANDIDATES: usize = 16;
-/// How often idle grains are looked for.
+/// Interval between searches for idle grains.
 pub const PASSIVATION_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that a slow observer may be behind before it misses some, which it learns.
 pub const OBSERVER_BACKLOG_MAX: usize = 8192;
 /// Events that are kept for observers that were cut off: a minute at a thousand a second.
 pub const EVENT_RING_EVENTS_MAX: usize = 65_536;
-/// What these events may weigh: a usual one has 300 to 500 bytes. Nothing where nobody watches.
+/// Total bytes of the events kept for observers that were cut off; a usual one has 300 to 500 bytes. None are kept while nobody observes.
 pub const EVENT_RING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// For how long events are kept after the last observer left. So long reports cost what they do under observation; browsers come
 /// back after 3 s, twinctl sooner.
@@ -165,7 +166,7 @@ pub const CERTIFICATES_PER_ENTRY: usize = 1000;
 pub const AWS_SESSIONS_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Watchers of single twins at a time, of which each client of AWS's shadows has one for each thing that it listens to. Some 200 bytes each.
 pub const WATCHERS_MAX: usize = 100_000;
-/// Those who may wait for single twins at a time. Each is a request, and a quarter of the connections stays free.
+/// Most followers that may wait for single twins at a time. Each is a request, and a quarter of the connections stays free.
 pub const FOLLOWERS_MAX: usize = 1024;
 /// Most twins on a page of a listing.
 pub const PAGE_TWINS_MAX: usize = 1000;
@@ -200,13 +201,13 @@ pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
 pub const CHANGE_GATHERED_TWINS: usize = 4096;
 /// Twins of a change that are under way at a time: as many as a busy disk takes in some rounds.
 pub const CHANGE_TWINS_AT_ONCE_MAX: usize = 256;
-/// How often it is looked how far a change is.
+/// Interval between checks of a change's progress.
 pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Counting the twins of a change pauses so many times as long as it takes.
 pub const CHANGE_COUNT_PAUSE_TIMES: u32 = 4;
 /// But counts are never older than this.
 pub const CHANGE_COUNTS_AGE_MAX: Duration = Duration::from_secs(10);
-/// How often it is written down how long a wave's devices have had to answer: a new leader repeats no more than that.
+/// Interval at which the time that a wave's devices have had to answer is saved: a new leader repeats no more than that.
 pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
 /// How long the devices of a wave may take to answer, unless the change says otherwise: radio labels that sleep do so within minutes.
 pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_secs(30 * 60);
@@ -238,7 +239,7 @@ pub const TOKEN_ROWS_MAX: usize = TOKENS_MAX * (1 + CONSOLE_TOKENS_MAX);
 pub const SITE_DEVICES_MAX: usize = 65_536;
 /// Of them, those that one entry adds or removes.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
-/// How often it is looked whether an old key of a gateway has ended.
+/// Interval between checks of whether a gateway's old key has expired.
 pub const KEY_END_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry time of a caller while a site's gate is closed: about a commit.
 pub const RETRY_GATE_MS: u64 = 50;

@@ -52,11 +52,11 @@ pub enum RecoveryError {
         "the backup says that it is of lineage {expected}, but cell {cell} in it is of {found}: take another backup"
     )]
     Mixed {
-        /// Which cell.
+        /// The cell whose row disagrees.
         cell: CellId,
-        /// What the backup says.
+        /// The lineage that the backup states.
         expected: u64,
-        /// What the row says.
+        /// The lineage that the row states.
         found: u64,
     },
     /// There are further cells.

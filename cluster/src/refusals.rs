@@ -9,8 +9,8 @@ pub(crate) fn unreadable(what: impl std::fmt::Display, error: impl std::fmt::Dis
     Refusal::Unavailable { message: format!("stored state of {what} cannot be read: {error}"), retry_after_ms: 10_000 }
 }
 
-/// What was found in rows that are to be written. **Invariant:** a refusal leaves only once it is proven that they were the newest: a leader
-/// that is cut off would refuse by what others have changed since.
+/// Passes on `found`, a result based on rows that are about to be written. **Invariant:** a refusal leaves only once it is proven that they
+/// were the newest: a leader that is cut off would refuse by what others have changed since.
 pub(crate) async fn newest<T, E: From<Refusal>>(writing: &Writing<'_>, found: Result<T, E>) -> Result<T, E> {
     if found.is_err() {
         writing.confirm().await?;

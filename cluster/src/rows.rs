@@ -12,13 +12,13 @@ pub enum RowError {
     /// Nothing in it.
     #[error("a {what} row is empty")]
     Empty {
-        /// Which kind of row.
+        /// The kind of row.
         what: &'static str,
     },
     /// Written by a newer release.
     #[error("a {what} row has format {found}, this release knows {FORMAT}: upgrade the node")]
     Format {
-        /// Which kind of row.
+        /// The kind of row.
         what: &'static str,
         /// The format found.
         found: u8,
@@ -26,9 +26,9 @@ pub enum RowError {
     /// Not a record of its kind.
     #[error("a {what} row is damaged: {source}; restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
-        /// Which kind of row.
+        /// The kind of row.
         what: &'static str,
-        /// What the decoder says.
+        /// The decoder's error.
         source: rmp_serde::decode::Error,
     },
 }

@@ -323,7 +323,7 @@ impl Cell {
         self.leadership.read().as_ref().map(|leadership| leadership.lead.clone()).ok_or_else(owner_changed)
     }
 
-    /// What the clock of its present owner says.
+    /// Reads the clock of the cell's current owner.
     pub(crate) fn time(&self) -> Result<OwnerTime, Refusal> {
         self.leadership.read().as_ref().map(|leadership| leadership.time()).ok_or_else(owner_changed)
     }
@@ -364,7 +364,7 @@ impl Cell {
     }
 }
 
-/// What commands need room for. Of a batch of several kinds, the last counts.
+/// The budget that commands need room in. For a batch of several kinds, the last counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Claim {
     /// Only memory while they are under way.
@@ -388,7 +388,7 @@ impl Claim {
     }
 }
 
-/// What a command weighs besides its payload: its place among those that wait, closures, row overhead.
+/// A command's weight besides its payload: its queue slot, closures, row overhead.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
 
 impl Host for Cell {

@@ -39,7 +39,7 @@ pub(super) struct KeptEvents {
     look: Notify,
 }
 
-/// What events are numbered by.
+/// The state from which events are numbered.
 #[derive(Default)]
 pub(super) struct Numbers {
     /// `None`: this node does not lead.
@@ -142,7 +142,7 @@ impl Drop for Numbering<'_> {
 /// Of a row's key.
 const KEY_BYTES: u64 = 17;
 
-/// What the task that deletes has to do.
+/// The next action of the task that deletes old events.
 enum Next {
     Delete(EventKind, u64),
     Wait,
@@ -351,7 +351,7 @@ struct Oldest {
 }
 
 impl Oldest {
-    /// Those behind `after`, until they weigh `enough` or are as many as one entry deletes.
+    /// Reads the events after `after`, until they weigh `enough` or are as many as one entry deletes.
     async fn read(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {
         let reader = reader.clone();
         let read = tokio::task::spawn_blocking(move || Self::read_now(&reader, kind, after, enough)).await;

@@ -1,4 +1,4 @@
-//! What the cell is to its grains while this node leads.
+//! The cell as the owner of its grains, while this node leads.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,7 +47,7 @@ impl Default for Floors {
 }
 
 impl Floors {
-    /// What twins of this id's slot start above.
+    /// The floor above which twins in this id's slot start their versions.
     pub(super) fn of(&self, twin: &TwinId) -> Floor {
         self.row(twin).floor
     }

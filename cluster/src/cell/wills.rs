@@ -27,7 +27,7 @@ record! {
 pub struct WillPage {
     /// By device.
     pub wills: Vec<(TwinId, Will)>,
-    /// Where the next page begins; `None`: this was the last.
+    /// The start of the next page; `None` on the last page.
     pub next: Option<TwinId>,
 }
 

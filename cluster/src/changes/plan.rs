@@ -14,7 +14,7 @@ record! {
         pub targets: Targets,
         /// RFC 7396 merge patch of their `tags`.
         pub tags: Option<Value>,
-        /// The same of their `desired`.
+        /// RFC 7396 merge patch of the twins' `desired`.
         pub desired: Option<Value>,
         /// Not before this, by the leader's wall clock.
         pub start_at: Option<WallTime>,

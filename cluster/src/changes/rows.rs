@@ -128,7 +128,7 @@ impl ChangeRow {
         matches!(self.stage, Stage::Completed | Stage::Cancelled)
     }
 
-    /// The same in a restored cluster, where somebody has to look first.
+    /// The row as a restored cluster has it: an unfinished change is held until an operator has looked at it.
     pub(crate) fn restored(self) -> Self {
         if self.is_over() { self } else { Self { hold: Some(Hold::Restored), ..self } }
     }
@@ -141,7 +141,7 @@ impl ChangeTwinRow {
         RowChange::put(Family::Cluster, key, encode(&Self::Changed(touched)))
     }
 
-    /// The same in a later lineage.
+    /// The row with its versions raised into a later lineage.
     pub(crate) fn raised(mut self, raise: Raise) -> Self {
         if let Self::Changed(touched) | Self::Waiting(Some(FleetWork::Undo(touched))) = &mut self {
             for touched in touched.iter_mut() {

@@ -1,4 +1,4 @@
-//! Which things a client of AWS's device shadows may touch, by its certificate.
+//! The things that a client of AWS's device shadows may access, by its certificate.
 //!
 //! Such a client is no device: one certificate may stand for several things of a site, or for all that the site has now and later. As with
 //! devices the SHA-256 of its public key is kept, and a thing counts in the life in which it was registered.
@@ -23,11 +23,11 @@ record! {
     /// A client's certificate.
     #[derive(Clone, Debug, PartialEq)]
     pub struct AwsCertificateRow {
-        /// Where its things are.
+        /// The site of the certificate's things.
         pub site: SiteId,
-        /// It may touch all of the site's.
+        /// The certificate may access all things of the site.
         pub all_things: bool,
-        /// Those that it may touch one by one.
+        /// The things that the certificate may access individually.
         pub things: Vec<ThingRow>,
     }
 }
@@ -36,9 +36,9 @@ record! {
     /// A thing of a certificate.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ThingRow {
-        /// Which.
+        /// The thing's twin.
         pub thing: TwinId,
-        /// Its life in which it was registered.
+        /// The twin's incarnation when it was registered.
         pub incarnation: Incarnation,
     }
 }
@@ -53,7 +53,7 @@ impl AwsCertificateRow {
     }
 }
 
-/// What a certificate may touch.
+/// The things that a certificate may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Touch<'a> {
     /// This thing, besides those that it may touch already.

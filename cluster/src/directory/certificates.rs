@@ -1,4 +1,4 @@
-//! What lets a device in: where that is not the key that the cluster derives for it, or where nothing does.
+//! Stored device credentials, for devices that do not use the key that the cluster derives for them, or that are locked out.
 //!
 //! Of a certificate is kept the SHA-256 of its public key, as of gateways: a certificate that is renewed for its key needs no word to the cluster,
 //! and TLS proves that the device holds that key.
@@ -23,7 +23,7 @@ use super::directory::{Directory, unreadable};
 use crate::rows::encode;
 
 record! {
-    /// What lets a device in.
+    /// A device's stored credentials.
     #[derive(Clone, PartialEq)]
     pub struct DeviceCertificateRow {
         /// SHA-256 of its certificate's SubjectPublicKeyInfo; zeros: it has no certificate that is known by that.
@@ -91,7 +91,7 @@ impl DeviceCertificateRow {
 }
 
 impl Directory {
-    /// Where a twin is and which life it has, as committed and applied here.
+    /// A twin's site and incarnation, as committed and applied here.
     pub(crate) fn home(&self, twin: &TwinId) -> Result<Option<HomeRow>, Refusal> {
         let row = self.reader().get(Family::Home, &home::key(twin)).map_err(unreadable)?;
         row.map(|row| decode_twin(RowKind::Home, &row)).transpose().map_err(unreadable)

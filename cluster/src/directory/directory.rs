@@ -303,12 +303,12 @@ impl Directory {
         Writing::new(self.lead()?, lock)
     }
 
-    /// The same for what rests on rows that were read under this lead: nothing is committed where it is over.
+    /// Takes the write lock for changes based on rows read under `lead`: nothing is committed once that lead has ended.
     pub(crate) async fn writing_under(&self, lead: &Lead) -> Result<Writing<'_>, Refusal> {
         Writing::new(lead.clone(), self.writing.lock().await)
     }
 
-    /// What is found in rows that are applied here. **Invariant:** a refusal leaves only once it is proven that they were the newest: a leader
+    /// Runs `find` on the rows applied here. **Invariant:** a refusal leaves only once it is proven that they were the newest: a leader
     /// that is cut off would refuse by what others have changed since.
     pub(crate) async fn proven<T>(&self, find: impl FnOnce() -> Result<T, Refusal>) -> Result<T, Refusal> {
         let lead = self.lead()?;

@@ -1,4 +1,4 @@
-//! Who may begin something in a site, while sites are being deleted.
+//! Gates that keep new work out of a site while it is being deleted.
 //!
 //! A site's row is in the directory and its twins are in a cell: no entry covers both. So a request that is about to put something into
 //! a site (a twin, a gateway) enters its gate, then looks at the row, and leaves when what it did is committed or refused; and

@@ -70,7 +70,7 @@ impl MoveRow {
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Cancelling, reason, ..self.clone() })
     }
 
-    /// One cell alone has the site's rows.
+    /// The row of the finished move, when only one cell has the site's rows.
     pub(crate) fn over(&self) -> Self {
         Self { step: MoveStep::Over, ..self.clone() }
     }

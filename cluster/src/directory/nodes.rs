@@ -17,7 +17,7 @@ use crate::limits::NODES_MAX;
 use crate::rows::{decode, encode};
 
 impl NodeRow {
-    /// What the node is called once it was started with this name: that, unless another one of `nodes` has it.
+    /// The node's name after it is started with the name `given`: that name, unless another of `nodes` has it.
     pub(crate) fn name_when_given(&self, given: &str, nodes: &[(NodeId, Self)]) -> String {
         let is_taken = nodes.iter().any(|(_, row)| row.replica != self.replica && row.name == given);
         if is_taken { self.name.clone() } else { given.to_owned() }
@@ -36,7 +36,7 @@ impl Directory {
             .collect()
     }
 
-    /// The same, as other nodes need to know them.
+    /// All nodes, in the form that other nodes need.
     pub(crate) fn members(&self) -> Result<Vec<Member>, Refusal> {
         let member = |(id, row): (NodeId, NodeRow)| {
             let NodeRow { name, replica, key, peer, http, quic, .. } = row;
@@ -67,8 +67,8 @@ impl Directory {
         nodes.iter().any(|(_, row)| row.key == me.key && is_me(row))
     }
 
-    /// Where gateways reach the nodes. One node by itself has nothing to send them, and neither has one that only knows that it listens
-    /// everywhere.
+    /// The addresses at which gateways reach the nodes. A single node has none to send, and a node that only knows its wildcard address is
+    /// left out.
     pub(crate) fn gateway_addresses(&self) -> Vec<String> {
         let members = self.members().unwrap_or_default();
         if members.len() < 2 {
@@ -184,7 +184,7 @@ fn nodes_of(storage: &Storage) -> Vec<NodeRow> {
     )
 }
 
-/// Where gateways reach a node, if it says more than that it listens everywhere.
+/// The address at which gateways reach a node, unless it is empty or a wildcard.
 pub(crate) fn gateway_address(member: Member) -> Option<String> {
     let is_everywhere = |addr: &str| addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_unspecified());
     Some(member.quic).filter(|quic| !quic.is_empty() && !is_everywhere(quic))

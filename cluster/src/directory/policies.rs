@@ -11,12 +11,12 @@ use super::directory::Directory;
 use super::tokens::{Admin, NotAdmitted};
 
 record! {
-    /// What the policy of an Azure back office has beside a token.
+    /// The fields that an Azure back office's policy has in addition to a token's.
     #[derive(Clone, PartialEq)]
     pub struct PolicyRow {
-        /// What its requests are signed with.
+        /// The key that the back office signs its requests with.
         pub key: [u8; 32],
-        /// Where the devices go that it registers.
+        /// The site of the devices that the back office registers.
         pub site: SiteId,
     }
 }

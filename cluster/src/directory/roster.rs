@@ -1,4 +1,4 @@
-//! Who is who among the nodes.
+//! The roster of the cluster's nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use twin_storage::consensus::ReplicaId;
 
 use super::directory::Directory;
 
-/// What a node that joined knows before it has any rows. Kept in its data directory.
+/// The cluster as a node that joined knows it before it has any rows. Kept in the node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Joined {
     /// The replica that it drew.
@@ -35,7 +35,7 @@ pub(crate) struct Roster {
     moved: RwLock<BTreeMap<[u8; 32], Move>>,
 }
 
-/// Where a member is, until the rows say something new.
+/// A member's changed address, used until the rows have a new one.
 #[derive(Clone, Debug)]
 struct Move {
     from: String,
@@ -55,7 +55,7 @@ impl Roster {
         }
     }
 
-    /// What the active node said last, while this node's rows are older.
+    /// The roster last sent by the active node, while this node's rows are older.
     fn newer_than_rows(&self) -> Option<Joined> {
         let told = self.told.read();
         let newest = told.as_ref()?.members.iter().map(|member| member.node).max()?;

@@ -37,7 +37,7 @@ record! {
         pub last_node: u64 = 1,
         /// Invitations of nodes that have not ended.
         pub invitations: Vec<InvitationRow> = Vec::new(),
-        /// What the keys of MQTT devices are derived from; none: no such device was ever registered.
+        /// The key from which the keys of MQTT devices are derived; `None` if no such device was ever registered.
         pub device_master_key: Option<[u8; 32]> = None,
         /// The one before, whose keys still work.
         pub former_device_key: Option<FormerDeviceKey> = None,
@@ -90,15 +90,15 @@ record! {
         pub name: String,
         /// `core` or `edge`.
         pub role: String,
-        /// Its replica of the group.
+        /// The node's replica of the group.
         pub replica: ReplicaId = FOUNDING_REPLICA,
         /// SHA-256 of its own key's public half; zeros: it speaks to no other node.
         pub key: [u8; 32] = [0; 32],
-        /// Where other nodes reach it.
+        /// The node's address for other nodes.
         pub peer: String = String::new(),
-        /// Where its REST is reached.
+        /// The address of the node's REST API.
         pub http: String = String::new(),
-        /// Where gateways reach it.
+        /// The node's address for gateways.
         pub quic: String = String::new(),
         /// Number of the node that goes once this one has caught up.
         pub replaces: Option<u64> = None,
@@ -111,7 +111,7 @@ record! {
     /// A cell, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct CellRow {
-        /// Its Raft group.
+        /// The cell's Raft group.
         pub cell: CellId,
         /// A cell's life.
         pub lineage: u64,
@@ -130,19 +130,19 @@ record! {
     /// A site, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct SiteRow {
-        /// Where its twins are stored.
+        /// The cell that stores the site's twins.
         pub cell: CellId,
         /// Rises with each move.
         pub epoch: u64,
-        /// Who may have a twin in it.
+        /// The rule for which devices may have a twin in the site.
         pub enrolment: Enrolment,
-        /// What becomes of two gateways with one credential.
+        /// The policy for two gateways with the same credentials.
         pub conflict: ConflictPolicy = ConflictPolicy::Replace,
         /// On its way out with all that hangs on it: nothing new comes in, and the row goes last.
         pub deleting: bool = false,
         /// Idempotency keys of its changes.
         pub keys: UsedKeys = UsedKeys::default(),
-        /// Who holds its uplink.
+        /// The mode and holder of the site's uplink.
         pub uplink: UplinkRow = UplinkRow::default(),
         /// Title for people; empty: they call it by its id.
         pub title: String = String::new(),

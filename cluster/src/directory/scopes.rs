@@ -1,8 +1,8 @@
-//! What a token may do.
+//! The scopes of tokens.
 
 use serde::{Deserialize, Serialize};
 
-/// What a token may do. Each includes those before it.
+/// The permissions of a token. Each scope includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {

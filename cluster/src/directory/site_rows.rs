@@ -14,7 +14,7 @@ use super::rows::SiteRow;
 use crate::limits::SITES_MAX;
 use crate::rows::decode;
 
-/// One page of sites, by id.
+/// A page of sites, ordered by id.
 pub(crate) struct SiteRows {
     pub(crate) rows: Vec<(SiteId, SiteRow)>,
     /// More sites come behind the last row.

@@ -1,9 +1,9 @@
-//! What operators decide about a site.
+//! The settings of a site that operators choose.
 
 use serde::{Deserialize, Serialize};
 use twin_core::ids::GatewayName;
 
-/// Who may have a twin in a site.
+/// The rule for which devices may have a twin in a site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Enrolment {
@@ -16,7 +16,7 @@ pub enum Enrolment {
     List,
 }
 
-/// What becomes of two gateways that come with one credential: one name, but different outboxes. A gateway that comes back with its
+/// The policy for two gateways that connect with the same credentials: one name, but different outboxes. A gateway that comes back with its
 /// own outbox always takes the place of its older session at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -28,27 +28,27 @@ pub enum ConflictPolicy {
     DenyNew,
 }
 
-/// What to change of a site; what is not given stays as it is, or is the default of a new site.
+/// A change of a site's settings; a field that is not given keeps its value, or takes the default in a new site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteChange {
-    /// Who may have a twin in it.
+    /// The rule for which devices may have a twin in the site.
     pub enrolment: Option<Enrolment>,
-    /// What becomes of two gateways with one credential.
+    /// The policy for two gateways with the same credentials.
     pub conflict: Option<ConflictPolicy>,
-    /// One of its gateways holds the uplink for all. `false`: each has its own.
+    /// Whether one of the site's gateways holds the uplink for all. If `false`, each has its own.
     pub one_uplink: Option<bool>,
-    /// Which one holds it whenever it can; `Some(None)`: any.
+    /// The gateway that holds the uplink whenever it can; `Some(None)` allows any.
     pub pinned: Option<Option<GatewayName>>,
     /// Title for people; empty: they call it by its id.
     pub title: Option<String>,
 }
 
-/// What a change of a site led to, now or before.
+/// The outcome of a change of a site, made now or earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteMade {
     /// The change made the site.
     pub created: bool,
-    /// It was made before, and this time nothing was.
+    /// The change was made earlier, and this request had no effect.
     pub replayed: bool,
 }
 

@@ -36,7 +36,7 @@ use crate::rows::{decode, encode};
 
 /// Name of the token that is in a node's data directory at its first start.
 pub const FIRST_TOKEN: &str = "admin";
-/// What a token made here begins with, so that one in the wrong place can be found.
+/// The prefix of tokens made here, by which a leaked one can be found.
 const PREFIX: &str = "twm.";
 /// Random bytes of a new token.
 const SECRET_BYTES: usize = 32;
@@ -47,13 +47,13 @@ record! {
     pub struct TokenRow {
         /// When it was made.
         pub created_at: WallTime,
-        /// What it may do.
+        /// The token's permissions.
         pub scope: Scope,
         /// SHA-256 of the token's text; of a policy's, of its key.
         pub hash: [u8; 32],
         /// From then on it is refused; `None`: never.
         pub expires_at: Option<WallTime>,
-        /// It is the policy of an Azure back office.
+        /// The Azure back office's policy, if the token is one.
         pub policy: Option<PolicyRow> = None,
         /// Admin token with which this one ends; `None`: this is no token of the console.
         pub parent: Option<ParentToken> = None,
@@ -69,9 +69,9 @@ impl TokenRow {
 /// A token as it is shown: without anything that it could be guessed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenView {
-    /// Its name.
+    /// The token's name.
     pub name: TokenName,
-    /// What it may do.
+    /// The token's permissions.
     pub scope: Scope,
     /// When it was made.
     pub created_at: WallTime,
@@ -88,20 +88,20 @@ pub struct TokenView {
 /// A token that is to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenWanted {
-    /// Its name.
+    /// The new token's name.
     pub name: TokenName,
-    /// What it may do.
+    /// The new token's permissions.
     pub scope: Scope,
     /// `None`: it never ends.
     pub lives_for: Option<Duration>,
-    /// It is to be the policy of an Azure back office, whose new devices belong to this site.
+    /// Makes the token the policy of an Azure back office, whose new devices belong to this site.
     pub policy_site: Option<SiteId>,
 }
 
 /// A new token. Its text is here and nowhere else.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewToken {
-    /// What it is.
+    /// The token's description.
     pub view: TokenView,
     /// The token; of a policy, its key in base64.
     pub text: String,
@@ -112,7 +112,7 @@ pub struct NewToken {
 pub struct Admin {
     /// The token's name.
     pub name: TokenName,
-    /// What it may do.
+    /// The permissions of the caller's token.
     pub scope: Scope,
     pub(super) hash: [u8; 32],
 }
@@ -122,9 +122,9 @@ pub struct Admin {
 pub enum NotAdmitted {
     /// No such token, or revoked: the caller does not learn which.
     Unknown,
-    /// It was a token: only a caller with its secret learns so.
+    /// The token has expired; only a caller with its secret learns this.
     Expired {
-        /// Which one.
+        /// The expired token's name.
         name: TokenName,
     },
     /// Tokens can't be read at the moment.
@@ -146,7 +146,7 @@ pub enum TokenError {
         /// The name.
         name: TokenName,
     },
-    /// Nobody could make a token any more.
+    /// Without this token, nobody could make a token any more.
     #[error(
         "{name} is the last token of scope operate without an end: make another one first, or nobody could make tokens any more"
     )]
@@ -181,7 +181,7 @@ pub(super) fn token_text(name: &TokenName, key: &[u8; SECRET_BYTES]) -> String {
     format!("{PREFIX}{name}.{}", URL_SAFE_NO_PAD.encode(key))
 }
 
-/// Whose token this claims to be.
+/// The token name that this text claims.
 fn claimed(text: &str) -> Option<TokenName> {
     match text.strip_prefix(PREFIX).and_then(|rest| rest.rsplit_once('.')) {
         Some((name, _)) => TokenName::new(name).ok(),
@@ -228,8 +228,8 @@ impl Directory {
         }
     }
 
-    /// What `find` gives. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is cut off has
-    /// not heard of those that were made since.
+    /// Runs `find`, which looks up a credential. **Invariant:** that a credential is unknown leaves only once it is proven that this node
+    /// leads: one that is cut off has not heard of those that were made since.
     pub(crate) async fn proven_unknown<T>(&self, find: impl Fn() -> Result<T, NotAdmitted>) -> Result<T, NotAdmitted> {
         let lead = self.lead().map_err(NotAdmitted::Unavailable)?;
         let found = find();
@@ -345,8 +345,8 @@ impl Directory {
         Ok(())
     }
 
-    /// What a data directory hands over becomes the token [`FIRST_TOKEN`], in place of an older one; but the same text only once:
-    /// a token that was revoked does not come back because its file was forgotten.
+    /// Makes the token that a data directory hands over the token [`FIRST_TOKEN`], replacing an older one. The same text is accepted only
+    /// once, so that a revoked token does not come back because its file was forgotten.
     pub(crate) async fn hand_over(&self, text: &str, now: WallTime) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let cluster = self.cluster()?;

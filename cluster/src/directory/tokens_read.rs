@@ -89,7 +89,7 @@ mod tests {
         TokenRow { created_at: WallTime::new(1), scope, hash: [7; 32], expires_at: None, policy: None, parent: None }
     }
 
-    /// What was read shows the moment before the reading, not of the one behind it.
+    /// A row that was read belongs to the log position before the read, not to the one after it.
     #[test]
     fn a_row_that_was_read_while_something_was_applied_is_read_again() {
         let (kept, applied) = (TokensRead::default(), Cell::new(Some(at(1))));

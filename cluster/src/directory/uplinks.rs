@@ -1,4 +1,4 @@
-//! Who holds each site's uplink, as committed.
+//! The committed holder of each site's uplink.
 
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::WallTime;
@@ -16,11 +16,11 @@ record! {
     /// A site's uplink.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub struct UplinkRow {
-        /// One gateway holds it for all.
+        /// Whether one gateway holds the uplink for all.
         pub one: bool = false,
-        /// Who holds it whenever it can.
+        /// The gateway that holds the uplink whenever it can.
         pub pinned: Option<GatewayName> = None,
-        /// Who holds it.
+        /// The gateway that holds the uplink.
         pub holder: Option<GatewayName> = None,
         /// Rises with each change of the holder.
         pub epoch: u64 = 0,
@@ -38,7 +38,7 @@ impl UplinkRow {
         Uplink { one, epoch, holder, pinned, takes_release: true, ..Uplink::default() }
     }
 
-    /// One for all, or one for each.
+    /// Switches between one uplink for all gateways and one for each.
     pub(crate) fn set_one(&mut self, one: bool, now: WallTime) {
         if self.one != one {
             self.one = one;

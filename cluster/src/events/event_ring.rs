@@ -17,7 +17,7 @@ use twin_transports::link::Way;
 
 use crate::limits::{EVENT_RING_BYTES_MAX, EVENT_RING_EVENTS_MAX};
 
-/// Which event of which start of a node: `5f3a...-1207-90c4...-3-88` as text.
+/// Identifies an event within one start of a node: `5f3a...-1207-90c4...-3-88` as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventId {
     /// Random, made at each start of the node.
@@ -82,7 +82,7 @@ pub enum Reset {
     /// The id is of another start of the node.
     #[error("the node was started again since")]
     Restarted,
-    /// What came after the id is not kept any more.
+    /// The events after the id are no longer kept.
     #[error("what came after the id is not kept any more")]
     TooOld,
 }
@@ -101,7 +101,7 @@ impl Reset {
 /// A gateway came, went, or takes another way.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayChange {
-    /// Which.
+    /// The gateway whose session changed.
     pub gateway: GatewayId,
     /// When, by this node's clock.
     pub at: WallTime,
@@ -109,21 +109,21 @@ pub struct GatewayChange {
     pub way: Option<Way>,
 }
 
-/// What observers hear of.
+/// An event that observers receive.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
-    /// What happened to a twin, after its commit.
+    /// An event about a twin, after its commit.
     Twin(Outbound),
-    /// What happened to a gateway's session on this node.
+    /// A change of a gateway's session on this node.
     Gateway(GatewayChange),
 }
 
 /// An event under its id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observed {
-    /// Its id.
+    /// The event's id.
     pub id: EventId,
-    /// What happened.
+    /// The event itself.
     pub event: Event,
 }
 
@@ -176,7 +176,7 @@ impl EventRing {
         self.last += 1;
     }
 
-    /// Nobody will ask for what is kept.
+    /// Drops the kept events, which no observer will ask for.
     pub(crate) fn forget(&mut self) {
         self.kept = VecDeque::new();
         self.bytes = 0;
@@ -199,7 +199,7 @@ impl EventRing {
         observed
     }
 
-    /// Who has everything up to here has everything.
+    /// The id of the newest event: an observer that has it has missed nothing.
     pub(crate) fn newest(&self) -> EventId {
         EventId { start: self.start, number: self.last, kept: Some(self.kept_up_to) }
     }
@@ -215,7 +215,7 @@ impl EventRing {
     }
 }
 
-/// What an event takes in memory, about.
+/// Approximate bytes that an event takes in memory.
 fn weight_bytes(event: &Event) -> usize {
     const HEAD_BYTES: usize = 256;
     let Event::Twin(event) = event else { return HEAD_BYTES };

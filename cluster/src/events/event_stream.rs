@@ -1,4 +1,4 @@
-//! What an observer hears, as it happens.
+//! An observer's stream of live events.
 //!
 //! **Invariant:** an observer that is slow keeps no event in memory. The [ring](super::event_ring) alone does, within its bounds, and what it
 //! has given up the observer has missed.
@@ -14,7 +14,7 @@ use super::event_ring::Observed;
 #[derive(Debug)]
 pub struct EventStream {
     events: Receiver<Weak<Observed>>,
-    /// What came behind events that were missed.
+    /// The first event after a run of missed ones.
     next: Option<Arc<Observed>>,
 }
 
@@ -47,7 +47,7 @@ impl EventStream {
         event.upgrade().ok_or_else(|| TryRecvError::Lagged(self.pass_missed()))
     }
 
-    /// One was missed, and maybe more behind it: so many in all.
+    /// Skips any further missed events after a first one, and returns how many were missed in all.
     fn pass_missed(&mut self) -> u64 {
         let mut missed = 1;
         loop {

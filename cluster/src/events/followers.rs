@@ -1,4 +1,4 @@
-//! Those who wait for something to happen to one twin: they are woken, and look for themselves.
+//! Followers wait for something to happen to one twin: they are woken, and read the twin themselves.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use twin_core::ids::TwinId;
 
 use crate::limits::FOLLOWERS_MAX;
 
-/// Who follows which twin. While nobody does, it costs one look at a number.
+/// The followers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
     /// Of all twins; changed under the table's lock only.

@@ -1,6 +1,5 @@
-//! What is committed reaches those who watch: observers of everything, with a ring from which they resume and rows of what devices said
-//! happened, and followers and watchers of single twins.
-//! Security events reach the node.
+//! Delivers committed events: to observers of everything, with a ring from which they resume and stored rows of device events, and to
+//! followers and watchers of single twins. Security events reach the node.
 
 pub mod event_ring;
 pub mod event_stream;

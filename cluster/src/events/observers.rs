@@ -1,4 +1,4 @@
-//! Those who watch: they hear of every committed event, in the order of the commits of its cell, and of gateways that come and go.
+//! Observers receive every committed event, in the commit order of its cell, and hear of gateways that connect and disconnect.
 //!
 //! Nothing of this costs anything while nobody watches: reports then make no events. So events are numbered and kept only
 //! from the first observer on, and until [`RESUMABLE_FOR`] after the last one left, in which it may come back. Events and alarms of devices
@@ -62,23 +62,23 @@ struct Kept {
     alone_since: Option<Duration>,
 }
 
-/// What an observer hears.
+/// An observer's subscription: the events that it missed, and the live stream.
 #[derive(Debug)]
 pub struct Observation {
-    /// It must read anew what it follows, for this reason: what it missed is not in `missed`.
+    /// The reason why the observer must read anew what it follows: `missed` lacks events that it missed.
     pub reset: Option<Reset>,
-    /// Where it came back: the last kept event that it has. `None`: its id does not say, or names one that this cluster does not have.
+    /// The last kept event that a resuming observer has. `None` if its id does not say, or names one that this cluster does not have.
     pub heard: Option<EventNo>,
     /// The newest event when it began: with `missed` it has everything up to there.
     pub begun_at: EventId,
-    /// What it missed, oldest first.
+    /// The events that the observer missed, oldest first.
     pub missed: VecDeque<Arc<Observed>>,
     /// Everything from then on. An observer that falls behind by more than the backlog learns how many events it missed.
     pub events: EventStream,
 }
 
 impl Observers {
-    /// Nobody watches yet. `start` is a random number, other at each start.
+    /// Creates the registry without any observers. `start` is a random number that differs at each start.
     pub(crate) fn new(sessions: Arc<dyn ConnectedGateways>, clock: Arc<dyn Clock>, start: u64) -> Self {
         Self {
             kept: Mutex::new(Kept {
@@ -110,7 +110,7 @@ impl Observers {
         self.kept.lock().ring.newest().kept.unwrap_or_default().no
     }
 
-    /// Those who wait for single twins.
+    /// The followers, who wait for single twins.
     pub(crate) fn followers(&self) -> &Arc<Followers> {
         &self.followers
     }

@@ -33,8 +33,8 @@ record! {
         site: SiteId,
         incarnation: Incarnation,
         at: WallTime,
-        /// Its name, and its payload as JSON: the payload's bound is one of that text, and the row must fit into an entry. Earlier releases read
-        /// it as a value, and do not go on at a text that has none: there it is that text as a string.
+        /// The event's name, and its payload as JSON: the payload's limit applies to that text, and the row must fit into an entry. Earlier
+        /// releases read it as a value, and do not go on at a text that has none: there it is that text as a string.
         event: Option<(String, String)>,
         alarm: Option<Box<TakenAlarm>>,
         /// The payload is the JSON that stands in the string.
@@ -43,7 +43,7 @@ record! {
 }
 
 record! {
-    /// What a [`KeptEventRow`] begins with: whose it is.
+    /// The first fields of a [`KeptEventRow`]: the event's twin and site.
     struct KeptEventOf {
         twin: TwinId,
         site: SiteId,
@@ -51,7 +51,7 @@ record! {
 }
 
 record! {
-    /// What is kept, in the row beside the events.
+    /// The bookkeeping of kept events, stored in the row beside them.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct KeptRow {
         /// The last that was deleted.
@@ -66,7 +66,7 @@ record! {
 }
 
 record! {
-    /// What is kept of one kind.
+    /// The bookkeeping of the kept events of one kind.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct KeptKindRow {
         /// There is an observer, or there was one: what happens is kept.
@@ -91,7 +91,7 @@ impl KeptRow {
     }
 }
 
-/// Which kind it is kept as; `None`: it is not kept.
+/// The kind that the event is stored as; `None` if it is not stored.
 pub(crate) fn kind_of(event: &Outbound) -> Option<EventKind> {
     match event.kind {
         OutboundKind::Event { .. } => Some(EventKind::Event),
@@ -190,7 +190,7 @@ impl Replay {
         Self { replays, after: after.unwrap_or_default(), wants, lacks_some, is_lack_told: false }
     }
 
-    /// Who has all pages so far has every kept event up to here.
+    /// The number up to which the pages so far contain every kept event.
     pub fn up_to(&self) -> EventNo {
         self.after
     }
@@ -214,7 +214,7 @@ impl Replay {
     }
 }
 
-/// Those behind `after` and up to `newest`.
+/// Reads a page of the events after `after` and up to `newest`.
 fn read_page(
     reader: &GroupReader,
     after: EventNo,

@@ -1,4 +1,4 @@
-//! What an operator should hear of. The cluster reports it; the node counts it, and writes it to the audit log.
+//! Security events for operators. The cluster reports them; the node counts them and writes them to the audit log.
 
 use std::sync::Arc;
 
@@ -9,27 +9,27 @@ use twin_core::ids::{ChangeId, GatewayId, TwinId};
 pub enum SecurityEvent {
     /// A hello's proof did not hold, or there is no such gateway.
     CredentialRefused {
-        /// Who it said that it was.
+        /// The gateway that the client claimed to be.
         gateway: GatewayId,
-        /// Where it came from.
+        /// The client's address.
         peer: String,
-        /// What was shown, and what was wrong with it.
+        /// Describes the credentials presented, and what was wrong with them.
         how: String,
     },
     /// A client that connected as gateways do does not trust the node's certificate, and went.
     CertificateDistrusted {
-        /// Where it came from.
+        /// The client's address.
         peer: String,
-        /// What it said.
+        /// The reason that the client gave.
         how: String,
     },
     /// Two gateways came with one credential.
     CredentialConflict {
-        /// Whose credentials.
+        /// The gateway whose credentials are used twice.
         gateway: GatewayId,
-        /// Where the newer one came from.
+        /// The address of the newer connection.
         peer: String,
-        /// Where the one with a session came from.
+        /// The address of the connection that has a session.
         standing: String,
         /// The newer one was refused; otherwise the older session was closed.
         denied: bool,
@@ -40,25 +40,25 @@ pub enum SecurityEvent {
         gateway: GatewayId,
         /// The device.
         twin: TwinId,
-        /// What was wrong.
+        /// The reason for the refusal.
         how: String,
     },
     /// Messages came from a gateway that did not attach their devices, or whose site does not have them: as replayed ones would.
     MessagesRefused {
-        /// Which gateway.
+        /// The gateway that sent the messages.
         gateway: GatewayId,
         /// How many, in one batch.
         count: u64,
-        /// What was wrong with the first of them.
+        /// The reason why the first of them was refused.
         how: String,
     },
-    /// What a device sent by MQTT was refused.
+    /// A device's MQTT message was refused.
     DeviceMessageRefused {
         /// The node, as the gateway of its site's devices.
         gateway: GatewayId,
         /// The device, or the client that is none.
         device: String,
-        /// What was wrong.
+        /// The reason for the refusal.
         how: String,
     },
     /// A change of many twins began or ended.
@@ -72,16 +72,16 @@ pub enum SecurityEvent {
     },
     /// A node became a member of the cluster.
     NodeJoined {
-        /// Its name.
+        /// The node's name.
         name: String,
-        /// Where it speaks from.
+        /// The address that the node connected from.
         peer: String,
     },
     /// A node asked to become a member, and may not.
     NodeRefused {
         /// The name that it gave; empty: it was refused before it could.
         name: String,
-        /// Where it speaks from.
+        /// The address that the node connected from.
         peer: String,
         /// Why.
         how: String,

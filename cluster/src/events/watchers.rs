@@ -10,7 +10,7 @@ use twin_transports::server::Watcher;
 
 use crate::limits::WATCHERS_MAX;
 
-/// Who watches which twin. While nobody does, it costs one look at a number.
+/// The watchers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Default)]
 pub(crate) struct Watchers {
     /// Of all twins; changed under the table's lock only.

@@ -53,7 +53,7 @@ impl Gateways {
         Writing::new(self.cell.lead()?, lock)
     }
 
-    /// The same for what rests on rows that were read under this lead: nothing is committed where it is over.
+    /// Locks a gateway's row for changes based on rows read under `lead`: nothing is committed once that lead has ended.
     pub(crate) async fn lock_under(&self, lead: &Lead, gateway: &GatewayId) -> Result<Writing<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
@@ -79,7 +79,7 @@ impl Gateways {
         Ok(self.row(gateway)?.filter(|row| !row.removed))
     }
 
-    /// The same of one that was removed.
+    /// A gateway's row as applied here, even if the gateway was removed.
     pub(super) fn row(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
         let key = gateway_family::key(gateway);
         let row = self.cell.reader().get(Family::Gateway, &key).map_err(unreadable)?;
@@ -163,7 +163,7 @@ impl Gateways {
         Ok(secret)
     }
 
-    /// What a new gateway goes on with: the row of the one before it, the idempotency keys that are used then, and the row that makes room.
+    /// Finds what a new gateway starts from: its predecessor's row, the idempotency keys used by then, and the row that is dropped to make room.
     fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<Room, Refusal> {
         let before = self.row(gateway)?;
         let rows = self.rows_of_site(&gateway.site)?;
@@ -335,7 +335,7 @@ pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
     Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() }
 }
 
-/// What a gateway shall prove itself by.
+/// The kind of credentials that a gateway is to authenticate with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewKey {
     /// A secret that is made.

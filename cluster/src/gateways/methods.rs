@@ -24,14 +24,14 @@ pub struct MethodAnswer {
     pub payload: Payload,
 }
 
-/// What a method call with an idempotency key led to, now or before.
+/// The outcome of a method call with an idempotency key, made now or earlier.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyedAnswer {
     /// The call's number.
     pub call: CallNo,
     /// The call was made before.
     pub replayed: bool,
-    /// What the device answered.
+    /// The device's answer.
     pub answer: CallAnswer,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct MethodCalls {
 
 /// The part that a caller with a key has in its call.
 pub(crate) enum Joined {
-    /// It is to make the call.
+    /// The caller is the first, and must make the call.
     First(Place),
     /// Another caller makes it.
     UnderWay(watch::Receiver<Option<Outcome>>),

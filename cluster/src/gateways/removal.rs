@@ -21,7 +21,7 @@ impl Gateways {
         put(&writing, gateway, &without_credentials(row)).await
     }
 
-    /// The same, also of one that was removed before, and marks that its twins are being deleted.
+    /// Removes a gateway, even one that was removed before, and marks that its twins are being deleted.
     pub(crate) async fn remove_with_twins(&self, lead: &Lead, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         let row = self.row(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
@@ -73,7 +73,7 @@ impl Gateways {
     }
 }
 
-/// What stays of a gateway that is removed.
+/// The row that remains of a removed gateway.
 fn without_credentials(row: GatewayRow) -> GatewayRow {
     GatewayRow { removed: true, public_key: [0; 32], by_certificate: false, ending: None, ..row }
 }

@@ -26,14 +26,14 @@ record! {
         pub retired: Vec<OutboxId> = Vec::new(),
         /// The key before, while it still works.
         pub ending: Option<EndingKey> = None,
-        /// Its credentials were removed. The row stays while there is room, for a gateway that gets the same name: its outboxes may be
-        /// the same as well.
+        /// The gateway's credentials were removed. The row stays while there is room, for a gateway that gets the same name: its outboxes
+        /// may be the same as well.
         pub removed: bool = false,
-        /// It is a certificate's key.
+        /// The key is that of a certificate.
         pub by_certificate: bool = false,
         /// Idempotency keys that made credentials for it.
         pub keys: UsedKeys = UsedKeys::default(),
-        /// It was removed, and the twins that it served last are being deleted.
+        /// The gateway was removed, and the twins that it served last are being deleted.
         pub loses_twins: bool = false,
     }
 }
@@ -46,7 +46,7 @@ record! {
         pub public_key: [u8; 32],
         /// From then on it is refused. (As with admin tokens: the wall clock decides about credentials, and about nothing else.)
         pub until: WallTime,
-        /// It is a certificate's key.
+        /// The key is that of a certificate.
         pub by_certificate: bool = false,
     }
 }
@@ -77,7 +77,7 @@ impl EndingKey {
 }
 
 impl GatewayRow {
-    /// Its key.
+    /// The gateway's current key.
     pub(crate) fn key(&self) -> GatewayKey {
         key(self.public_key, self.by_certificate)
     }

@@ -33,14 +33,14 @@ pub(crate) struct Session {
     downlink: Arc<dyn Downlink>,
 }
 
-/// What is remembered of a gateway, also when its session is gone.
+/// The last known state of a gateway, kept after its session ends.
 #[derive(Clone, Default)]
 pub(crate) struct LastHeard {
     /// When.
     pub at: WallTime,
     /// When its last session ended, by the node's monotonic clock.
     ended: Duration,
-    /// Its last heartbeat.
+    /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
     /// The gateway left, as it has reported to a later life of the cluster, and has not stayed since.
     pub left_as_stale: bool,
@@ -49,7 +49,7 @@ pub(crate) struct LastHeard {
 #[derive(Default)]
 struct Table {
     open: HashMap<GatewayId, Session>,
-    /// One per gateway with credentials, so bounded by them; removed with them.
+    /// An entry for each gateway with credentials, so bounded by their number and removed with them.
     heard: HashMap<GatewayId, LastHeard>,
     /// Gateways whose session was opened with a key that is not the current one. Of those with a session only.
     on_old_keys: HashSet<GatewayId>,
@@ -84,7 +84,7 @@ impl Sessions {
         Self { table: RwLock::default(), on_change: OnceLock::new(), clock }
     }
 
-    /// Who hears of changes.
+    /// Sets the listener for changes of sessions.
     pub(crate) fn on_change(&self, hear: impl Fn(GatewayChange) + Send + Sync + 'static) {
         // Set once, when the node starts.
         let _ = self.on_change.set(Box::new(hear));
@@ -379,7 +379,7 @@ impl Sessions {
         read(table.open.get(gateway), table.heard.get(gateway))
     }
 
-    /// What all gateways with sessions say of themselves, in sum.
+    /// Sums up the status reported by all gateways with sessions.
     pub(crate) fn summary(&self) -> GatewaysSummary {
         let table = self.table.read();
         let mut summary = GatewaysSummary::default();

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use twin_transports::frames::health::Health;
 
-/// What a gateway says of itself in its heartbeats.
+/// The status that a gateway reports in its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayStatus {
     /// Since its boot.
@@ -38,11 +38,11 @@ pub struct GatewaysSummary {
     pub backlog_bytes: u64,
     /// Age of the oldest message in any of them.
     pub oldest_message_ms: u64,
-    /// Those that run on their batteries.
+    /// Number of gateways that run on battery.
     pub on_battery: u64,
     /// Lowest charge of any battery.
     pub battery_percent_min: Option<u8>,
-    /// Those whose uplink's signal is at or below each of [`RSSI_STEPS_DBM`].
+    /// Number of gateways whose uplink's signal is at or below each of [`RSSI_STEPS_DBM`].
     pub rssi_at_most: [u64; RSSI_STEPS_DBM.len()],
     /// Longest round trip.
     pub round_trip_us_max: u64,
@@ -68,7 +68,7 @@ impl GatewaysSummary {
         }
     }
 
-    /// One more.
+    /// Adds a gateway to the summary.
     pub(crate) fn add(&mut self, by_certificate: bool, status: Option<GatewayStatus>) {
         self.connected += 1;
         self.by_certificate += u64::from(by_certificate);

@@ -1,4 +1,4 @@
-//! What of the sites' uplinks is in memory only: claims under way, questions to holders, and how often holders changed.
+//! The in-memory state of the sites' uplinks: claims under way, questions to holders, and how often holders changed.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -15,14 +15,14 @@ pub(crate) struct Uplinks(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// One claim of each site at a time: the holder is asked one question.
+    /// Sites with a claim under way. Each has one at a time, so that its holder is asked one question.
     claiming: HashSet<SiteId>,
     asked: HashMap<GatewayId, oneshot::Sender<HolderAnswer>>,
     /// Of sites whose uplink one gateway holds.
     changes: HashMap<SiteId, Changes>,
-    /// Their gateways will soon hear how the uplink is.
+    /// Sites whose gateways will soon be told the uplink's state.
     telling: HashSet<SiteId>,
-    /// They stop, and the uplink is being taken back from them.
+    /// Gateways that are stopping, from which the uplink is being taken back.
     releasing: HashSet<GatewayId>,
     /// Pinned gateways whose last claim was refused, as fewer of their neighbours reach them than the holder.
     reached_by_fewer: HashMap<SiteId, GatewayName>,
@@ -59,7 +59,7 @@ impl Uplinks {
         is_first.then(|| Releasing(self, gateway.clone()))
     }
 
-    /// What became of the pinned gateway's claim: fewer of its neighbours reach it than the holder, or not.
+    /// Records the ruling on the pinned gateway's claim: whether fewer of its neighbours reach it than reach the holder.
     pub(crate) fn pin_ruled(&self, pinned: &GatewayId, is_reached_by_fewer: bool) {
         let mut state = self.0.lock();
         if is_reached_by_fewer {
@@ -81,7 +81,7 @@ impl Uplinks {
         answered
     }
 
-    /// It answers, or had its time.
+    /// Ends the question to the holder, with its answer or after its timeout.
     pub(crate) fn answered(&self, holder: &GatewayId, answer: Option<HolderAnswer>) {
         let waiting = self.0.lock().asked.remove(holder);
         if let (Some(waiting), Some(answer)) = (waiting, answer) {
@@ -94,7 +94,7 @@ impl Uplinks {
         self.0.lock().changes.get(site).is_none_or(|changes| changes.may_change(is_pinned, now))
     }
 
-    /// It has changed.
+    /// Records that the site's uplink changed its holder.
     pub(crate) fn changed(&self, site: &SiteId, is_pinned: bool, now: Duration) {
         self.0.lock().changes.entry(site.clone()).or_default().changed(is_pinned, now);
     }
@@ -111,7 +111,7 @@ impl Uplinks {
         self.0.lock().telling.insert(site.clone())
     }
 
-    /// They hear it now.
+    /// Clears the site's pending notice, as its gateways are being told now.
     pub(crate) fn end_telling(&self, site: &SiteId) {
         self.0.lock().telling.remove(site);
     }

@@ -1,5 +1,5 @@
-//! What waits for an activator. The queue outlives its activator: one that fails is started anew ([`super::supervisor`]), and goes on with
-//! what is in the queue.
+//! The queue of grains that wait for an activator. The queue outlives its activator: one that fails is started anew
+//! ([`super::supervisor`]), and goes on with what is in the queue.
 //!
 //! **Invariants**
 //! - What is in the queue is taken by an activator, or refused: where there is no activator, the supervisor starts one.
@@ -27,7 +27,7 @@ struct State<O> {
     pending: VecDeque<(Arc<O>, Vec<PendingGrain>)>,
     /// Of them, grains whose twins must be loaded, in the order in which they came.
     cold: VecDeque<(Arc<O>, PendingGrain)>,
-    /// One load at a time: more would wait for one disk and few cores, and each would be small.
+    /// Whether a load is under way. Only one runs at a time: more would compete for one disk and few cores, and each would be small.
     is_loading: bool,
     /// There is no activator, and there will be none.
     is_closed: bool,

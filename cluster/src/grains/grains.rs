@@ -36,7 +36,7 @@ use crate::limits::{ACTIVATORS, GRAIN_SHARDS, RETRY_BUSY_MS, ROOM_CANDIDATES};
 use crate::stats::Counters;
 use crate::twin_hash::twin_hash;
 
-/// What the commands of a batch share.
+/// The admission permit and span that the commands of a batch share.
 pub(crate) struct Shared {
     /// Held until they are answered.
     pub admission: Permit,
@@ -58,7 +58,7 @@ struct Waiting {
     asks: VecDeque<Ask<Permit>>,
 }
 
-/// What became of a try to lock a grain.
+/// The result of trying to lock a grain.
 enum Try {
     Taken(SeatTaken),
     /// Another batch has it, or this one does.
@@ -74,7 +74,7 @@ type Pending = [Vec<PendingGrain>; ACTIVATORS];
 #[derive(Default)]
 struct Shard {
     grains: IndexMap<TwinId, Active, RandomState>,
-    /// Where room was last looked for.
+    /// The position at which the last search for a grain to evict stopped.
     hand: usize,
 }
 
@@ -112,7 +112,7 @@ impl<O: GrainOwner> Grains<O> {
         })
     }
 
-    /// What time it is by, for the grains and their owner.
+    /// The clock of the grains and their owner.
     pub(crate) fn clock(&self) -> &dyn Clock {
         &*self.clock
     }

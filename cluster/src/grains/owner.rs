@@ -1,4 +1,4 @@
-//! What active twins need of the cell that owns them.
+//! The interface through which active twins use the cell that owns them.
 
 use twin_consensus::Permit;
 use twin_core::grain::Owner;

@@ -17,11 +17,11 @@ use super::taking_part::Membership;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADERLESS_AFTER};
 use crate::routing::Role;
 
-/// What the cluster says to a member.
+/// The cluster's answer to a member's announcement.
 enum Heard {
     /// Nothing is wrong.
     Well,
-    /// It is a member no longer.
+    /// The node is no longer a member.
     Removed(String),
 }
 

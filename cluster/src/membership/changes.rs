@@ -1,4 +1,4 @@
-//! What operators change about the nodes.
+//! Changes that operators make to the cluster's nodes.
 
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, Raft};

@@ -14,10 +14,10 @@ pub enum GivenUp {
     /// Another lineage has taken its cluster's place.
     #[error(transparent)]
     OtherLineage(#[from] OtherLineage),
-    /// It was removed, or another node has taken its place.
+    /// The node was removed, or another has taken its place.
     #[error("the cluster goes on without this node: {why}")]
     Removed {
-        /// What the active node said, with the way out.
+        /// The active node's explanation, with the remedy.
         why: String,
     },
     /// The disk was set back, and lacks entries that it has acknowledged. The node has to join anew.
@@ -26,16 +26,16 @@ pub enum GivenUp {
          cluster anew"
     )]
     SetBack {
-        /// Where the other nodes are.
+        /// The addresses of the other nodes.
         peers: Vec<String>,
     },
-    /// Its data directory is a copy of another node's, or was copied. Both would have one vote, and could give it to two leaders.
+    /// The node's data directory is a copy of another node's, or was copied. Both would have one vote, and could give it to two leaders.
     #[error(
         "another node runs with a copy of this data directory, at {peer}: the cluster goes on with that one. A new node gets a directory of \
          its own (`twinctl node invite`)"
     )]
     Copied {
-        /// Where the other one is.
+        /// The address of the other node.
         peer: String,
     },
 }

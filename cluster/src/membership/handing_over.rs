@@ -25,7 +25,7 @@ use super::taking_part::Membership;
 use super::voters::Voters;
 use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 
-/// Who is to have the lead.
+/// The requirement for the node that takes over the lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Successor {
     /// Any that votes, a drained one last. For a node that stops: where all stop, none is to be left with a vote that it had for a moment.
@@ -36,7 +36,7 @@ pub(crate) enum Successor {
     TakesWrites,
     /// Of those, any whose disk is much quicker than one on which a round of the log takes this.
     IsQuicker(Duration),
-    /// This one.
+    /// This replica and no other.
     Is(ReplicaId),
 }
 
@@ -125,8 +125,8 @@ impl Membership {
     }
 }
 
-/// Who votes once `replica` has the vote of another node: of one that is away, if there is any, or else of the one that lacks most. This one
-/// gives its own only where it votes alone.
+/// The voters after `replica` takes the vote of another node: one that is away, if there is any, or else the one that lags most. This node
+/// gives up its own vote only if it is the sole voter.
 fn voters_with(metrics: &RaftMetrics, replica: ReplicaId) -> BTreeSet<ReplicaId> {
     let mut voters: BTreeSet<ReplicaId> = metrics.membership_config.voter_ids().collect();
     let matched = |voter: ReplicaId| {

@@ -15,12 +15,12 @@ use crate::directory::{ClusterRow, Directory, InvitationRow};
 use crate::limits::{INVITATION_LIFE, INVITATIONS_MAX};
 use crate::refusals::newest;
 
-/// What a join token begins with.
+/// The prefix of a join token.
 const PREFIX: &str = "twj.";
 /// Longest join token that is read: it has the CA's certificate in it.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// What a new node is given, in a file: it is a secret until it is used.
+/// The token that a new node is given in a file; a secret until it is used.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     /// The node that shows it may join, once.

@@ -31,26 +31,27 @@ use crate::limits::{JOIN_ANSWER_TIMEOUT_MAX, NODES_MAX};
 use crate::routing::Role;
 use crate::rows::encode;
 
-/// What a node says of itself. Sent with the names of its fields, so that nodes of other releases read what they know of it.
+/// A node's description of itself when it asks to join. Sent with the names of its fields, so that nodes of other releases read what they
+/// know of it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// Of its invitation; a member needs none.
     pub secret: Option<[u8; 32]>,
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// The replica that it drew.
     pub replica: ReplicaId,
-    /// Where other nodes reach it.
+    /// The node's address for other nodes.
     pub peer: String,
-    /// Where its REST is reached.
+    /// The address of the node's REST API.
     pub http: String,
-    /// Where gateways reach it.
+    /// The node's address for gateways.
     pub quic: String,
-    /// It has a state key, and so keeps secrets as the cluster does.
+    /// The node has a state key, and so keeps secrets as the cluster does.
     pub seals: bool,
     /// Newest format of the state that it reads.
     pub state_format: u32,
-    /// It seals all that it stores; `None`: it is of a release that does not say so.
+    /// The node encrypts all that it stores; `None` from a release that does not say.
     #[serde(default)]
     pub encrypts: Option<bool>,
     /// A member asks to go on as another replica: its disk was [set back](super::GivenUp::SetBack).
@@ -70,16 +71,16 @@ pub struct Renewed {
 /// The answer to a new node.
 #[derive(Serialize, Deserialize)]
 pub enum JoinAnswer {
-    /// It is a member.
+    /// The node is a member.
     Member {
-        /// What it needs to know before it has rows.
+        /// The facts that the node needs before it has rows.
         joined: Joined,
         /// Files of its data directory: the CA's, which all nodes have.
         files: Vec<(String, String)>,
     },
     /// The active node is there: ask it.
     Elsewhere {
-        /// Where nodes reach it.
+        /// The peer address of the node to ask instead.
         peer: String,
     },
     /// There is no active node at the moment: ask again.
@@ -89,7 +90,7 @@ pub enum JoinAnswer {
         /// Why, and the way out.
         why: String,
     },
-    /// It was a member, and is none any more. For nodes that say whether they [encrypt](JoinRequest::encrypts): earlier ones know no such
+    /// The node was a member, and no longer is. For nodes that say whether they [encrypt](JoinRequest::encrypts): earlier ones know no such
     /// answer.
     Removed {
         /// Of the cluster that says so. In another life it may have another say.
@@ -111,21 +112,21 @@ pub enum JoinError {
          (`twinctl node invite`)"
     )]
     OtherCluster {
-        /// Where it was looked for.
+        /// The address that was tried.
         peer: String,
     },
     /// Gateways are served there.
     #[error("what listens at {peer} does not speak to nodes: give the address that a node has with --peer")]
     NotForNodes {
-        /// Where it was looked for.
+        /// The address that was tried.
         peer: String,
     },
     /// No member could be asked.
     #[error("no member of the cluster answers at {peer}: {cause}")]
     Unreachable {
-        /// Where it was looked for.
+        /// The address that was tried.
         peer: String,
-        /// What happened last.
+        /// The error of the last attempt.
         cause: io::Error,
     },
 }
@@ -243,14 +244,14 @@ impl Joining {
     }
 }
 
-/// What became of a node that asked.
+/// The decision on a node that asked to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Admitted {
-    /// It is a member from now on.
+    /// The node is a member from now on.
     New,
-    /// It was one before.
+    /// The node was already a member.
     Member,
-    /// It is none, and has no invitation.
+    /// The node is not a member, and has no invitation.
     Stranger {
         /// The cluster's.
         life: Life,
@@ -280,7 +281,7 @@ impl Directory {
         admission.map(|(admitted, _)| admitted)
     }
 
-    /// What becomes of the node, and the changes that make it so.
+    /// Decides on a join request, and returns the row changes that carry out the decision.
     fn admission(
         &self,
         key: [u8; 32],

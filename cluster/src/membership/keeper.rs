@@ -24,7 +24,7 @@ use super::voters::Voters;
 use crate::directory::NodeRow;
 use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
 
-/// What Raft says of its members.
+/// The membership as Raft reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct RaftMembers {
     me: ReplicaId,
@@ -100,7 +100,7 @@ impl Step {
     }
 }
 
-/// One step at a time; `None`: all is as it should be, or something must be waited for.
+/// Picks the next single step; `None` if all is as it should be, or something must be waited for.
 fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Step> {
     if raft.changes {
         return None;

@@ -19,11 +19,11 @@ pub(super) fn has_caught_up(lag_entries: u64, lag: Option<Duration>) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Lags(Mutex<HashMap<ReplicaId, Lag>>);
 
-/// One replica's.
+/// The lag of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Lag {
     whole_at: Option<Duration>,
-    /// It is waited for that it has this entry, up to which all was committed then.
+    /// The entry that the replica is expected to reach next, and the time at which it was the last committed one.
     awaited: (u64, Duration),
 }
 

@@ -25,31 +25,31 @@ use crate::limits::LINEAGE_ASK_INTERVAL;
 /// Why a node stops instead of taking part: its cluster has another lineage.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OtherLineage {
-    /// Its cluster was recovered without it.
+    /// This node's cluster was recovered without it.
     #[error(
         "the cluster was recovered without this node: the node at {peer} lives in lineage {theirs}, this disk in {own}. Keep its data \
          directory aside, and invite the node anew with an empty one (`twinctl node invite`)"
     )]
     Later {
-        /// Who said so.
+        /// The node that reported the later lineage.
         peer: String,
         /// The other's lineage.
         theirs: u64,
         /// This node's.
         own: u64,
     },
-    /// It was recovered from a cluster that goes on.
+    /// This node was recovered from a cluster that is still running.
     #[error(
         "the cluster that this disk was recovered from goes on: the node at {peer} leads it. Give up the recovered directory; or, if it \
          is to take the cluster's place, stop the old nodes first"
     )]
     Earlier {
-        /// Who leads.
+        /// The node that leads that cluster.
         peer: String,
     },
 }
 
-/// What follows from an answer; `None`: the others are waited for.
+/// Draws the conclusion from one node's answer; `None` means waiting for the others.
 fn judge(own: u64, is_recovered: bool, peer: &str, other: Presence) -> Option<Result<(), OtherLineage>> {
     let Presence { lineage: theirs, leads } = other;
     if theirs > own {

@@ -1,4 +1,4 @@
-//! Which nodes belong to the cluster, and how they come and go.
+//! The cluster's membership: how nodes join and leave.
 //!
 //! - [`joining`] is what a new node and the active one say to each other, on an invitation from [`invitations`];
 //! - [`changes`] is what operators ask for;

@@ -22,17 +22,17 @@ use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It leads: it serves gateways and answers requests.
+    /// The node leads: it serves gateways and answers requests.
     Active,
-    /// It votes, holds a copy, and can take over.
+    /// The node votes, holds a copy, and can take over.
     Standby,
-    /// It holds a copy, and does not vote.
+    /// The node holds a copy, and does not vote.
     Learner,
-    /// It has not caught up since it joined.
+    /// The node has not caught up since it joined.
     Joining,
-    /// It follows, and leaves the lead to the others.
+    /// The node follows, and leaves the lead to the others.
     Draining,
-    /// It does not answer.
+    /// The node does not answer.
     Away,
 }
 
@@ -85,19 +85,19 @@ impl From<Condition> for DiskView {
 /// A node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeView {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// `core` or `edge`.
     pub role: String,
-    /// Where its REST listens.
+    /// The address that the node's REST API listens on.
     pub http: Option<String>,
-    /// Where its QUIC endpoint listens.
+    /// The address that the node's QUIC endpoint listens on.
     pub quic: Option<String>,
-    /// Where other nodes reach it.
+    /// The node's address for other nodes.
     pub peer: Option<String>,
     /// When it was started, if that is known here.
     pub started_at: Option<WallTime>,
-    /// Its Raft groups.
+    /// The node's Raft groups.
     pub groups: Vec<GroupView>,
     /// The gateways with sessions on it; `None`: that is known to the active node and to itself.
     pub gateways: Option<GatewaysSummary>,
@@ -113,7 +113,7 @@ pub struct NodeView {
     pub draining: Option<bool>,
     /// Log entries that it lacks; `None`: only the active node knows.
     pub lag_entries: Option<u64>,
-    /// It has all that was committed so long ago; `None`: that is not known.
+    /// The node has everything that was committed this long ago; `None` if unknown.
     pub lag: Option<Duration>,
     /// Without it the voters that answer and have caught up are no majority; `None`: only the active node knows.
     pub needed: Option<bool>,
@@ -122,7 +122,7 @@ pub struct NodeView {
 /// A Raft group on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// Its number; 0 is the directory.
+    /// The group's number; 0 is the directory.
     pub group: u32,
     /// `directory` or `cell-N`.
     pub name: String,

@@ -11,17 +11,17 @@ use super::PeersOptions;
 /// Name of a new node that is given none.
 pub const NODE_NAME_DEFAULT: &str = "node-1";
 
-/// What others are to know of this node.
+/// The facts about this node that it announces to others.
 pub(crate) struct OwnNode {
     /// For people; `None`: it keeps the name that it has.
     pub(crate) given_name: Option<String>,
-    /// Where its REST listens.
+    /// The address that the REST API listens on.
     pub(crate) http: Option<String>,
-    /// Where its QUIC endpoint listens.
+    /// The address that the QUIC endpoint listens on.
     pub(crate) quic: Option<String>,
-    /// Where REST clients and gateways reach it, once that is known.
+    /// The addresses at which REST clients and gateways reach this node, once they are known.
     pub(crate) reached_at: OnceLock<(String, String)>,
-    /// Its replica of the group.
+    /// This node's replica of the group.
     pub(crate) replica: ReplicaId,
     /// When it was started.
     pub(crate) started_at: WallTime,

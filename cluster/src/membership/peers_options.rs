@@ -11,24 +11,24 @@ use super::joining::SharedFiles;
 /// How a node speaks to others.
 #[derive(Clone)]
 pub struct PeersOptions {
-    /// Where it listens.
+    /// The address to listen on for other nodes.
     pub addr: SocketAddr,
-    /// Where a snapshot is put while it arrives.
+    /// The directory that holds a snapshot while it arrives.
     pub data_dir: PathBuf,
-    /// Where others reach it, `host:port`; `None`: where it listens.
+    /// The `host:port` at which others reach this node; `None` means the listen address.
     pub advertise: Option<String>,
-    /// Where it was told that another node is, for when all have new addresses.
+    /// The configured address of another node, used when all nodes have new addresses.
     pub join_at: Option<String>,
-    /// What it shows and trusts.
+    /// The certificate that this node presents, and the CA that it trusts.
     pub tls: PeerTls,
     /// SHA-256 of its own key's public half.
     pub key: [u8; 32],
     /// The cluster's answer when it joined; `None`: it founded the cluster.
     pub joined: Option<Joined>,
-    /// What it gives to nodes that join.
+    /// The files that this node gives to nodes that join.
     pub files: SharedFiles,
-    /// It keeps secrets sealed, and so must those that join.
+    /// This node keeps secrets sealed, and so must those that join.
     pub seals: bool,
-    /// It seals all that it stores, and so must those that join.
+    /// This node encrypts all that it stores, and so must those that join.
     pub encrypts: bool,
 }

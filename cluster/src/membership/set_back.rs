@@ -27,7 +27,7 @@ impl Membership {
         self.check_not_set_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
     }
 
-    /// The same in any cell, of which `others` have copies.
+    /// Asks `others`, which replicate the cell of `group`, what this node has acknowledged there. Returns `true` if all have answered.
     async fn check_not_set_back_in(
         &self,
         group: &GroupPeers,

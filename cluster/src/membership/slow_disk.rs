@@ -12,7 +12,8 @@ use crate::limits::{
     QUICK_AGAIN_AFTER, ROUNDS_LOOK_INTERVAL, ROUNDS_LOOKS_MIN, ROUNDS_WINDOW, SLOW_ROUND_MIN, SLOWER_TIMES,
 };
 
-/// One long round stands for as many looks as it lasted, but for no more than this part of what makes something usual.
+/// A long round counts as many samples as it lasted intervals, but as no more than one part in this many of the samples that define the
+/// usual time.
 const LONG_ROUND_PART: usize = 3;
 
 /// Is a disk so slow, beside another node's, that the lead should not be there? Of both: what a round of the log usually takes.
@@ -20,15 +21,15 @@ pub(super) fn is_slow_beside(own: Duration, other: Duration) -> bool {
     own >= SLOW_ROUND_MIN && own >= other * SLOWER_TIMES
 }
 
-/// What the rounds of a node's log took lately, by the monotonic clock.
+/// The recent durations of a node's log rounds, by the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct RoundTimes {
     /// All rounds up to the last look, and the time that they took.
     rounds: u64,
     took: Duration,
-    /// What a round took on average at each look that saw one, and when that look was.
+    /// The mean duration of a round in each sample that saw one, and the time of that sample.
     looks: VecDeque<(Duration, Duration)>,
-    /// Its median.
+    /// The median of the samples.
     usual: Option<Duration>,
     /// When it was highest lately, and what it was.
     slowest: Option<(Duration, Duration)>,
@@ -59,12 +60,12 @@ impl RoundTimes {
         rounds.get(rounds.len() / 2).copied().filter(|_| rounds.len() >= ROUNDS_LOOKS_MIN)
     }
 
-    /// What a round usually takes now; `None`: there were too few.
+    /// The current usual duration of a round; `None` if there were too few.
     pub(super) fn usual(&self) -> Option<Duration> {
         self.usual
     }
 
-    /// The same, as slow as it was lately: what the active node hears.
+    /// The highest recent value of the usual duration, which is reported to the active node.
     pub(super) fn slowest(&self) -> Option<Duration> {
         self.usual.and(self.slowest).map(|(_, slowest)| slowest)
     }

@@ -1,4 +1,4 @@
-//! Who votes, by Raft's membership.
+//! The voters in Raft's membership.
 //!
 //! While the voters change there are two sets of them, and each must have a majority: a node without a vote in one of them is no substitute
 //! for one that has it. A change goes on until the new set alone is committed, and is left half done by a leader that goes meanwhile.
@@ -30,7 +30,7 @@ impl Voters {
         self.newest != self.committed
     }
 
-    /// What a change was to end with whose leader is gone. Looked at by the leader when it has none under way itself.
+    /// The target voters of a membership change whose leader is gone. Checked by the leader when it has no change under way itself.
     pub(super) fn unfinished(&self) -> Option<&Set> {
         self.newest.last().filter(|_| self.newest.len() > 1 && !self.are_changing())
     }

@@ -20,7 +20,7 @@ use super::role::Role;
 use super::route::Route;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADER_SILENT_MAX};
 
-/// What the leader said of this copy, by the monotonic clock. `None`: nothing yet.
+/// The age of this node's copy as the leader last confirmed it, by the monotonic clock. The fields are `None` until it has.
 #[derive(Debug, Default)]
 pub(super) struct CopyAge {
     /// Since when the copy may lack something.

@@ -1,4 +1,4 @@
-//! Which node is active, the way to it, how old this node's own copy is, and whether it leaves the lead to others.
+//! Routing: the active node and the way to it, the age of this node's own copy, and whether this node leaves the lead to others.
 
 mod copy;
 mod drain;

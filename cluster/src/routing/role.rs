@@ -1,4 +1,4 @@
-//! Which node is active.
+//! A node's role: active or standby.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use tokio_util::sync::CancellationToken;
 use twin_consensus::peers::{Member, Nodes};
 use twin_storage::consensus::Raft;
 
-/// What a node does for the cluster now.
+/// A node's current role in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It leads: it serves gateways and answers requests.
+    /// The node leads: it serves gateways and answers requests.
     Active,
-    /// It holds a copy. Requests go to the active node, if one is known.
+    /// The node holds a copy. Requests go to the active node, if one is known.
     Standby {
         /// The active node.
         active: Option<Member>,
     },
-    /// It has the lead, and is active as soon as all that was committed before is here.
+    /// The node has the lead, and becomes active as soon as it has all earlier commits.
     TakingOver,
 }
 

@@ -31,7 +31,7 @@ impl Route {
         Self::with_drain(peers, clock, Arc::default())
     }
 
-    /// The same for another cell of this node.
+    /// Creates the route of another cell on this node, sharing this one's clock and drain state.
     pub(crate) fn beside(&self, peers: Option<GroupPeers>) -> Arc<Self> {
         Self::with_drain(peers, self.clock.clone(), self.drain.clone())
     }
@@ -52,7 +52,7 @@ impl Route {
         watch_role(raft, nodes, serves, self.role.clone(), stop)
     }
 
-    /// What this node does for the cluster now.
+    /// This node's current role in the cluster.
     pub(crate) fn role(&self) -> Role {
         self.role.borrow().clone()
     }

@@ -12,7 +12,7 @@ use super::cluster::Cluster;
 pub enum AddressConflict {
     /// Nodes of another cluster call this node as one of theirs.
     Callers {
-        /// Where they are.
+        /// The callers' addresses.
         from: Vec<IpAddr>,
         /// This node has no twins: it lost its disk, or was set up by mistake.
         is_empty: bool,

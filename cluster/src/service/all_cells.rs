@@ -67,7 +67,7 @@ impl Cluster {
         self.inner.node.registry.placement()
     }
 
-    /// The same with all that was committed before the call, through whichever node leads the registry.
+    /// Like `placement`, but reflects all commits made before the call, by asking whichever node leads the registry.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: none is known to.
@@ -78,7 +78,7 @@ impl Cluster {
         self.ask_leader(FIRST_CELL, &Question::Placement).await
     }
 
-    /// The same on the node that leads the registry.
+    /// Like `proven_placement`, on the node that leads the registry.
     pub(super) async fn placement_here(&self) -> Result<Option<u64>, Refusal> {
         self.part_of(FIRST_CELL).ok_or_else(owner_changed)?.committed_before().await?;
         self.placement()

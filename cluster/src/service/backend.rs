@@ -110,7 +110,7 @@ impl Cluster {
     }
 }
 
-/// What a notice about two gateways with one credential is called.
+/// The code of the notice about two gateways with the same credentials.
 const CREDENTIAL_CONFLICT: &str = "credential-conflict";
 
 impl Cluster {

@@ -17,10 +17,10 @@ use super::cluster::Cluster;
 use crate::gateways::{Joined, KeyedAnswer, MethodAnswer, Outcome};
 use crate::stats::Counters;
 
-/// What is asked of a device.
+/// A method call to a device.
 #[derive(Clone, Debug)]
 pub struct MethodCall {
-    /// Which method.
+    /// The method's name.
     pub method: String,
     /// Given to its handler.
     pub payload: Payload,
@@ -51,9 +51,8 @@ impl Cluster {
         }
     }
 
-    /// The same with an idempotency key: however often it is asked for, there is one call. A repeat waits for a call that is under
-    /// way, and otherwise learns how it ended, as far as that is known; it is never sent again. A call that reached no device is
-    /// not remembered.
+    /// Calls a method with an idempotency key: however often it is requested, there is one call. A repeat waits for a call that is under way, and
+    /// otherwise learns how it ended, as far as that is known; it is never sent again. A call that reached no device is not remembered.
     ///
     /// The call goes on when its caller goes, since the repeat will ask for its answer; and with a key the answer is committed
     /// before it is given, so that every repeat hears the same.

@@ -14,7 +14,7 @@ use super::listing::{self, TwinPage, TwinQuery};
 use crate::grains::load;
 
 impl Cluster {
-    /// What a command that reads gives on the rows that are applied here.
+    /// Runs a read command on the rows applied here.
     ///
     /// # Errors
     /// [`Refusal::Invalid`] for a command that changes anything; otherwise those of the command.

@@ -49,7 +49,7 @@ impl DeviceCells {
         self.cluster.part_of(self.cluster.cell_of_twin(twin).ok()?)
     }
 
-    /// The same of a site.
+    /// This node's replica of the site's cell, if there are several cells and it has one.
     fn of_site(&self, site: &SiteId) -> Option<Cluster> {
         if self.is_of_one || !self.cluster.has_further_cells() {
             return None;

@@ -14,7 +14,7 @@ use super::cluster::Cluster;
 use crate::limits::{SITE_DEVICES_MAX, SITE_DEVICES_PER_ENTRY};
 use crate::refusals::unreadable;
 
-/// What became of a change of a list.
+/// The result of changing a site's device list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DevicesChanged {
     /// Ids that were not on it before.
@@ -94,7 +94,7 @@ impl Cluster {
         self.devices_of_copy(site, after, limit)
     }
 
-    /// The same, as it is applied here.
+    /// Returns a page of a site's device list as applied here, which may be stale.
     pub fn devices_of_copy(
         &self,
         site: &SiteId,

@@ -14,7 +14,7 @@ use crate::cell::Cell;
 use crate::limits::{EXPORT_PAGE_SITES_MAX, PAGE_TWINS_MAX};
 use crate::refusals::unreadable;
 
-/// Which twins to export.
+/// Selects the twins to export.
 #[derive(Clone, Debug, Default)]
 pub struct ExportQuery {
     /// Only of this site; `None`: of all.
@@ -29,12 +29,12 @@ pub struct ExportQuery {
     pub limit: usize,
 }
 
-/// One page of an export, in the order of sites and ids.
+/// A page of an export, ordered by site and id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExportPage {
     /// The twins as the back office is shown them. May be none although more come.
     pub twins: Vec<(TwinId, TwinView)>,
-    /// Where the next page begins; `None`: this was the last.
+    /// The start of the next page; `None` on the last page.
     pub next: Option<ExportPlace>,
     /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
     pub unreadable: Option<Refusal>,
@@ -105,7 +105,7 @@ fn keys(
     Ok((keys, next))
 }
 
-/// The same where only ids with a prefix are wanted, of all sites: within each site from its first such id, then on to the next site.
+/// Scans the listing keys of ids with a prefix across all sites: within each site from its first such id, then on to the next site.
 fn keys_across_sites(
     cell: &Cell,
     prefix: &str,

@@ -1,4 +1,4 @@
-//! What computes on the group's state while this node leads: the directory and the cell, under one lead.
+//! The hosts that compute on the group's state while this node leads: the directory and the cell, under one lead.
 
 use std::sync::{Arc, OnceLock};
 
@@ -23,7 +23,7 @@ pub(crate) struct Hosts {
     serves: watch::Sender<bool>,
     /// Term of the epoch before; 0: none yet.
     last_term: Mutex<u64>,
-    /// Where gateways reach the node that leads instead of this one.
+    /// Looks up the gateway address of the node that leads instead of this one.
     next: OnceLock<NextNode>,
 }
 
@@ -58,7 +58,7 @@ impl Hosts {
         self.serves.subscribe()
     }
 
-    /// Who says where gateways go when this node no longer leads.
+    /// Sets the function that tells where gateways should go when this node no longer leads.
     pub(crate) fn next_node(&self, next: impl Fn() -> Option<String> + Send + Sync + 'static) {
         // Set once, when the node starts.
         let _ = self.next.set(Box::new(next));

@@ -9,7 +9,7 @@ use crate::cell::Cell;
 use crate::grains::load_many;
 use crate::limits::PAGE_TWINS_MAX;
 
-/// Which twins to list.
+/// Selects the twins to list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinQuery {
     /// Only of this site; `None`: of all.
@@ -20,7 +20,7 @@ pub struct TwinQuery {
     pub limit: usize,
 }
 
-/// One page of twins, by site and id.
+/// A page of twins, ordered by site and id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinPage {
     /// The twins.

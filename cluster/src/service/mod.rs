@@ -1,4 +1,4 @@
-//! What REST and gateway sessions call: [`Cluster`], made of all the rest.
+//! The service that REST and gateway sessions call: [`Cluster`], built from all other modules.
 
 mod address_conflict;
 mod all_cells;

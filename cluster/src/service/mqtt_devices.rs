@@ -24,9 +24,9 @@ use crate::rows::encode;
 /// A device that is registered.
 #[derive(Clone, Copy)]
 pub struct MqttDevice {
-    /// What its key is derived from.
+    /// The key from which the device's key is derived.
     pub master_key: [u8; 32],
-    /// It was not registered before.
+    /// The device was not registered before.
     pub is_new: bool,
 }
 
@@ -59,7 +59,7 @@ impl Cluster {
         Ok(until)
     }
 
-    /// What lets a device in, as committed and applied here.
+    /// A device's credentials, as committed and applied here.
     pub fn device_credentials(&self, device: &TwinId) -> Result<Credentials, Refusal> {
         self.inner.directory.device_credentials(device)
     }

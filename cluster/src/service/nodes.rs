@@ -24,7 +24,7 @@ impl Cluster {
         self.overview_as(self.is_ready())
     }
 
-    /// The same for those who act on it: refused unless it is proven that this node is the active one.
+    /// Like `overview`, for callers that act on it: refused unless this node is proven to be the active one.
     pub async fn proven_overview(&self) -> Result<ClusterView, Refusal> {
         self.committed_before().await?;
         self.overview_as(true)
@@ -98,7 +98,7 @@ impl Cluster {
         }
     }
 
-    /// What this node does for the cluster now.
+    /// This node's current role in the cluster.
     pub fn role(&self) -> Role {
         self.inner.route.role()
     }
@@ -146,7 +146,7 @@ impl Cluster {
         self.inner.route.open_rest(to, client, is_download).await
     }
 
-    /// What becomes of connections that standbys open to this node's REST.
+    /// Sets the handler for connections that standbys open to this node's REST.
     pub fn on_forwarded(&self, serve: OnForwarded) {
         if let Some(peers) = &self.inner.node.peers {
             peers.on_forwarded(serve);
@@ -162,7 +162,7 @@ impl Cluster {
         self.inner.route.open_device(client).await
     }
 
-    /// What becomes of devices that standbys send on to this node.
+    /// Sets the handler for devices that standbys forward to this node.
     pub fn on_device(&self, serve: OnDevice) {
         if let Some(peers) = &self.inner.node.peers {
             peers.on_device(serve);
@@ -189,7 +189,7 @@ impl Cluster {
         self.inner.node.membership.hand_over_to(&self.raft()?, Successor::Voter).await
     }
 
-    /// The same with all leads that this node has, before it stops. What it cannot give away it goes on leading.
+    /// Hands over all leads that this node has, before it stops. It keeps leading the cells that it cannot hand over.
     pub async fn hand_over_all(&self) {
         if self.role().is_active()
             && !self.is_alone().await

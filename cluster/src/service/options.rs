@@ -20,12 +20,12 @@ pub enum StartError {
     /// A Raft group does not start.
     #[error("group {group} does not start: {cause}")]
     Group {
-        /// Its name.
+        /// The group's name.
         group: String,
-        /// What it says.
+        /// Description of the error.
         cause: String,
     },
-    /// What the disk was recovered from goes on.
+    /// The cluster that the disk was recovered from is still running.
     #[error(transparent)]
     OtherLineage(#[from] OtherLineage),
     /// The rows of a new cluster could not be committed.
@@ -50,9 +50,9 @@ impl StartError {
 pub struct ClusterOptions {
     /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::membership::NODE_NAME_DEFAULT).
     pub node_name: Option<String>,
-    /// Where its REST listens, for people.
+    /// The address that the REST API listens on, for display.
     pub http: Option<String>,
-    /// Where its QUIC endpoint listens, for people.
+    /// The address that the QUIC endpoint listens on, for display.
     pub quic: Option<String>,
     /// Most grains active at once.
     pub active_grains_max: usize,

@@ -21,7 +21,7 @@ use twin_core::refusal::Refusal;
 use super::cluster::Cluster;
 use crate::directory::Closed;
 
-/// What is marked.
+/// The subject of a pending removal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Marked {
     /// A site, and all that hangs on it.

@@ -151,7 +151,7 @@ impl Cluster {
         refused.map_or(Ok(deleted), Err)
     }
 
-    /// What hangs on a site, for people; `None`: nothing.
+    /// Describes the gateways and twins that a site still has; `None` if it is empty.
     async fn hanging_on(&self, site: &SiteId) -> Result<Option<String>, Refusal> {
         let gateways = self.inner.gateways.of_site(site)?.len();
         let twins = self.twins_of(site, SITE_HANGING_SHOWN_MAX).await?.len();

@@ -18,29 +18,29 @@ use crate::routing::Role;
 /// A site.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SiteView {
-    /// Its id.
+    /// The site's id.
     pub id: SiteId,
     /// Title for people; empty: they call it by its id.
     pub title: String,
-    /// Who may have a twin in it.
+    /// The rule for which devices may have a twin in the site.
     pub enrolment: Enrolment,
     /// The cell that stores its twins.
     pub cell: CellId,
-    /// Where that is, where there are several cells.
+    /// The site's placement, if there are several cells.
     pub place: Option<PlaceView>,
     /// Rises with each move of the site.
     pub epoch: u64,
-    /// What becomes of two gateways with one credential.
+    /// The policy for two gateways with the same credentials.
     pub conflict: ConflictPolicy,
-    /// It is being deleted, with all that hangs on it.
+    /// The site is being deleted, with all that belongs to it.
     pub deleting: bool,
     /// How its gateways reach the nodes.
     pub uplink: UplinkView,
-    /// Its gateways, by name.
+    /// The site's gateways, ordered by name.
     pub gateways: Vec<GatewayView>,
 }
 
-/// Where a site is.
+/// A site's placement: its cell, the node that serves it, and any move under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlaceView {
     /// Name of its cell.
@@ -55,7 +55,7 @@ pub struct PlaceView {
     pub reason: Option<String>,
 }
 
-/// One page of sites, by id.
+/// A page of sites, ordered by id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SitePage {
     /// The sites: fewer than asked for where they have many gateways.
@@ -67,7 +67,7 @@ pub struct SitePage {
 /// A gateway.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayView {
-    /// Its name.
+    /// The gateway's name.
     pub name: GatewayName,
     /// When its credentials were made.
     pub created_at: WallTime,
@@ -79,7 +79,7 @@ pub struct GatewayView {
     pub way: Option<Way>,
     /// The node knows where others of its LAN reach it.
     pub is_on_lan: bool,
-    /// Its software.
+    /// The software that the gateway runs.
     pub agent: Option<String>,
     /// When its session was opened.
     pub connected_at: Option<WallTime>,
@@ -87,7 +87,7 @@ pub struct GatewayView {
     pub old_key_until: Option<WallTime>,
     /// When it was last heard, in this run of the node.
     pub last_seen: Option<WallTime>,
-    /// Its last heartbeat.
+    /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
     /// The gateway stays away, as it has reported to a later life of this cluster.
     pub left_as_stale: bool,
@@ -116,7 +116,7 @@ impl Cluster {
         Ok(self.put_site_once(site, change, None).await?.created)
     }
 
-    /// The same, with an idempotency key if it has one.
+    /// Creates or changes a site, with an optional idempotency key.
     pub async fn put_site_once(
         &self,
         site: &SiteId,
@@ -163,7 +163,7 @@ impl Cluster {
         self.site_view(site, &row)
     }
 
-    /// The same as applied here, of this cell. Each page may be newer than the one before, and none is older.
+    /// Returns a page of this cell's sites, as applied here. Each page may be newer than the one before, and none is older.
     pub async fn sites_of_copy(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let cluster = self.clone();
         let read = move || cluster.site_page(after.as_ref(), limit);
@@ -209,7 +209,7 @@ impl Cluster {
         })
     }
 
-    /// Where a site of this cell is.
+    /// The placement of a site of this cell.
     fn place(&self, site: &SiteId) -> Result<Option<PlaceView>, Refusal> {
         if !self.has_further_cells() {
             return Ok(None);
@@ -262,7 +262,7 @@ impl Cluster {
         self.add_gateway_with(site, name, NewKey::Secret, once).await
     }
 
-    /// The same with a secret or a certificate.
+    /// Adds a gateway that authenticates with a secret or a certificate.
     pub async fn add_gateway_with(
         &self,
         site: &SiteId,

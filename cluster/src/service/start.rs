@@ -165,7 +165,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What a node does that leads because there is nobody else. `asked`: another node that it knew did not speak against that.
+    /// Starts a node that leads because there is no other. `asked` means that another node that it knew did not object.
     async fn begin_alone(&self, asked: bool) -> Result<(), StartError> {
         self.until_leading().await;
         let (directory, commits) = (&self.inner.directory, &self.inner.commits);

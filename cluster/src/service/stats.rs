@@ -27,7 +27,7 @@ pub struct ClusterStats {
     pub entry_bytes: u64,
     /// Entries proposed and not yet applied.
     pub entries_in_flight: u64,
-    /// How often a chain was poisoned.
+    /// Number of times that a chain was poisoned.
     pub poisonings: u64,
     /// Bytes of commands admitted and not yet answered.
     pub admitted_bytes: u64,

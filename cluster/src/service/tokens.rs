@@ -10,19 +10,19 @@ use crate::FIRST_CELL;
 use crate::directory::tokens::{Admin, NewToken, NotAdmitted, TokenError, TokenView, TokenWanted};
 
 impl Cluster {
-    /// Whose token is this, as far as this node knows?
+    /// Authenticates a token by this node's own copy of the registry.
     pub fn admit(&self, text: &str) -> Result<Admin, NotAdmitted> {
         self.inner.node.registry.admit(text, self.inner.node.clock.wall())
     }
 
-    /// The same of a node that leads, for an answer to the caller: it says that there is no such token only once it has proven its lead. All who
-    /// wait for that share a round to the other nodes.
+    /// Authenticates a token on the leading node, for an answer to the caller: it reports an unknown token only once it has proven its
+    /// lead. All callers that wait for that share one round to the other nodes.
     pub async fn admit_proven(&self, text: &str) -> Result<Admin, NotAdmitted> {
         self.inner.node.registry.proven_unknown(|| self.admit(text)).await
     }
 
-    /// Whose policy is this, and where do the devices go that it registers? `is_signed` says whether a key signed the request. As
-    /// [`Self::admit_proven`].
+    /// Authenticates a policy, and returns it with the site of the devices that it registers. `is_signed` says whether a key signed the
+    /// request. As [`Self::admit_proven`].
     pub async fn admit_policy(
         &self,
         name: &TokenName,

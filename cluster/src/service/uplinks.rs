@@ -1,4 +1,4 @@
-//! One uplink for a site: gateways claim it, and hear which one holds it.
+//! A site's shared uplink: gateways claim it, and are told which one holds it.
 //!
 //! **Invariant:** a holder's epoch is committed before any gateway hears of it, so each epoch has one holder, whichever node leads.
 
@@ -26,11 +26,11 @@ const HOLDER_LEFT: &str = "holder-left";
 /// How the gateways of a site reach the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UplinkView {
-    /// One of them holds the uplink for all.
+    /// Whether one gateway holds the uplink for all.
     pub one: bool,
-    /// Which one holds it whenever it can.
+    /// The gateway that holds the uplink whenever it can.
     pub pinned: Option<GatewayName>,
-    /// Which one holds it.
+    /// The gateway that holds the uplink.
     pub holder: Option<GatewayName>,
     /// Rises with each change of the holder.
     pub epoch: u64,
@@ -40,11 +40,11 @@ pub struct UplinkView {
     pub why: Option<String>,
     /// Links that the site has to this node.
     pub connections: usize,
-    /// What keeps the pinned gateway from holding it.
+    /// The reason why the pinned gateway does not hold the uplink.
     pub pinned_lacks: Option<UplinkLack>,
 }
 
-/// What a gateway needs to hold its site's uplink, and has not.
+/// A requirement for holding a site's uplink that a gateway does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UplinkLack {
     /// A session.
@@ -252,7 +252,7 @@ impl Cluster {
         self.free(gateway, None, "holder-removed").await
     }
 
-    /// Nobody holds the uplink from now on, if this gateway does, and only in this epoch if there is one.
+    /// Frees the uplink if this gateway holds it, and, if `epoch` is given, only in that epoch.
     async fn free(&self, gateway: &GatewayId, epoch: Option<u64>, why: &str) -> Result<(), Refusal> {
         let Some(row) = self.inner.directory.site(&gateway.site)? else { return Ok(()) };
         let is_held = row.uplink.holder.as_ref() == Some(&gateway.name);

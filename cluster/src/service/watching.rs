@@ -1,4 +1,4 @@
-//! What happens to twins and gateways, for those who watch.
+//! Observing and following the events of twins and gateways.
 
 use twin_core::document::TwinDocument;
 use twin_core::event::EventNo;
@@ -15,7 +15,7 @@ impl Cluster {
         document.gateway.as_ref().is_some_and(|gateway| self.is_connected_through(gateway, &document.id))
     }
 
-    /// The same of a device that is attached through this gateway.
+    /// Whether a device that is attached through this gateway is connected.
     pub fn is_connected_through(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
         self.inner.sessions.serves(gateway, twin)
     }
@@ -33,7 +33,7 @@ impl Cluster {
         self.inner.cell.replay(after, wants)
     }
 
-    /// Those who wait for something to happen to a twin.
+    /// Number of followers waiting for something to happen to a twin.
     pub fn followers(&self) -> usize {
         self.inner.observers.followers().count()
     }
@@ -43,7 +43,7 @@ impl Cluster {
         self.inner.observers.followers().follow(twin)
     }
 
-    /// What the gateways with sessions here say of themselves, in sum.
+    /// Sums up the status reported by the gateways with sessions here.
     pub fn gateways_summary(&self) -> GatewaysSummary {
         self.inner.sessions.summary()
     }

@@ -1,4 +1,4 @@
-//! What is under way when a budget fills up counts already.
+//! Work in flight already counts when a budget fills up.
 
 use std::sync::Arc;
 

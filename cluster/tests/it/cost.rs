@@ -1,5 +1,5 @@
-//! What a report costs between the session and the committer, counted rather than timed: a turn in place allocates little, and
-//! a message to an actor would show.
+//! Counts, rather than times, what a report costs between the session and the committer: a turn in place allocates little, and a message to
+//! an actor would show.
 
 use std::sync::Arc;
 

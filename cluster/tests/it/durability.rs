@@ -1,4 +1,4 @@
-//! What is acknowledged is kept.
+//! Acknowledged changes are durable.
 
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ use twin_storage::{DataFile, DirectoryDisk, Disk, Options, Storage};
 
 use crate::world::{World, reported, sender};
 
-/// What others leave of a disk.
+/// The simulated free space that other programs leave on a disk.
 #[derive(Debug)]
 struct Room {
     full: AtomicBool,

@@ -1,4 +1,4 @@
-//! Who is let in with a join token.
+//! Tests of which nodes a join token admits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,4 +1,4 @@
-//! What a node has under way when it loses the lead.
+//! Tests of work in flight when a node loses the lead.
 
 use std::time::{Duration, Instant};
 

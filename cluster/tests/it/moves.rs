@@ -46,7 +46,7 @@ impl Cells {
         }
     }
 
-    /// Where the site is once it is on its way no more.
+    /// Waits until the site is no longer moving, and returns its placement.
     async fn settled(&self, site: &SiteId) -> PlaceView {
         let begun = Instant::now();
         loop {

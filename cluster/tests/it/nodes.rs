@@ -32,7 +32,7 @@ pub(crate) struct Member {
     pub(crate) directory: tempfile::TempDir,
     pub(crate) cluster: Cluster,
     pub(crate) stats: Arc<StorageStats>,
-    /// Its own socket, and the wire by which others reach it.
+    /// The node's own socket, and the wire by which others reach it.
     pub(crate) socket: SocketAddr,
     pub(crate) wire: SocketAddr,
 }
@@ -212,7 +212,7 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
 
 pub(crate) struct Three {
     pub(crate) nodes: Vec<Member>,
-    /// What each got when it joined.
+    /// The roster that each node received when it joined.
     pub(crate) joined: Vec<Option<Joined>>,
     pub(crate) wires: Wires,
 }
@@ -251,7 +251,7 @@ impl Three {
         self.restart_as(at, &format!("n{}", at + 1)).await;
     }
 
-    /// The same with another name, or with none.
+    /// Restarts a node under another name, or with none.
     pub(crate) async fn restart_as(&mut self, at: usize, name: &str) {
         let node = self.nodes.remove(at).restart(name, self.joined[at].clone()).await;
         self.nodes.insert(at, node);

@@ -30,8 +30,8 @@ const ROUNDS: u64 = 4;
 const REPORTS: u64 = 5;
 /// Longest wait for an answer where there is power.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often it is looked whether there is. Without it a command may never be answered; one that is answered later than this is one whose
-/// answer was lost.
+/// Interval between checks of whether the disk still has power. Without power a command may never be answered; an answer later than this
+/// counts as lost.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node, and the disk whose power may go.
@@ -66,7 +66,7 @@ async fn start(disk: &FaultyDisk) -> Option<Node> {
     Some(Node { cluster, disk: disk.clone() })
 }
 
-/// What the node answered of a twin.
+/// The node's answers about a twin.
 #[derive(Debug, Default)]
 struct Seen {
     /// Incarnation, and versions of tags, desired and reported: the highest that were answered.
@@ -103,7 +103,7 @@ impl Seen {
     }
 }
 
-/// Who sends commands, and remembers the answers.
+/// A client that sends commands and remembers the answers.
 #[derive(Debug, Default)]
 struct Witness {
     steady: Seen,
@@ -177,7 +177,7 @@ impl Witness {
         Some(())
     }
 
-    /// What was answered is there, and nothing of it is older.
+    /// Checks that everything that was answered is still there, and that no version went back.
     async fn verify(&mut self, node: &Node, when: &str) {
         for (id, seen) in [("steady", &mut self.steady), ("mortal", &mut self.mortal)] {
             match call(node, id, Command::Read).await.expect("answered") {

@@ -1,4 +1,4 @@
-//! What comes in where the node is full, or nearly so.
+//! Tests of what a node still admits when it is full, or nearly so.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::world::{World, report, sender, twin};
 
 const BUDGET_BYTES: usize = 64 * 1024;
 
-/// Its memory for commands is small.
+/// Starts a node on this disk, with a small memory budget for commands.
 async fn on_disk(disk: &FaultyDisk) -> World {
     let options = ClusterOptions { admitted_bytes_max: BUDGET_BYTES, ..ClusterOptions::default() };
     World::on(Options::on_disk(Arc::new(NodeDisk(disk.clone()))), tempfile::tempdir().unwrap(), options).await

@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// What a session does with a message.
+    /// Submits a command as a session does.
     pub(crate) async fn submit(&self, id: &str, command: Command) -> Result<Answer, Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.cluster.submit(&twin(id), command, 100, Reply::once(move |answer| sender.send(answer).unwrap()));

@@ -92,7 +92,7 @@ impl Cluster {
         Ok(rows.into_iter().map(|(id, row)| ChangeView::new(id, row)).collect())
     }
 
-    /// One of them.
+    /// Returns the change with this id.
     ///
     /// # Errors
     /// [`ChangeError::NotFound`]

@@ -1,4 +1,4 @@
-//! One change, from stage to stage.
+//! Drives one change from stage to stage.
 
 use std::time::Duration;
 

@@ -67,7 +67,7 @@ pub(super) enum TaskDone {
     Part(Part),
 }
 
-/// Where the next part of a site begins: behind this key among rows of this kind.
+/// The start of a site's next part: after this key among the rows of this kind.
 pub(super) type Place = (Kind, Bytes);
 
 /// Rows of a site, in the order in which they are copied. They are put in their places in the opposite order, so that the site's own row, by
@@ -85,7 +85,7 @@ record! {
     pub struct Part {
         /// Rows as they are in the old cell.
         pub rows: Vec<RowChange>,
-        /// Where the next part begins; `None`: this was the last.
+        /// The start of the next part; `None` for the last part.
         pub next: Option<Place>,
         /// Home slots of the old cell, by number. With the first part only.
         pub slots: Vec<(u16, HomeSlotRow)> = Vec::new(),

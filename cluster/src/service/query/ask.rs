@@ -38,7 +38,7 @@ impl Cluster {
         self.ask_here(ask, is_active, partial_answer).await
     }
 
-    /// The same of this node's own copy. Whether devices are connected is known only where the node is active.
+    /// Answers a query from this node's own copy. Whether devices are connected is known only where the node is active.
     ///
     /// # Errors
     /// As [`Self::ask`].

@@ -1,4 +1,4 @@
-//! One answer of several cells: each gives its part, and the node that was asked merges them.
+//! Answers a query over several cells: each gives its part, and the node that was asked merges them.
 //!
 //! **Invariant:** the merged answer is the one that a cell with all twins would give, with the same cursors. A page ends before the first place
 //! behind which a cell has not looked yet.

@@ -28,7 +28,7 @@ impl Needs {
         if question.wants() == Wants::Twins { Self { hot: true, desired: true } } else { Self::of_condition(question) }
     }
 
-    /// The same where only the condition matters.
+    /// The rows needed to evaluate only the question's condition.
     pub(super) fn of_condition(question: &Question) -> Self {
         let mut needs = Self::default();
         for field in question.fields() {
@@ -75,7 +75,7 @@ enum Way {
     Ids(String),
     /// Through the listing of a site.
     Site(SiteId),
-    /// One by one.
+    /// By looking up each of these ids.
     Twins(BTreeSet<String>),
 }
 
