@@ -20,9 +20,9 @@ pub enum NodeError {
     /// The data directory.
     #[error("cannot use the data directory {path}: {cause}; give a directory that this user may write to")]
     DataDir {
-        /// Which.
+        /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// A first start on a disk that is too small.
@@ -33,9 +33,9 @@ pub enum NodeError {
     TooSmall {
         /// The data directory.
         path: PathBuf,
-        /// What is free.
+        /// Free disk space, in bytes.
         free_bytes: u64,
-        /// What is needed.
+        /// Required disk space, in bytes.
         needed_bytes: u64,
     },
     /// A start that found no room for one of its small files.
@@ -46,15 +46,15 @@ pub enum NodeError {
     NoRoom {
         /// The file that could not be written.
         path: PathBuf,
-        /// What is free.
+        /// Free disk space, in bytes.
         free_bytes: u64,
         /// With so much it takes writes.
         needed_bytes: u64,
     },
-    /// Its part in a cluster.
+    /// An error about the node's membership in a cluster.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// Whose the data directory is.
+    /// An error about the data directory's identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The admin token.
@@ -67,7 +67,7 @@ pub enum NodeError {
     Audit {
         /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// The directory does not take the first admin token.
@@ -87,9 +87,9 @@ pub enum NodeError {
         "cannot listen for MQTT on {addr}: {cause}; choose another address with --mqtt or --mqtt-https, or stop what listens there"
     )]
     Mqtt {
-        /// Where.
+        /// The address to listen on for MQTT.
         addr: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// The REST's address.
@@ -97,9 +97,9 @@ pub enum NodeError {
         "the REST cannot listen on {addr}: {cause}; choose another address with --http, or stop what listens there"
     )]
     Http {
-        /// Where.
+        /// The address to listen on for REST.
         addr: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// The gateways' address.

@@ -1,4 +1,4 @@
-//! Who a data directory is: `node.json`, made at the first start and kept for the node's life.
+//! The identity of a data directory: `node.json`, made at the first start and kept for the node's life.
 //!
 //! **Invariant:** a directory that was a node's never begins a second life without a word. Token, CA and identity are made only
 //! after the data files are in place, so where one of them is and log or state is not, that was lost: every twin
@@ -47,9 +47,9 @@ pub enum IdentityError {
          with --begin-empty (every gateway must then be added again)"
     )]
     StateLost {
-        /// Which, and "is" or "are".
+        /// The names of the missing files, followed by "is" or "are".
         missing: String,
-        /// What shows that there was a node.
+        /// The file that shows that there was a node.
         witness: PathBuf,
     },
     /// Asked to begin with nothing where there is something.
@@ -67,7 +67,7 @@ pub enum IdentityError {
          restore again"
     )]
     HalfRestored {
-        /// What shows it.
+        /// The marker file of the unfinished restore.
         mark: PathBuf,
     },
     /// The file cannot be read or written.
@@ -75,7 +75,7 @@ pub enum IdentityError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// Not an identity.
@@ -85,7 +85,7 @@ pub enum IdentityError {
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the file is malformed.
         why: String,
     },
     /// The system gave no random bytes.

@@ -33,7 +33,7 @@ pub use twin_storage::StateKey;
 pub use twin_transports::open_files;
 pub use twin_transports::swap::CertificateFiles;
 
-/// What `/openapi.json` serves, for tools that want it without a node.
+/// The OpenAPI description that `/openapi.json` serves, for tools that want it without a node.
 pub fn openapi_json() -> String {
     serde_json::to_string(&rest::openapi::description()).unwrap_or_default()
 }

@@ -55,17 +55,17 @@ pub const WORKERS: usize = 2;
 pub const FORWARDED_QUEUE_MAX: usize = 64;
 /// How long a standby waits for a stream to the active node: opening one needs no round trip where the link is up and not used up.
 pub const FORWARD_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// What a standby holds of a body in each direction while the other side does not take it. Heads of answers must fit as well.
+/// Bytes of a body that a standby buffers in each direction while the other side does not read. Response headers must fit as well.
 pub const FORWARD_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// How long a node that is not active looks for a token that its copy lacks: it learns about each second what it may lack.
 pub const COPY_PATIENCE: Duration = Duration::from_secs(4);
-/// How often it looks.
+/// Interval at which a node that is not active checks its copy again for a token that it lacks.
 pub const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Largest answer of a cell that is merged with those of others. The largest that a cell gives takes 16 MiB in memory, and as JSON several times that.
 pub const CELL_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes on their way between a node and itself, where it merges answers of cells that it leads.
 pub const CELL_STREAM_BYTES: usize = 64 * 1024;
-/// How often in a row a cell's lines may break off before a single one came, until an export ends without them.
+/// Number of consecutive times that a cell's stream may break before its first line, after which an export ends without that cell.
 pub const CELL_STREAM_BREAKS_MAX: usize = 5;
 /// When to ask again after the active node was lost: another one takes over within about two seconds.
 pub const FORWARD_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ pub const FORWARD_RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const FORWARD_KEPT_BYTES_MAX: usize = 64 * 1024;
 /// How long a request whose answer was lost waits to be sent again: several times what another node takes to take over.
 pub const FORWARD_REPEAT_PATIENCE: Duration = Duration::from_secs(10);
-/// How often it is looked meanwhile whether a node takes it.
+/// Interval at which a request whose answer was lost checks whether a node can take it again.
 pub const FORWARD_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long what is under way at a node that lost the lead waits to learn which node has it: several times what an election takes.
@@ -127,20 +127,20 @@ pub const METHOD_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 pub const METHOD_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Longest wait for a method call.
 pub const METHOD_TIMEOUT_MAX: Duration = Duration::from_secs(300);
-/// The same for back offices that use Azure's SDKs. Azure IoT Hub's bound.
+/// Longest wait for a method call of back offices that use Azure's SDKs: Azure IoT Hub's limit.
 pub const HUB_METHOD_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// How often a device that a call waits for is looked for where nothing happens to its twin.
+/// Interval at which a waiting call checks whether its device has connected, while nothing happens to the twin.
 pub const CONNECT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a device is read again whose twin changes while it is deleted.
+/// Attempts to delete a device whose twin keeps changing; each reads it again.
 pub const DELETE_ATTEMPTS_MAX: usize = 8;
 /// When a caller that was refused for that should ask again.
 pub const BUSY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// What a request weighs for admission beside its body: its place among those that wait, and the answer's frame.
+/// A request's weight for admission besides its body: its queue slot, and the answer's frame.
 pub const REQUEST_BYTES: usize = 512;
-/// What an observer missed goes out in chunks of about this size.
+/// Approximate size of the chunks in which an observer is sent the events that it missed.
 pub const EVENTS_CHUNK_BYTES: usize = 32 * 1024;
 /// Most events of one chunk of an event stream.
 pub const EVENTS_PER_CHUNK: usize = 64;
@@ -158,7 +158,7 @@ pub const BATCH_LINE_BYTES_MAX: usize = 256 * 1024;
 pub const BATCH_WINDOW_ITEMS_MAX: usize = 4_096;
 /// Bytes of their lines, each with [`BATCH_ITEM_BYTES`].
 pub const BATCH_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What an item weighs in its batch's window beside its line: its place, its id and its result.
+/// An item's weight in its batch's window besides its line: its slot, its id and its result.
 pub const BATCH_ITEM_BYTES: usize = 512;
 /// Chunks of a body, and of an answer, between the connection and the task that works on the batch. One is worked on while the
 /// next arrives.
@@ -170,11 +170,11 @@ pub const BATCH_CHUNK_ITEMS_MAX: usize = 64;
 /// Items of all batches together that may be under way in the core, at the least: ten milliseconds of two cores' work, gateways
 /// included. Where a commit takes 50 ms for whatever reason, batches still get 5,000 items a second.
 pub const BATCH_SHARE_ITEMS_MIN: usize = 256;
-/// The same at the most, where the node is quick: several hundred thousand items a second.
+/// Most items of all batches together that may be under way in the core when the node is quick: several hundred thousand items a second.
 pub const BATCH_SHARE_ITEMS_MAX: usize = 2_048;
-/// What the share grows by each time that the node was quick, up to a hundred times a second.
+/// The amount by which the share grows each time that the node was quick, up to a hundred times a second.
 pub const BATCH_SHARE_STEP: usize = 16;
-/// How often a node that works on batches is asked how quick it is.
+/// Interval at which a node that works on batches is probed for its latency.
 pub const BATCH_PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// A node is quick if everything given to it is committed within this: some rounds of a quick disk.
 pub const BATCH_QUICK: Duration = Duration::from_millis(8);
@@ -204,7 +204,7 @@ pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const AUDIT_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Quiet after which lines of steering and security are put on the disk.
 pub const AUDIT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is logged how many lines of the audit log were lost meanwhile.
+/// Interval at which the number of lost audit lines is logged.
 pub const AUDIT_LOSSES_TOLD_EVERY: Duration = Duration::from_secs(1);
 /// How long security events of one source are one line.
 pub const AUDIT_WINDOW: Duration = Duration::from_secs(60);
@@ -212,7 +212,7 @@ pub const AUDIT_WINDOW: Duration = Duration::from_secs(60);
 pub const AUDIT_SOURCES_MAX: usize = 32;
 /// Of them, gateways and devices whose messages were refused: a fleet with one fault leaves room for others.
 pub const AUDIT_SENDERS_MAX: usize = 16;
-/// What they tried, named in one line beside how often: so many different ones.
+/// Most distinct targets that one line of security events names beside its count.
 pub const AUDIT_TARGETS_MAX: usize = 8;
 /// Lines of a page unless asked otherwise.
 pub const AUDIT_PAGE_DEFAULT: u64 = 100;
@@ -220,7 +220,7 @@ pub const AUDIT_PAGE_DEFAULT: u64 = 100;
 pub const AUDIT_PAGE_MAX: u64 = 1_000;
 /// A page ends when its lines have so many bytes: those of sixteen nodes are put together at once. A usual line has 250.
 pub const AUDIT_PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// How often an answer that takes long is held against its token.
+/// Interval at which the token of a long-running answer is checked again.
 pub const ADMISSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest life of a token that has an end.
 pub const TOKEN_LIFE_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
@@ -241,8 +241,8 @@ pub const PROGRESS_RETRY: Duration = Duration::from_millis(50);
 pub const IMPORT_LINE_BYTES_MAX: usize = 512 * 1024;
 /// Longest line of a batch of ids: the id with every character escaped, and room for white space.
 pub const GET_LINE_BYTES_MAX: usize = 4 * 1024;
-/// What is kept free in a batch's window for a twin that is being read: the largest view, sections at their bounds with their
-/// stamps, the removed keys and the rejections. What it really has is weighed once it is there.
+/// Bytes reserved in a batch's window for a twin that is being read: the largest view, with sections at their limits, their stamps, the
+/// removed keys and the rejections. The actual size is charged once the view is there.
 pub const GET_VIEW_BYTES_MAX: usize = 160 * 1024;
 
 /// How long a question goes on whose client sends nothing more: some close their sending side and read on.

@@ -44,7 +44,7 @@ pub enum MemberError {
          there; or move the directory away, and invite the node anew with an empty one (`twinctl node invite --replace NAME`)"
     )]
     FileLost {
-        /// Which.
+        /// The path of the lost file.
         path: std::path::PathBuf,
     },
     /// Keys.
@@ -53,33 +53,33 @@ pub enum MemberError {
     /// A file of the data directory.
     #[error("cannot read or write {path}: {cause}")]
     File {
-        /// Which.
+        /// The file's path.
         path: std::path::PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// An address that others cannot use.
     #[error("others cannot reach {addr}: say where they do with {flag}")]
     Unspecified {
-        /// Where the node listens.
+        /// The address that the node listens on.
         addr: SocketAddr,
         /// The flag that says it.
         flag: &'static str,
     },
-    /// Where it is to listen for other nodes.
+    /// The node cannot listen for other nodes.
     #[error(
         "cannot listen for other nodes on {addr} (UDP): {cause}; choose another address with --peer, or stop what listens there"
     )]
     Peer {
-        /// Where.
+        /// The address to listen on.
         addr: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// An address that is none.
     #[error("{given:?} is no address that others could reach: {flag}")]
     NoAddress {
-        /// What was given.
+        /// The text that was given as an address.
         given: String,
         /// The flag, and what it takes.
         flag: &'static str,

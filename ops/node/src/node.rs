@@ -287,17 +287,17 @@ impl Node {
         &self.http_url
     }
 
-    /// Where gateways connect, with the port that was chosen.
+    /// The address that gateways connect to, with the port that was chosen.
     pub fn quic_addr(&self) -> SocketAddr {
         self.quic.local_addr()
     }
 
-    /// Where devices connect by MQTT, if anywhere, with the port that was chosen.
+    /// The address that devices connect to by MQTT, if enabled, with the port that was chosen.
     pub fn mqtt_addr(&self) -> Option<SocketAddr> {
         self.mqtt.as_ref().map(MqttServer::local_addr)
     }
 
-    /// Where Azure's back offices connect, if anywhere, with the port that was chosen.
+    /// The address that Azure's back offices connect to, if enabled, with the port that was chosen.
     pub fn mqtt_https_addr(&self) -> Option<SocketAddr> {
         self.mqtt.as_ref().and_then(MqttServer::https_addr)
     }
@@ -324,12 +324,12 @@ impl Node {
         &self.cluster
     }
 
-    /// What the transport counts.
+    /// The transport's counters.
     pub fn transport_stats(&self) -> &Arc<TransportStats> {
         self.quic.stats()
     }
 
-    /// Where streams go that other nodes open to this REST.
+    /// The entry point for streams that other nodes open to this REST.
     #[cfg(test)]
     pub(crate) fn forwarded(&self) -> crate::rest::ForwardedStreams {
         self.rest.forwarded().clone()
@@ -347,7 +347,7 @@ impl Node {
         self.is_sealed
     }
 
-    /// What the node does for its cluster now: `active`, `standby` or `learner`.
+    /// The node's current role in its cluster: `active`, `standby` or `learner`.
     pub fn role(&self) -> &'static str {
         match self.cluster.role() {
             Role::Active => "active",
@@ -404,7 +404,7 @@ impl Node {
         }
     }
 
-    /// What has failed of the storage, also once the node has stopped: closing the files may show it.
+    /// Watches for a storage failure, also after the node has stopped, since closing the files may reveal one.
     pub fn failure(&self) -> watch::Receiver<Option<StorageFailure>> {
         self.failure.clone()
     }
@@ -446,7 +446,7 @@ pub(crate) fn ca_seal(key: StateKey) -> KeySeal {
     KeySeal::new(move |salt| key.derived(salt, CA_KEY_FILE))
 }
 
-/// What the start took its time for. After a clean stop there is little to log.
+/// Logs what startup spent its time on. After a clean stop there is little to log.
 fn tell_of_recovery(openings: &Openings, stats: &StorageStats, groups: Duration) {
     let ms = |took: Duration| took.as_millis() as u64;
     tracing::info!(

@@ -1,4 +1,4 @@
-//! What a node is given.
+//! A node's options.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use twin_transports::tls::SERVER_NAME;
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
 pub struct NodeOptions {
-    /// Where everything durable is: the two data files, the CA and the admin token. Made if absent. One node a directory.
+    /// The directory for everything durable: the two data files, the CA and the admin token. Made if absent. One node a directory.
     pub data_dir: PathBuf,
     /// Disk of the data files; `None`: the disk of `data_dir`. For programs that let it fail.
     pub disk: Option<Arc<dyn Disk>>,
@@ -29,11 +29,11 @@ pub struct NodeOptions {
     pub encrypt_state: bool,
     /// Page cache of the state file. What is in it is not read from the disk again.
     pub state_cache_bytes: usize,
-    /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
+    /// The address that the REST API listens on. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
-    /// Where gateways connect by QUIC. Port 0 lets the system choose.
+    /// The address that gateways connect to by QUIC. Port 0 lets the system choose.
     pub quic: SocketAddr,
-    /// Where devices connect by MQTT; `None`: nowhere. Port 0 lets the system choose.
+    /// The address that devices connect to by MQTT; `None` disables MQTT. Port 0 lets the system choose.
     pub mqtt: Option<SocketAddr>,
     /// A second port for them, where Azure's back offices are served as well; only beside `mqtt`. Port 0 lets the system choose.
     pub mqtt_https: Option<SocketAddr>,
@@ -41,7 +41,7 @@ pub struct NodeOptions {
     pub server_name: String,
     /// More names and addresses for the node's certificate, for REST clients who come by them.
     pub tls_names: Vec<String>,
-    /// What REST clients beyond loopback are shown instead of the certificate of the node's own CA. Read again by a reload.
+    /// The certificate presented to REST clients beyond loopback instead of that of the node's own CA. Read again by a reload.
     pub rest_certificate: Option<CertificateFiles>,
     /// How it speaks to other nodes; `None`: it is a node by itself.
     pub peer: Option<PeerOptions>,
@@ -49,34 +49,34 @@ pub struct NodeOptions {
     pub advertise: Option<String>,
     /// Name of the node, caps and budgets. The addresses in it are filled in by the node.
     pub cluster: ClusterOptions,
-    /// What time it is by.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
 /// How a node speaks to others.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
-    /// Where it listens.
+    /// The address to listen on for other nodes.
     pub addr: SocketAddr,
-    /// Where others reach it, `host:port`; `None`: where it listens.
+    /// The `host:port` at which other nodes reach this one; `None` means the listen address.
     pub advertise: Option<String>,
     /// The cluster to join at the first start; `None`: it founds one.
     pub join: Option<JoinOptions>,
 }
 
 impl PeerOptions {
-    /// Where others reach it.
+    /// The address at which other nodes reach this one.
     pub(crate) fn advertised(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| self.addr.to_string())
     }
 }
 
-/// Which cluster a node joins.
+/// The cluster that a node joins, and its invitation.
 #[derive(Clone)]
 pub struct JoinOptions {
-    /// Where one of its nodes speaks to others, `host:port`.
+    /// The peer address of one of the cluster's nodes, `host:port`.
     pub at: String,
-    /// What `twinctl node invite` wrote.
+    /// The join token that `twinctl node invite` wrote.
     pub token: String,
 }
 

@@ -10,7 +10,7 @@ use crate::audit::{Audit, Kind, Record};
 /// Why the certificates in use stay.
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
-    /// What is in the files.
+    /// The content of the files is unusable.
     #[error(transparent)]
     Bad(#[from] TlsError),
     /// No change is unseen.

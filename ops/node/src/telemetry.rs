@@ -18,19 +18,19 @@ use twin_otlp::{Exporter, ExporterOptions, OtlpError};
 
 use crate::log_queue::{LOG, LogLine};
 
-/// What is logged unless configured. openraft logs at length what it does; its warnings at a start are no trouble. actix calls
-/// each malformed request an error of the server's, of which any client may send as many as it likes.
+/// The default log filter. openraft logs at length what it does; its warnings at a start are harmless. actix logs each malformed request as
+/// a server error, and any client may send as many as it likes.
 pub const FILTER_DEFAULT: &str = "info,openraft=error,actix_server=warn,actix_http::h1::dispatcher=off";
 
 /// Target of the spans of reads over REST: at debug, so that nobody pays for them where nothing is exported.
 pub(crate) const READS: &str = "twin_node::reads";
 
-/// What to log and where to export.
+/// The options for logging and for exporting traces.
 #[derive(Clone, Debug)]
 pub struct TelemetryOptions {
-    /// What to log, as `RUST_LOG` says it: `info`, or `warn,twin_cluster=debug`.
+    /// The log filter, in the syntax of `RUST_LOG`: `info`, or `warn,twin_cluster=debug`.
     pub filter: String,
-    /// One JSON object a line rather than text.
+    /// Logs one JSON object per line rather than text.
     pub json: bool,
     /// Base address of an OTLP collector over HTTP, e.g. `http://127.0.0.1:4318`. None: that of the environment, if any.
     pub otlp_endpoint: Option<String>,
@@ -52,7 +52,7 @@ pub enum TelemetryError {
     Filter {
         /// As given.
         filter: String,
-        /// What is wrong.
+        /// The reason why the filter is invalid.
         cause: String,
     },
     /// The exporter of traces.

@@ -38,7 +38,7 @@ pub enum TokenError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// Others may read it.
@@ -48,7 +48,7 @@ pub enum TokenError {
     Exposed {
         /// The file.
         path: PathBuf,
-        /// Its permissions.
+        /// The file's permission bits.
         mode: u32,
     },
     /// Not a token.
@@ -58,7 +58,7 @@ pub enum TokenError {
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the file is malformed.
         why: String,
     },
     /// The system gave no random bytes.
@@ -66,7 +66,7 @@ pub enum TokenError {
     Entropy,
 }
 
-/// What stands in the file. Shown by nothing.
+/// The content of the token file, which is never displayed.
 #[derive(Clone)]
 pub struct TokenFile(String);
 

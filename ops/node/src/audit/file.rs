@@ -1,4 +1,4 @@
-//! One series of the audit log: files of bounded size, of which the oldest goes when there are too many.
+//! A series of the audit log: files of bounded size, of which the oldest is deleted when there are too many.
 
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
@@ -17,7 +17,7 @@ pub(super) struct Series {
     dir: PathBuf,
     kind: Kind,
     file: File,
-    /// What is whole in the newest file.
+    /// Bytes of complete lines in the newest file.
     bytes: u64,
     /// Numbers of the files, oldest first. Never empty.
     numbers: VecDeque<u64>,

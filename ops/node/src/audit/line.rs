@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use crate::limits::AUDIT_TEXT_BYTES_MAX;
 
-/// Which series a line belongs to.
+/// The series of the audit log that a line belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = AuditKind)]
@@ -14,7 +14,7 @@ pub(crate) enum Kind {
     Changes,
     /// Of twins.
     Steering,
-    /// Who was turned away.
+    /// Security events, such as refused credentials.
     Security,
 }
 
@@ -34,12 +34,12 @@ impl Kind {
     }
 }
 
-/// What is to be written: a line without its number and time.
+/// A line to be written, without its number and time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
     pub(crate) kind: Kind,
-    /// What was asked (method and route), or what happened.
+    /// The request's method and route, or the name of the event.
     pub(crate) what: String,
     /// Name of the admin token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +47,7 @@ pub(crate) struct Record {
     /// The address that it came from: of the proxy, where there is one between.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) from: Option<String>,
-    /// What it was about.
+    /// The object that the request or event concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<String>,
     /// More about it, for people.

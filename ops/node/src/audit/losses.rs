@@ -12,7 +12,7 @@ pub(super) struct Losses {
 }
 
 impl Losses {
-    /// One more is lost.
+    /// Counts one more lost line.
     pub(super) fn add(&mut self) {
         self.untold += 1;
     }

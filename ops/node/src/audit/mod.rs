@@ -1,4 +1,4 @@
-//! Who changed what, and who was turned away: JSON lines in the folder `audit` of the data directory.
+//! The audit log of changes and of refused access: JSON lines in the folder `audit` of the data directory.
 //!
 //! There are three series of files, each bounded by itself, so that none can push out another:
 //!

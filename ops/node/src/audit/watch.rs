@@ -13,7 +13,7 @@ use super::line::{Kind, Record};
 use super::writer::Audit;
 use crate::limits::{AUDIT_SENDERS_MAX, AUDIT_SOURCES_MAX, AUDIT_TARGETS_MAX};
 
-/// What happened.
+/// The kinds of security events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Event {
     /// A token that is none.
@@ -73,7 +73,7 @@ struct EventLabels {
     event: &'static str,
 }
 
-/// Where all sources beyond the bound are counted.
+/// The source name under which all sources beyond the limit are counted.
 const OTHERS: &str = "others";
 
 /// Cheap to clone.
@@ -83,7 +83,7 @@ pub(crate) struct Watch(Arc<Inner>);
 struct Inner {
     audit: Audit,
     counted: Family<EventLabels, Counter>,
-    /// What was seen since the last [`Watch::gather`], by event and source.
+    /// The events seen since the last [`Watch::gather`], by event and source.
     window: Mutex<HashMap<(Event, String), Gathered>>,
 }
 

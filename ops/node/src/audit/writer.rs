@@ -30,7 +30,7 @@ pub(crate) enum AuditError {
     /// The disk.
     #[error("the audit log cannot be written: {0}")]
     Io(io::Error),
-    /// Its disk is full.
+    /// The audit log's disk is full.
     #[error(
         "the node's disk is full: there is no room for the audit log in {0}; make room on that disk, and ask again"
     )]
@@ -59,7 +59,7 @@ struct Shared {
     jobs: SyncSender<Job>,
     thread: Mutex<Option<JoinHandle<()>>>,
     counts: Arc<Counts>,
-    /// One reads at a time: a reader holds a file's bytes.
+    /// Admits one reader at a time, since a reader holds a file's bytes in memory.
     reading: tokio::sync::Mutex<()>,
 }
 

@@ -11,7 +11,7 @@ struct OutcomeLabels {
     outcome: &'static str,
 }
 
-/// What an item that was carried out is counted as.
+/// The label under which a successful item is counted.
 const OK: &str = "ok";
 
 /// Items answered, of one kind of batch. Cheap to clone.
@@ -49,7 +49,7 @@ pub(crate) struct BatchMetrics {
     pub(crate) in_flight: Gauge,
     /// Items of all batches together that the node takes at once at the moment.
     pub(crate) window: Gauge,
-    /// How often items had to wait for the node's budgets.
+    /// Number of times that items had to wait for the node's budgets.
     pub(crate) stalls: Counter,
     /// Exports under way.
     pub(crate) exports_open: Gauge,

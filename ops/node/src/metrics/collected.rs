@@ -20,7 +20,7 @@ use super::process::resident_bytes;
 use crate::limits::{BATCHES_MAX, OBSERVERS_MAX};
 use crate::log_queue::LOG;
 
-/// Where the numbers are.
+/// The components that metrics are read from.
 pub(crate) struct Sources {
     pub(crate) cluster: Cluster,
     pub(crate) storage: Arc<StorageStats>,

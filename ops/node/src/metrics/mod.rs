@@ -1,4 +1,4 @@
-//! What `/metrics` shows: documented in docs/metrics.md, which a test compares with what is really there.
+//! The metrics that `/metrics` serves: documented in docs/metrics.md, which a test compares with the real output.
 
 mod audit;
 mod batches;

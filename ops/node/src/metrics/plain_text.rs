@@ -1,7 +1,7 @@
 //! The text format of Prometheus, version 0.0.4, for clients that do not ask for OpenMetrics. The samples are the same in both;
 //! what differs is said of them: here a counter's family has the name of its samples, and the end is not marked.
 
-/// What OpenMetrics' counters are called after their family's name.
+/// The suffix that OpenMetrics appends to a counter's family name.
 const COUNTER_SUFFIX: &str = "_total";
 
 /// Rewrites OpenMetrics text. We use no exemplars, units or info metrics, which would be the other differences.

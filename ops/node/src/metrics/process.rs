@@ -1,4 +1,4 @@
-//! What the operating system says of this process.
+//! Metrics of this process from the operating system.
 
 /// Pages of memory have this size on every platform we build for with the default kernel; elsewhere the figure is not shown.
 const PAGE_BYTES: u64 = 4096;

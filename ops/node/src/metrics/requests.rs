@@ -97,8 +97,8 @@ impl RouteMetrics {
         &self.route
     }
 
-    /// One request was answered. Routes are templates and statuses are ours, so both are few; methods are anything a client
-    /// says, so unknown ones share a label.
+    /// Records an answered request. Routes are templates and statuses are ours, so both are few; methods are anything a client says, so
+    /// unknown ones share a label.
     pub(crate) fn observe(&self, method: &str, status: u16, took: Duration) {
         let method = ["GET", "PUT", "PATCH", "DELETE", "POST", "HEAD", "OPTIONS"]
             .into_iter()

@@ -33,7 +33,7 @@ use crate::limits::{STRANGERS_MAX, UNREAD_TIMEOUT};
 use crate::rest::ForwardedStreams;
 use client_sessions::KeptSessions;
 
-/// Where to listen.
+/// The addresses to listen on.
 pub(crate) struct Ports {
     pub(crate) addr: SocketAddr,
     /// Of MQTT and of Azure's back offices, whose connections go to the REST.

@@ -35,7 +35,7 @@ pub(crate) struct AlarmsBody<'a> {
 struct AlarmBody<'a> {
     /// Rises by one with each alarm of the twin: a hole before the first is alarms that had to go.
     number: u64,
-    /// What it is about.
+    /// The alarm's name, which says what it is about.
     name: &'a str,
     /// `info`, `warning`, `major` or `critical`.
     severity: &'static str,

@@ -14,13 +14,12 @@ use super::strangers::Stranger;
 use crate::audit::Event;
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
 
-/// Where a request comes from, without its port: what its security events are gathered by.
+/// A request's source address without the port, by which its security events are grouped.
 pub(crate) fn source(request: &ServiceRequest) -> String {
     request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
 }
 
-/// Whose token a request shows. What the request asks for is not looked at before: a stranger learns nothing, not even which routes
-/// there are.
+/// Authenticates a request's token. This precedes any look at what is requested: a stranger learns nothing, not even which routes exist.
 ///
 /// There is no lock-out after failures: tokens have 256 random bits, a wrong one costs one hash and one row looked for, and clients that
 /// are behind the same proxy as an attacker would be locked out with him.

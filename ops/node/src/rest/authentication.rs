@@ -1,4 +1,4 @@
-//! What a device signs in with, as Azure IoT Hub writes it: in its registry, and in what it exports.
+//! A device's authentication in the form that Azure IoT Hub uses in its registry and its exports.
 
 use twin_core::credentials::Proof;
 use twin_core::value::{Members, Value};
@@ -9,10 +9,10 @@ use super::problem::Problem;
 const ENABLED: &str = "enabled";
 const DISABLED: &str = "disabled";
 
-/// What a document says that a device signs in with.
+/// The means of authentication that a document specifies for a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Authentication {
-    /// One of these keys; none: the service makes one.
+    /// Any of these keys; if there are none, the service makes one.
     Sas(Vec<DeviceKey>),
     /// A certificate with one of these thumbprints; none: the document does not say which.
     SelfSigned(Vec<Vec<u8>>),
@@ -68,7 +68,7 @@ impl Authentication {
         }
     }
 
-    /// What is to be kept of it; `None`: the document leaves that to the service.
+    /// The proof to store; `None` if the document leaves that to the service.
     pub(crate) fn proof(self) -> Option<Proof> {
         match self {
             Self::Sas(keys) if !keys.is_empty() => {
@@ -80,7 +80,7 @@ impl Authentication {
     }
 }
 
-/// What a document's `status` says: is the device disabled? `None`: it says nothing.
+/// Whether a document's `status` disables the device; `None` if it has no status.
 pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, Problem> {
     match given.get("status") {
         None | Some(Value::Null) => Ok(None),

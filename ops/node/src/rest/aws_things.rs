@@ -23,7 +23,7 @@ use super::problem::Problem;
 use super::query::Query;
 use super::segments::{certificate_sha256, site_id};
 
-/// What POST takes.
+/// The request body for registering an AWS thing.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -35,7 +35,7 @@ pub(crate) struct PostBody {
     /// PEM text of the client's certificate. What is kept is the SHA-256 of its public key, so it may be renewed for the same key.
     #[schema(max_length = 65536)]
     certificate: String,
-    /// It may touch all things of the site, also those that are made later; not, unless given.
+    /// Whether the certificate may access all things of the site, including those made later; false by default.
     all_things: Option<bool>,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct PostBody {
 pub(crate) struct ThingBody {
     /// The thing.
     id: String,
-    /// Its site.
+    /// The thing's site.
     site: String,
     /// SHA-256 of the certificate's public key, in hexadecimal.
     certificate_sha256: String,

@@ -30,7 +30,7 @@ use super::strangers::Stranger;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
 use crate::restore::{SALT_BYTES, SEAL_PURPOSE};
 
-/// What backups are made of.
+/// The resources from which backups are made.
 pub(crate) struct Backups {
     pub(crate) source: BackupSource,
     /// The node's id.

@@ -17,10 +17,10 @@ pub(crate) const JSON: &str = "application/json";
 /// RFC 7396; what PATCH takes besides plain JSON.
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// One JSON text a line.
+/// The media type with one JSON text per line.
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 
-/// Which content types a route takes.
+/// The content types that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Accepts {
     /// `application/json`.
@@ -75,7 +75,8 @@ pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload
     })?
 }
 
-/// What some editors and shells put before a text. Nobody sees it, so an error at "line 1, column 1" would say nothing.
+/// Names the byte order mark that some editors and shells put before a text, if there is one. It is invisible, so an error at "line 1,
+/// column 1" would not help.
 fn byte_order_mark(bytes: &[u8]) -> Option<&'static str> {
     match bytes {
         [0xef, 0xbb, 0xbf, ..] => Some("EF BB BF, that of UTF-8"),
@@ -207,7 +208,7 @@ pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Member
     members_at(&Path::root(), value, known, what)
 }
 
-/// The same of what stands at `path` in a body.
+/// Checks that the value at `path` in a body is an object with only `known` members, and returns them.
 pub(crate) fn members_at(path: &Path, value: Value, known: &[&str], what: &str) -> Result<Members, Problem> {
     let Value::Object(members) = value else {
         return Err(Problem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object")));

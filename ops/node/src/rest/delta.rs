@@ -21,9 +21,9 @@ use crate::limits::REQUEST_BYTES;
 #[derive(Serialize, ToSchema)]
 #[schema(as = Delta)]
 pub(crate) struct DeltaBody<'a> {
-    /// What was known.
+    /// The version that the caller already has.
     from: u64,
-    /// What one is at after applying `ops`.
+    /// The version after applying `ops`.
     to: u64,
     /// `ops` replaces everything: what was known is of no use.
     snapshot: bool,

@@ -33,7 +33,7 @@ pub(crate) struct PostBody {
     remove: (),
 }
 
-/// What became of it.
+/// The result of changing a site's device list.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DevicesChanged)]
 pub(crate) struct ChangedBody {

@@ -44,16 +44,16 @@ pub(crate) struct Dispatch {
     azure: AzureDispatch,
 }
 
-/// One path.
+/// A path of the API, with its methods.
 pub(crate) struct Place {
     path: &'static str,
     segments: Vec<Segment>,
-    /// What the Allow header says.
+    /// The value of the Allow header.
     allow: String,
     ways: Vec<Way>,
-    /// It is about this node, whichever is active.
+    /// The path concerns this node, whichever is active.
     is_local: bool,
-    /// It is about the node that the path names.
+    /// The path concerns the node that it names.
     names_node: bool,
     /// The active node answers it, though it needs no token.
     is_of_active: bool,
@@ -62,7 +62,7 @@ pub(crate) struct Place {
     pub(crate) metrics: RouteMetrics,
 }
 
-/// One method of a path.
+/// A method of a path, with its scope and handler.
 pub(crate) struct Way {
     method: Method,
     scope: Scope,
@@ -75,7 +75,7 @@ impl Way {
         self.scope
     }
 
-    /// It, at its place, for the guard.
+    /// This method with its path, in the form that the guard takes.
     pub(crate) fn guarded(&self, place: &Place) -> Guarded<'_> {
         Guarded { scope: self.scope, route: place.path, service: &self.service }
     }
@@ -87,7 +87,7 @@ enum Segment {
     Is(&'static str),
     /// Any text but none.
     Name,
-    /// Whatever follows, slashes too.
+    /// The rest of the path, including slashes.
     Rest,
 }
 
@@ -150,7 +150,7 @@ impl Place {
         self.path
     }
 
-    /// What serves a method here.
+    /// Finds the handler of a method on this path.
     ///
     /// # Errors
     /// 405: nothing does.

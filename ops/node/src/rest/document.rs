@@ -76,7 +76,7 @@ impl From<bool> for ConnectionState {
     }
 }
 
-/// What is desired and what was reported, each with `$version` and `$metadata`.
+/// The desired and reported properties, each with `$version` and `$metadata`.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct Properties<'a> {
     /// Written by the back office, read by the device.
@@ -92,7 +92,7 @@ pub(crate) struct Properties<'a> {
 #[schema(as = Convergence)]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
 pub(crate) struct ConvergenceBody {
-    /// Where it is on its way.
+    /// The property's convergence state.
     state: ConvergenceState,
     /// The version of desired that set it.
     version: u64,
@@ -100,7 +100,7 @@ pub(crate) struct ConvergenceBody {
     reason: Option<String>,
 }
 
-/// Where a desired property is on its way.
+/// The progress of a desired property on its way to the device.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[allow(dead_code, reason = "documents the shape of what the twin renders itself")]
@@ -216,7 +216,7 @@ pub(crate) fn answer_read<T: Serialize>(
     answer_bytes(request, &document.steering_etag, render(representation)?)
 }
 
-/// The same for a representation that is rendered already.
+/// Answers a read with a representation that is already rendered, honouring the request's conditions.
 pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>) -> Result<HttpResponse, Problem> {
     let etag = etag(steering, &bytes);
     let outcome = read_condition(request, &etag)?;
@@ -241,7 +241,7 @@ pub(crate) fn answer_write(
     Ok(answer_written(status, &document.steering_etag, render(&TwinBody::new(document, connected))?))
 }
 
-/// The same for a document that is rendered already.
+/// Answers a write with a document that is already rendered, and its etag.
 pub(crate) fn answer_written(status: StatusCode, steering: &str, bytes: Vec<u8>) -> HttpResponse {
     let etag = etag(steering, &bytes);
     HttpResponse::build(status).insert_header((header::ETAG, etag)).content_type(JSON).body(bytes)

@@ -29,14 +29,14 @@ use super::site_bodies::link;
 use super::twins::document_of;
 use crate::limits::{EVENTS_GONE_AFTER, OBSERVERS_MAX};
 
-/// One event of a stream, as server-sent events are read.
+/// An event of a stream, as a client of server-sent events reads it.
 #[derive(ToSchema)]
 #[schema(as = StreamedEvent)]
 #[expect(dead_code, reason = "says what `write_event` and its like write")]
 pub(crate) struct StreamedEvent<'a> {
-    /// Its kind.
+    /// The kind of event.
     event: &'a str,
-    /// What to send as Last-Event-ID. `lagged` has none of its own.
+    /// The value to send as Last-Event-ID. `lagged` has none of its own.
     id: Option<&'a str>,
     /// An `Event`; of a `gateway` a `GatewayChange`; of a `reset` an object with `reason` and `eventsFollow`, of `lagged` one
     /// with `missed`.
@@ -51,7 +51,7 @@ pub(crate) struct StreamedEvent<'a> {
 pub(crate) struct EventBody<'a> {
     device_id: &'a str,
     site: &'a str,
-    /// Which life of the id.
+    /// The twin's incarnation, which rises each time the id is created anew.
     incarnation: u64,
     /// When, by the node's clock.
     #[schema(format = DateTime)]
@@ -216,8 +216,8 @@ fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphor
     Ok(Some(permit))
 }
 
-/// Where the observer was cut off. An id that is none leads to a reset rather than a refusal: browsers send back whatever they got
-/// last, from wherever, and would never stop.
+/// The last event that the observer received before it was cut off. An invalid id leads to a reset rather than a refusal: browsers send
+/// back whatever they got last, from wherever, and would never stop.
 fn last_event(request: &HttpRequest) -> Option<Result<EventId, Reset>> {
     let value = request.headers().get("Last-Event-ID").filter(|value| !value.is_empty())?;
     Some(value.to_str().map_err(|_| Reset::Unknown).and_then(str::parse))

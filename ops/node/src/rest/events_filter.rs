@@ -1,4 +1,4 @@
-//! Which events an observer wants to hear of.
+//! Filters the events for an observer.
 
 use twin_cluster::Cluster;
 use twin_cluster::event_ring::Event;
@@ -16,7 +16,7 @@ use super::query::Query;
 use super::questions::not_understood;
 use super::segments::parse_site;
 
-/// What the observer asked for; what it did not name passes.
+/// The observer's criteria; one that it did not give passes everything.
 #[derive(Debug, Default)]
 pub(crate) struct Filter {
     pub(crate) site: Option<SiteId>,
@@ -66,7 +66,7 @@ impl Filter {
         Ok(Self { site: query.get("site").map(parse_site).transpose()?, prefix, ..Self::of_twin(None, query)? })
     }
 
-    /// The same, of twins for which the query's condition holds.
+    /// Builds the filter from the query, limited to twins for which its condition holds.
     pub(crate) fn of_those(query: &Query, cluster: &Cluster) -> Result<Self, Problem> {
         let question = query.get("where").map(Question::parse_condition).transpose();
         let question = question.map_err(|error| not_understood(&error))?;

@@ -1,4 +1,4 @@
-//! What an observer is sent: what it missed, and then what happens.
+//! The stream sent to an observer: the events that it missed, then live ones.
 //!
 //! **Invariant:** an observer that reads its stream, and comes back with the last id that it read, is sent each event and alarm of a device that
 //! was committed, or hears that some are missing. Wherever the live stream has a gap, because the observer was away or too slow, the
@@ -71,9 +71,9 @@ struct Observer {
     greeting: String,
     /// There are kept events that it lacks; before anything else.
     catching_up: Option<CatchingUp>,
-    /// It was sent the kept events up to here, some of which come once more as they happened.
+    /// The observer was sent the kept events up to this number; some of them arrive again live.
     replayed_up_to: EventNo,
-    /// What it missed while it was away, where the ring has all of it.
+    /// The events that the observer missed while it was away, if the ring has them all.
     missed: VecDeque<Arc<Observed>>,
     /// Since before the kept events were read, so that nothing lies between the two.
     events: EventStream,
@@ -89,9 +89,9 @@ struct Observer {
 /// An observer is sent kept events.
 struct CatchingUp {
     replay: Replay,
-    /// It must read anew, for this reason, and has not heard of that yet.
+    /// The reason why the observer must read anew, if it has not been told yet.
     reset: Option<Reset>,
-    /// Where it is in the ring once it has them.
+    /// The observer's position in the ring once it has caught up.
     then: EventId,
 }
 
@@ -182,7 +182,7 @@ impl Observer {
         looked.await.unwrap_or(true)
     }
 
-    /// It was too slow. Of what it missed it is sent the kept events.
+    /// Tells an observer that it was too slow, and replays the kept events among those that it missed.
     fn write_lagged(&mut self, chunk: &mut String, missed: u64) {
         let _ = write!(chunk, "event: lagged\ndata: {{\"missed\":{missed}}}\n\n");
         let heard = self.at.kept.map(|kept| kept.no);
@@ -219,13 +219,13 @@ impl Observer {
     }
 }
 
-/// What an observer wants of the kept events.
+/// The predicate that selects the kept events that an observer wants.
 fn wants(filter: &Arc<Filter>) -> Wants {
     let filter = Arc::clone(filter);
     Arc::new(move |twin, site| filter.passes_what_happened_to(twin, site))
 }
 
-/// The same place in the ring, for an observer that has the kept events up to this one at least.
+/// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.
 fn at_kept(id: EventId, no: EventNo) -> EventId {
     let kept = id.kept.unwrap_or_default();
     EventId { kept: Some(KeptUpTo { no: kept.no.max(no), ..kept }), ..id }

@@ -38,17 +38,17 @@ use crate::limits::{
 };
 use crate::metrics::BatchMetrics;
 
-/// One twin of an export: what `POST /api/v1/imports` takes.
+/// A twin in an export, in the form that `POST /api/v1/imports` accepts.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what is written by hand")]
 pub(crate) struct ExportedTwin {
     /// The twin's id.
     id: String,
-    /// Its site.
+    /// The twin's site.
     site: String,
-    /// Its version, as its document shows it.
+    /// The twin's version, as its document shows it.
     version: u64,
-    /// Its etag, as its document shows it.
+    /// The twin's etag, as its document shows it.
     etag: String,
     /// Plain.
     #[schema(value_type = Object)]
@@ -90,7 +90,7 @@ impl<'a> ExportBroken<'a> {
     }
 }
 
-/// One line of an export.
+/// A line of an export.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what the lines are")]
 #[serde(untagged)]
@@ -210,7 +210,7 @@ fn parse_cursor(text: &str, site: Option<&SiteId>) -> Result<(SiteId, ExportPlac
         })
 }
 
-/// One export under way.
+/// The state of a running export.
 struct Export {
     cluster: Cluster,
     metrics: BatchMetrics,
@@ -230,7 +230,7 @@ fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<Problem
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// The same of a single twin.
+/// The permanent problem for a single twin that cannot be read.
 fn unreadable(refusal: &Refusal) -> Problem {
     match refusal {
         Refusal::Unavailable { message, .. } => Problem::internal(message.clone()),

@@ -25,7 +25,7 @@ use super::segments::{gateway_name, parse_gateway, site_id};
 use super::sites::{RemovalBody, removed};
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
 
-/// What POST takes.
+/// The request body for adding a gateway.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -56,9 +56,9 @@ pub(crate) struct CredentialsBody {
     product_key: String,
     /// Base64 of the seed of its Ed25519 key pair; absent with a certificate.
     secret: Option<String>,
-    /// Where the gateway has its certificate, beside this file unless the name is absolute; absent with a secret.
+    /// The file with the gateway's certificate, relative to this file unless the name is absolute; absent with a secret.
     certificate_file: Option<String>,
-    /// Where it has the certificate's private key, likewise.
+    /// The file with the certificate's private key, relative to this file unless the name is absolute; absent with a secret.
     key_file: Option<String>,
     /// PEM text of the node's CA.
     ca: String,
@@ -179,7 +179,7 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
     removed(&rest, removal, name.as_str()).await
 }
 
-/// What POST of a key takes.
+/// The request body for rotating a gateway's key.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

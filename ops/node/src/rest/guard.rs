@@ -19,7 +19,7 @@ use super::problem::Problem;
 use crate::audit::{Event, Kind, Record};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 
-/// What a handler says of a change for the audit log, where the path does not.
+/// A handler's description of a change for the audit log, where the path does not say enough.
 struct Detail(String);
 
 /// Says more of a change than its path does. Never a secret.

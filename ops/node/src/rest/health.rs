@@ -95,7 +95,7 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
     Err(not_ready(&rest.budgets, "the node is starting or stopping, or there is no active node"))
 }
 
-/// What failed of the storage for good, if anything did.
+/// The problem that describes a permanent storage failure, if there was one.
 pub(crate) fn storage_failed(failure: &watch::Receiver<Option<StorageFailure>>, status: StatusCode) -> Option<Problem> {
     let detail = failure.borrow().as_ref()?.to_string();
     Some(Problem::new(status, "storage-failed", detail))

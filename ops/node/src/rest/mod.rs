@@ -99,12 +99,12 @@ pub(crate) use site_summary::SiteSummaries;
 pub(crate) use starting::answering;
 pub(crate) use strangers::Strangers;
 
-/// What the handlers work on.
+/// The state that the handlers work on.
 #[derive(Clone)]
 pub(crate) struct Rest {
     /// Of a request for a further cell, this node's part of that.
     pub(crate) cluster: Cluster,
-    /// Where there are several: the one that the request is for.
+    /// The cell that the request is for, if there are several.
     pub(crate) cell: Option<CellId>,
     /// The request is for all of several cells.
     pub(crate) is_for_all_cells: bool,
@@ -112,17 +112,17 @@ pub(crate) struct Rest {
     pub(crate) own: Arc<OnceLock<ForwardedStreams>>,
     /// By which clients reach this node.
     pub(crate) names: Vec<String>,
-    /// Which node answers, and the way to the others.
+    /// Says which node answers, and provides the way to the others.
     pub(crate) nodes: Arc<dyn OtherNodes>,
-    /// What the storage owes the disk, and has of it.
+    /// The storage's unwritten data and free disk space.
     pub(crate) budgets: Arc<Budgets>,
-    /// What failed of the storage for good.
+    /// The storage's permanent failure, if any.
     pub(crate) failure: watch::Receiver<Option<StorageFailure>>,
-    /// Who changed what.
+    /// The audit log of changes.
     pub(crate) audit: Audit,
-    /// Who was turned away.
+    /// The record of security events, such as refused tokens.
     pub(crate) watch: Watch,
-    /// What this node shows of itself, and new gateways' credentials carry.
+    /// The certificates that this node presents, and whose CA new gateways' credentials carry.
     pub(crate) certificates: Arc<NodeCertificates>,
     /// Bounds the open event streams.
     pub(crate) observers: Arc<Semaphore>,

@@ -22,7 +22,7 @@ use super::query::Query;
 use super::segments::site_id;
 use super::{Rest, authentication};
 
-/// What POST takes.
+/// The request body for registering an MQTT device.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -43,15 +43,16 @@ pub(crate) struct PostBody {
     status: Option<String>,
 }
 
-/// What a device signs in with.
+/// The credentials that a device signs in with.
 #[derive(Serialize, ToSchema)]
 #[schema(as = MqttDevice)]
 pub(crate) struct DeviceBody {
-    /// Its id, which is its user name as well.
+    /// The device's id, which is also its user name.
     id: String,
-    /// Its site.
+    /// The device's site.
     site: String,
-    /// Its key, in base64: the `SharedAccessKey` of an Azure device, the password of any other. Absent where it signs in with a certificate.
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, the password of any other. Absent if the device signs in with
+    /// a certificate.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     /// SHA-256 of the certificate's public key, in hexadecimal, where one was registered.

@@ -40,13 +40,13 @@ pub(crate) struct NodeBody {
     name: String,
     /// `core` or `edge`.
     role: String,
-    /// Where its REST listens.
+    /// The address that the node's REST API listens on.
     http: Option<String>,
-    /// Where its QUIC endpoint listens.
+    /// The address that the node's QUIC endpoint listens on.
     quic: Option<String>,
     #[schema(format = DateTime)]
     started_at: Option<String>,
-    /// Where other nodes reach it.
+    /// The node's address for other nodes.
     peer: Option<String>,
     /// `active`, `standby`, `learner` (it has a copy and no vote), `joining`, `draining` (it leaves the lead to the others) or `away`.
     state: &'static str,
@@ -67,9 +67,9 @@ pub(crate) struct NodeBody {
     /// Log entries that its copy lacks; null: only the active node knows.
     #[schema(required)]
     lag_entries: Option<u64>,
-    /// Its copy has all that was committed so long ago; null: that is not known.
+    /// The node's copy has everything that was committed this many milliseconds ago; null if unknown.
     lag_ms: Option<u64>,
-    /// Its Raft groups.
+    /// The node's Raft groups.
     groups: Vec<GroupBody>,
     /// The gateways with sessions on it; null: only the active node knows.
     #[schema(required)]
@@ -91,7 +91,7 @@ pub(crate) struct GatewaysBody {
     backlog_bytes: u64,
     /// Age of the oldest message in any of them; 0: there is none.
     oldest_message_ms: u64,
-    /// Those that run on their batteries.
+    /// Number of gateways that run on battery.
     on_battery: u64,
     /// Lowest charge of any battery; null: none tells of one.
     battery_percent_min: Option<u8>,
@@ -116,7 +116,7 @@ impl From<GatewaysSummary> for GatewaysBody {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Group)]
 pub(crate) struct GroupBody {
-    /// Its number.
+    /// The group's number.
     group: u32,
     name: String,
     /// Does it lead here?

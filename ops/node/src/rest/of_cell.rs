@@ -1,5 +1,5 @@
-//! Which cell a request is for, where there are several. Any node finds that by its copy of the registry, and sends the request to the one that
-//! leads the cell.
+//! Finds the cell that a request is for, if there are several. Any node does that by its copy of the registry, and forwards the request to
+//! the cell's leader.
 //!
 //! **Invariant:** a copy that is too old leads to a cell that refuses for a while, never to one that says that there is nothing: each cell knows
 //! which sites have left it, and the first one also what others have.

@@ -24,7 +24,7 @@ use super::steer::steered;
 pub(crate) const KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// True on an answer that was given before.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
-/// What came of the change when it was carried out: a dictionary of RFC 9651.
+/// The header with the outcome of the change when it was carried out: an RFC 9651 dictionary.
 const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
 
 const BAD_KEY: &str = "bad-idempotency-key";
@@ -189,7 +189,7 @@ pub(crate) fn tell(response: &mut HttpResponse, once: &OnceAnswer) {
     );
 }
 
-/// The same of a change that no twin made.
+/// Sets the outcome and replay headers for a change that is not a twin's.
 pub(crate) fn tell_outcome(response: &mut HttpResponse, outcome: &str, replayed: bool) {
     let headers = response.headers_mut();
     if let Ok(outcome) = HeaderValue::from_str(outcome) {
@@ -200,7 +200,7 @@ pub(crate) fn tell_outcome(response: &mut HttpResponse, outcome: &str, replayed:
     }
 }
 
-/// What the description says of keys.
+/// Adds idempotency keys to the OpenAPI description.
 pub(crate) struct Keys;
 
 impl Modify for Keys {
@@ -221,7 +221,7 @@ const OF_TWINS: &str = "The client's name for this change of this twin. Sent aga
                 the twin's life: DELETE takes the twin's keys with it, so a PUT that is sent again after one makes the twin anew. \
                 `If-Match` with an etag binds a change to one life";
 
-/// What else takes a key, and what that does there.
+/// The other routes that take an idempotency key, and its effect on each.
 const KEYED: [(&str, &str); 5] = [
     (
         "/api/v1/twins/{id}/methods/{name}",
@@ -342,7 +342,7 @@ mod tests {
         }
     }
 
-    /// What is stored must be found again by the next release.
+    /// Fingerprints are stored, so the next release must compute the same ones.
     #[test]
     fn a_fingerprint_is_the_same_in_every_release() {
         let put = Command::Put {

@@ -5,7 +5,7 @@ use twin_core::op::Op;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-/// One change of one property.
+/// An operation that changes one property.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Op)]
 pub(crate) struct OpBody<'a> {
@@ -18,7 +18,7 @@ pub(crate) struct OpBody<'a> {
     value: Option<&'a Value>,
 }
 
-/// What an operation does.
+/// The kind of operation.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum OpKind {

@@ -32,7 +32,7 @@ struct Parts {
     scope: Option<&'static str>,
 }
 
-/// What went wrong (RFC 9457).
+/// An error response (RFC 9457).
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = Problem)]
@@ -44,12 +44,12 @@ pub(crate) struct ProblemBody<'a> {
     title: String,
     /// The HTTP status again.
     status: u16,
-    /// What exactly was wrong, and what to do.
+    /// The exact cause, and what to do about it.
     detail: &'a str,
     /// Stable name of the kind of problem, for programs.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// Which document rule was broken, where `code` is `document-rule`.
+    /// The document rule that was broken, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// JSON pointer to what is wrong.
@@ -66,7 +66,7 @@ pub(crate) struct ProblemBody<'a> {
     scope: Option<&'a str>,
 }
 
-/// What went wrong with one item of a stream: [`ProblemBody`] without what its `code` gives away.
+/// The error of one item of a stream: [`ProblemBody`] without the fields that its `code` implies.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ItemProblem<'a> {
@@ -75,9 +75,9 @@ pub(crate) struct ItemProblem<'a> {
     /// Stable name of the kind of problem, for programs.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// What exactly was wrong, and what to do.
+    /// The exact cause, and what to do about it.
     detail: &'a str,
-    /// Which document rule was broken, where `code` is `document-rule`.
+    /// The document rule that was broken, if `code` is `document-rule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// JSON pointer to what is wrong in the item.

@@ -13,15 +13,15 @@ use super::{
     site_summary, sites, tokens, twins,
 };
 
-/// One path and what can be done there.
+/// A path and its routes.
 pub(crate) struct Endpoint {
     pub(crate) path: &'static str,
     pub(crate) routes: Vec<(Method, Route)>,
     pub(crate) reads: Scope,
     pub(crate) changes: Scope,
-    /// It is about the node that is asked, and never sent on to the active one.
+    /// The endpoint concerns the node that is asked, and is never forwarded to the active one.
     pub(crate) is_local: bool,
-    /// It is about the node that its path names, and sent on to that one.
+    /// The endpoint concerns the node that its path names, and is forwarded to that node.
     pub(crate) names_node: bool,
     /// Only the active node answers it, though it needs no token.
     pub(crate) is_of_active: bool,
@@ -45,7 +45,7 @@ impl Endpoint {
         }
     }
 
-    /// Whatever is no GET needs only this scope.
+    /// Lets methods other than GET require only this scope.
     pub(super) fn changed_by(mut self, scope: Scope) -> Self {
         self.changes = scope;
         self
@@ -208,5 +208,5 @@ pub(crate) fn scope_of(endpoints: &[Endpoint], path: &str, method: &Method) -> O
     endpoints.iter().find(|endpoint| endpoint.path.replace(":.*}", "}") == path).map(|endpoint| endpoint.scope(method))
 }
 
-/// Where the routes of [`api`] are.
+/// The path prefix of the routes of [`api`].
 pub(crate) const API: &str = "/api/v1";

@@ -1,4 +1,4 @@
-//! What stands in a request's path, percent-decoded exactly once.
+//! The segments of a request's path, percent-decoded exactly once.
 //!
 //! actix decodes parts of the path for its routing; ids may contain `%`, so names are taken from the path as it was sent.
 //! Routing and this module agree on where segments begin: actix leaves `%2F` alone.
@@ -49,7 +49,7 @@ pub(crate) fn percent_decode(text: &str) -> Result<String, Problem> {
     })
 }
 
-/// What [`percent_decode`] reads, for a query.
+/// Encodes text for a query string, as the inverse of [`percent_decode`].
 pub(crate) fn percent_encode(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -149,7 +149,7 @@ pub(crate) fn section_path(request: &HttpRequest) -> Result<Path, Problem> {
         .map_err(|error| Problem::bad_request("bad-pointer", error.to_string()).at(pointer.as_str()))
 }
 
-/// Which section such a path names; `None` where the route has none.
+/// The name of the section in the request's path.
 pub(crate) fn section_name(request: &HttpRequest) -> &str {
     segment(request, NAME_AT + 1)
 }

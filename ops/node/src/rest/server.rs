@@ -66,14 +66,14 @@ pub(crate) struct RestTls {
     pub(crate) gateways: Option<Gateways>,
 }
 
-/// What answers.
+/// The service that answers requests.
 #[derive(Clone)]
 pub(crate) enum Serves {
     /// All of the REST.
     Node(Data<Rest>),
-    /// What Azure's back offices ask for.
+    /// The API for Azure's back offices.
     Azure(Data<Rest>),
-    /// What stands in its place while the node starts.
+    /// The placeholder that answers while the node starts.
     Starting(Data<Starting>),
 }
 
@@ -85,7 +85,7 @@ impl Serves {
         }
     }
 
-    /// What clients get who come to the port of Azure's back offices.
+    /// The service for clients on the port of Azure's back offices.
     fn for_azure(&self) -> Self {
         match self {
             Self::Node(rest) => Self::Azure(rest.clone()),
@@ -125,12 +125,12 @@ impl RestServer {
         &self.workers
     }
 
-    /// Where streams go that other nodes open to this REST.
+    /// The entry point for streams that other nodes open to this REST.
     pub(crate) fn forwarded(&self) -> &ForwardedStreams {
         &self.forwarded
     }
 
-    /// Where connections go that Azure's back offices open.
+    /// The entry point for connections that Azure's back offices open.
     pub(crate) fn azure(&self) -> &ForwardedStreams {
         &self.azure
     }
@@ -204,8 +204,8 @@ fn plain(
     .and_then(http(serves.clone(), stopping))
 }
 
-/// Likewise over TLS. **Invariant:** a connection that does not end its handshake is a stranger like any other. Nothing of TLS is set up
-/// before it has sent something: most of a crowd never does, or has gone by the time it is accepted.
+/// Builds the HTTP service for connections over TLS. **Invariant:** a connection that does not end its handshake is a stranger like any
+/// other. Nothing of TLS is set up before it has sent something: most of a crowd never does, or has gone by the time it is accepted.
 fn over_tls(
     serves: &Serves,
     stopping: GracefulShutdownSignal,
@@ -244,12 +244,12 @@ async fn agree(entered: Entered, tls: RestTls) -> io::Result<TlsStream<Entered>>
     Ok(hello.into_stream(tls.config).await?.into())
 }
 
-/// What HTTP is spoken over.
+/// A connection that HTTP is served on.
 pub(super) trait Connection: AsyncRead + AsyncWrite + Unpin + 'static {
     /// A standby sends requests on by it. It closes its side only when the client is gone, so that ends what is under way.
     const IS_FORWARDED: bool = false;
 
-    /// Who came by it.
+    /// The client's entry among the unauthenticated connections.
     fn stranger(&self) -> Stranger;
 }
 

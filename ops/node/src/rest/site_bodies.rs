@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 
 use super::document::time;
 
-/// Who may have a twin in a site.
+/// The rule for which devices may have a twin in a site.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Enrolment)]
@@ -22,8 +22,8 @@ pub(crate) enum EnrolmentBody {
     List,
 }
 
-/// What becomes of two gateways that come with one credential, which have different outboxes. A gateway that comes back with its own
-/// outbox always takes the place of its older session at once. Both sides are told, and the audit log.
+/// The policy for two gateways that connect with the same credentials but different outboxes. A gateway that comes back with its own outbox
+/// always takes the place of its older session at once. Both sides are told, and the audit log.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = CredentialConflict)]
@@ -43,7 +43,7 @@ impl From<ConflictPolicy> for ConflictBody {
     }
 }
 
-/// What PUT takes.
+/// The request body for creating or changing a site.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -58,12 +58,12 @@ pub(crate) struct PutBody {
     credential_conflict: Option<ConflictBody>,
     /// How the site's gateways reach the nodes; as it was unless given.
     uplink: Option<UplinkPutBody>,
-    /// Where the site is to be. One that is elsewhere begins to move there. A new one is in the further cell with the fewest sites unless given, and
-    /// in `first` if there is no other.
+    /// The requested placement of the site. A site that is elsewhere begins to move there. By default a new site goes to the further cell
+    /// with the fewest sites, or to `first` if there is no other.
     place: Option<PlacePutBody>,
 }
 
-/// Where a site is to be.
+/// The requested placement of a site.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "as above")]
 #[serde(deny_unknown_fields)]
@@ -76,7 +76,7 @@ pub(crate) struct PlacePutBody {
     reason: Option<String>,
 }
 
-/// Where a site is.
+/// A site's placement: its cell, the node that serves it, and any move under way.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Place)]
 pub(crate) struct PlaceBody {
@@ -142,8 +142,8 @@ pub(crate) struct UplinkBody {
     /// is a standby's copy (`consistency=stale`).
     #[schema(required)]
     connections: Option<usize>,
-    /// What keeps the gateway in `proxy` from holding the uplink: it has no `session`, no `lan-address` (LAN settings, and an address that it can
-    /// listen on), or is `reached-by-fewer` of its neighbours than the holder; null: nothing that is known.
+    /// The reason why the gateway in `proxy` does not hold the uplink: it has no `session`, no `lan-address` (LAN settings, and an address
+    /// that it can listen on), or is `reached-by-fewer` of its neighbours than the holder; null if no reason is known.
     #[schema(example = "lan-address")]
     proxy_lacks: Option<&'static str>,
 }
@@ -179,12 +179,12 @@ pub(crate) struct SiteBody {
     credential_conflict: ConflictBody,
     /// The Raft group that stores its twins.
     cell: u32,
-    /// Where that is; only where there are several cells.
+    /// The site's placement; present only if there are several cells.
     #[serde(skip_serializing_if = "Option::is_none")]
     place: Option<PlaceBody>,
     /// Rises with each move of the site.
     epoch: u64,
-    /// It is being deleted, with all that hangs on it: nothing new comes into it.
+    /// The site is being deleted, with all that belongs to it, and accepts nothing new.
     deleting: bool,
     /// How its gateways reach the nodes.
     uplink: UplinkBody,
@@ -210,7 +210,7 @@ pub(crate) struct GatewayBody {
     /// that gateway of the site. Null: it has none now.
     #[schema(example = "direct")]
     link: Option<String>,
-    /// Its software.
+    /// The software that the gateway runs.
     agent: Option<String>,
     /// When its session was opened.
     #[schema(format = DateTime)]
@@ -221,7 +221,7 @@ pub(crate) struct GatewayBody {
     /// When it was last heard, in this run of the node.
     #[schema(format = DateTime)]
     last_seen: Option<String>,
-    /// Its last heartbeat.
+    /// The gateway's last heartbeat.
     status: Option<StatusBody>,
     /// Does it stay away because it has reported to a later lineage of this cluster, such as a backup that was tried out?
     left_for_later_lineage: bool,
@@ -241,7 +241,7 @@ pub(super) fn link(way: &Way) -> String {
     }
 }
 
-/// What a gateway says of itself.
+/// The status that a gateway reports of itself.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = GatewayStatus)]

@@ -107,7 +107,7 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
     Ok(response)
 }
 
-/// Where a site is to be.
+/// The requested placement of a site.
 struct PlaceAsked {
     /// The name of a cell.
     cell: String,
@@ -179,7 +179,7 @@ fn title(given: &Value) -> Result<String, Problem> {
     Ok(title.to_owned())
 }
 
-/// What a change of a site asks for, for the audit log.
+/// Describes a requested change of a site, for the audit log.
 fn asked_in_words(given: &Members) -> String {
     let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
     let asked = [
@@ -200,7 +200,7 @@ fn asked_in_words(given: &Members) -> String {
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }
 
-/// What is answered while a site, or the twins of a gateway, are being deleted.
+/// The response while a site, or the twins of a gateway, are being deleted.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Removal)]
 pub(crate) struct RemovalBody<'a> {

@@ -44,7 +44,7 @@ impl<'a> NodeCopy<'a> {
         }
     }
 
-    /// The same, also where nobody can know how old it is.
+    /// The node's copy if the query asks for a stale read, even if the copy's age is unknown.
     pub(crate) fn asked_of_any_age(query: &Query, rest: &'a Rest) -> Result<Option<Self>, Problem> {
         match query.get(CONSISTENCY) {
             None => Ok(None),
@@ -56,7 +56,7 @@ impl<'a> NodeCopy<'a> {
         }
     }
 
-    /// What a command that reads gives.
+    /// Runs a read command on the node's copy.
     pub(crate) async fn read(&self, twin: &TwinId, command: Command) -> Result<Answer, Refusal> {
         self.rest.cluster.read_copy(twin, command).await
     }

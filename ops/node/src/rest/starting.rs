@@ -1,4 +1,4 @@
-//! What a node answers while it starts, where that takes a while: a log to apply again, or a disk without room for its vote.
+//! Answers requests during a slow startup, such as one with a log to apply again or a disk without room for the node's vote.
 //!
 //! It stands in the REST's place, on the REST's socket, and knows no twins: `/healthz` says that the process lives, everything else is 503
 //! and says what the start waits for. Then the REST takes the socket over; who came in between is answered by it.
@@ -17,7 +17,7 @@ use super::server::{RestServer, RestTls, Serves};
 use super::strangers::Strangers;
 use crate::limits::STARTING_QUIETLY;
 
-/// What is known of a node that starts.
+/// The state available while a node starts.
 pub(crate) struct Starting {
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) strangers: Strangers,

@@ -104,13 +104,13 @@ pub(crate) struct Stranger(Arc<Place>);
 
 #[derive(Debug)]
 struct Place {
-    /// Its place in the table; 0: it had none yet.
+    /// The connection's number in the table; 0 until it has one.
     number: AtomicU64,
     end: Arc<End>,
     all: Strangers,
-    /// It is not in the table any more: asked with each request, and the table is everybody's.
+    /// The connection has left the table. Cached here because every request asks, and the table is shared.
     is_known: AtomicBool,
-    /// It is sent a backup.
+    /// A backup is being sent on the connection.
     takes_backup: AtomicBool,
     /// Cancelled once the client has closed its sending side, and most likely all of it.
     left: CancellationToken,
@@ -192,7 +192,7 @@ impl Stranger {
         self.0.left.cancelled().await;
     }
 
-    /// It is sent a backup from now on, and may take longer to read it.
+    /// Notes that a backup is sent on this connection from now on, so that the client may take longer to read.
     pub(crate) fn takes_backup(&self) {
         self.0.takes_backup.store(true, Ordering::Relaxed);
     }
@@ -202,7 +202,7 @@ impl Stranger {
         self.0.takes_backup.load(Ordering::Relaxed) && self.0.takes_backup.swap(false, Ordering::Relaxed)
     }
 
-    /// It showed a token that holds.
+    /// Notes that the client presented a valid token.
     pub(crate) fn known(&self) {
         let Place { number, all, is_known, .. } = &*self.0;
         if is_known.load(Ordering::Relaxed) {

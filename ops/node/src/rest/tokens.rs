@@ -22,7 +22,7 @@ use super::query::Query;
 use super::segments::{parse_site, parse_token, token_name};
 use crate::limits::TOKEN_LIFE_MAX;
 
-/// What a token may do. Each includes those before it.
+/// The permissions of a token. Each scope includes those before it.
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 #[schema(as = Scope)]
@@ -45,7 +45,7 @@ impl From<Scope> for ScopeBody {
     }
 }
 
-/// What POST takes.
+/// The request body for creating a token.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -54,9 +54,9 @@ pub(crate) struct PostBody {
     /// For people: in listings and in the audit log.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     name: String,
-    /// What it may do.
+    /// The token's permissions.
     scope: ScopeBody,
-    /// It ends so many seconds from now, by the node's clock; never unless given.
+    /// The token expires this many seconds from now, by the node's clock; never by default.
     #[schema(minimum = 1, maximum = 316_224_000)]
     expires_in_seconds: Option<u64>,
     /// Makes the policy of an Azure back office, which signs its requests with the token and never sends it: the site of the devices that
@@ -77,7 +77,7 @@ pub(crate) struct TokenBody {
     /// When it ends; null: never.
     #[schema(format = DateTime)]
     expires_at: Option<String>,
-    /// It has ended.
+    /// Whether the token has expired.
     expired: bool,
     /// Of the policy of an Azure back office alone: the site of the devices that it registers.
     #[serde(skip_serializing_if = "Option::is_none")]

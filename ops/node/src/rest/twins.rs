@@ -33,7 +33,7 @@ use super::steer::{Steering, steer};
 use super::written_elsewhere::{OfTwin, as_patch, in_our_form, of_twin, tell_ignored};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 
-/// What PUT takes.
+/// The request body for creating or replacing a twin.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -50,7 +50,7 @@ pub(crate) struct PutBody {
     desired: (),
 }
 
-/// What PATCH takes: an RFC 7396 merge patch of the steering part.
+/// The request body of PATCH: an RFC 7396 merge patch of the steering part.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -64,7 +64,7 @@ pub(crate) struct PatchBody {
     desired: (),
 }
 
-/// One page of twins.
+/// A page of twins.
 #[derive(Serialize, ToSchema)]
 #[schema(as = TwinPage)]
 pub(crate) struct PageBody<'a> {

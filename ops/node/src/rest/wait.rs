@@ -36,7 +36,7 @@ use crate::limits::{
     WAIT_SECONDS_MAX,
 };
 
-/// What came of waiting for the device.
+/// The header with the outcome of waiting for the device.
 const WAIT_OUTCOME: HeaderName = HeaderName::from_static("wait-outcome");
 
 /// How far a change is to come.
@@ -46,7 +46,7 @@ enum Goal {
     Applied,
 }
 
-/// What the caller asked for.
+/// The goal and timeout of the wait that the caller asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     goal: Goal,
@@ -260,11 +260,11 @@ struct Made {
     version: Version,
     /// The twin's life.
     incarnation: Incarnation,
-    /// It set properties.
+    /// The change set at least one property.
     had_some: bool,
 }
 
-/// What is looked at in a twin as another node shows it.
+/// The fields that are read from a twin as another node returns it.
 #[derive(Deserialize)]
 struct SeenTwin {
     etag: String,
@@ -320,7 +320,7 @@ fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
         .collect()
 }
 
-/// What the description says of waiting.
+/// Adds waiting to the OpenAPI description.
 pub(crate) struct Waits;
 
 impl Modify for Waits {

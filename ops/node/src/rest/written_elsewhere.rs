@@ -13,7 +13,7 @@ use super::authentication::{self, Authentication};
 use super::conditional::precondition_of_text;
 use super::problem::Problem;
 
-/// What `GET` of a twin and Azure's documents and exports have beside the steering part and [`Identity`].
+/// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`Identity`].
 const PASSED_OVER: [&str; 21] = [
     "capabilities",
     "cloudToDeviceMessageCount",
@@ -42,12 +42,12 @@ const PASSED_OVER: [&str; 21] = [
 /// The device as its hub knows it, beside its twin: members of a bulk export, and of a twin as it is shown.
 const IDENTITY: [&str; 4] = ["authentication", "authenticationType", "status", "x509Thumbprint"];
 
-/// What a document says of [`IDENTITY`].
+/// The members of a document that are listed in [`IDENTITY`].
 #[derive(Debug, PartialEq)]
 pub(crate) struct Identity(Members);
 
 impl Identity {
-    /// What the device signs in with; `None`: the document does not say it.
+    /// The device's means of authentication; `None` if the document does not specify it.
     pub(crate) fn authentication(&self) -> Result<Option<Authentication>, Problem> {
         if let Some(Value::Object(given)) = self.0.get("authentication") {
             return Authentication::read(given);
@@ -75,9 +75,9 @@ pub(crate) struct Written {
     pub(crate) value: Value,
     /// The state that it was read in, if it was read here.
     pub(crate) etag: Option<String>,
-    /// Where the document has it.
+    /// The device's identity, if the document has one.
     pub(crate) identity: Option<Identity>,
-    /// What is not taken over, by name.
+    /// The names of the members that are ignored.
     pub(crate) ignored: Vec<&'static str>,
 }
 
@@ -120,8 +120,8 @@ pub(crate) fn in_our_form(value: Value) -> Written {
     Written { value: Value::Object(members), etag, identity, ignored }
 }
 
-/// The same of a merge patch. It moves no twin to another site, so the site is passed over too where the document was read somewhere: also in
-/// a line of an export of this service, whose etag is no condition.
+/// Reads a merge patch that may come from a document written elsewhere. A patch moves no twin to another site, so the site is ignored too
+/// if the document was read from somewhere, including a line of this service's export, whose etag is not a condition.
 pub(crate) fn as_patch(mut value: Value) -> Written {
     let passed_over: &[&'static str] = match &value {
         Value::Object(members) if is_other_form(members) => &["site"],
@@ -157,7 +157,7 @@ pub(crate) struct OfTwin {
     pub(crate) value: Value,
     /// The request's, or that which the body brings if the request has none.
     pub(crate) precondition: Precondition,
-    /// What is not taken over, by name.
+    /// The names of the members that are ignored.
     pub(crate) ignored: Vec<&'static str>,
 }
 

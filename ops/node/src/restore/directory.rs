@@ -12,9 +12,9 @@ use crate::token::{TOKEN_FILE, TokenFile};
 /// The directory under way. Dropped before [`Directory::keep`], it is empty again, or gone.
 pub(super) struct Directory {
     pub(super) path: PathBuf,
-    /// What is in it, to be removed again.
+    /// The files created in the directory, to be removed again.
     pub(super) made: Vec<PathBuf>,
-    /// It was not there: neither is it when there is nothing to be put into it.
+    /// The directory did not exist, and is removed again if nothing is put into it.
     is_new: bool,
 }
 

@@ -28,12 +28,12 @@ use crate::token::TokenError;
 
 /// Bytes of the salt of a sealed backup.
 pub(crate) const SALT_BYTES: usize = 32;
-/// What its key is derived for.
+/// The purpose for which a backup's key is derived.
 pub(crate) const SEAL_PURPOSE: &str = "backup";
 /// Bytes of the backup that are read at a time.
 const READ_BYTES: usize = 256 * 1024;
 
-/// What to restore, and where.
+/// The backup to restore, and the directory to restore it into.
 #[derive(Clone, Debug)]
 pub struct RestoreOptions {
     /// The backup's file.
@@ -48,12 +48,12 @@ pub struct RestoreOptions {
     pub encrypt_state: bool,
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
-    /// Whose backup it was, and when it was taken.
+    /// The backup's manifest: its node, and when it was taken.
     pub manifest: Manifest,
-    /// Its lineage now.
+    /// The restored node's lineage.
     pub lineage: u64,
     /// Rows that were read; some come twice.
     pub rows: u64,
@@ -67,9 +67,9 @@ pub enum RestoreError {
     /// The backup itself.
     #[error("the backup {path} cannot be restored: {cause}")]
     Backup {
-        /// Its file.
+        /// The backup's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The reason why the backup cannot be read.
         cause: ReadError,
     },
     /// Rows of a newer release.
@@ -78,9 +78,9 @@ pub enum RestoreError {
          restore with that release"
     )]
     Newer {
-        /// Its file.
+        /// The backup's path.
         path: PathBuf,
-        /// Who wrote it.
+        /// The release that wrote the backup.
         release: String,
         /// Format of the rows.
         found: u32,
@@ -91,13 +91,13 @@ pub enum RestoreError {
          TWIND_STATE_KEY, or the credential state.key)"
     )]
     Sealed {
-        /// Its file.
+        /// The backup's path.
         path: PathBuf,
     },
     /// The CA's key is sealed in it, and does not open.
     #[error("in the backup {path} the CA's key {why}")]
     CaKey {
-        /// Its file.
+        /// The backup's path.
         path: PathBuf,
         /// Why it does not.
         why: NotOpened,
@@ -116,9 +116,9 @@ pub enum RestoreError {
     /// A file.
     #[error("cannot write {path}: {cause}; make room or mend that, or give another directory, and restore again")]
     Io {
-        /// Which.
+        /// The path that the operation failed on.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         cause: io::Error,
     },
     /// The data files.

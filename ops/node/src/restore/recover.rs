@@ -29,7 +29,7 @@ use crate::identity::{self, CaOfNode, IDENTITY_FILE, IdentityError};
 /// Longest file of the CA that is read.
 const CA_BYTES_MAX: u64 = 64 * 1024;
 
-/// Whose disk, and where to.
+/// The data directory to recover from, and the one to create.
 #[derive(Clone, Debug)]
 pub struct RecoverOptions {
     /// The data directory of a node that does not run.
@@ -44,7 +44,7 @@ pub struct RecoverOptions {
     pub encrypt_state: bool,
 }
 
-/// What was recovered.
+/// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
     /// The new cluster's lineage.
@@ -72,27 +72,27 @@ pub enum RecoverError {
         /// The old directory.
         path: PathBuf,
     },
-    /// Its files.
+    /// The old node's files cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// They cannot be closed.
+    /// The old node's files cannot be closed.
     #[error(transparent)]
     Storage(#[from] StorageFailure),
-    /// Its identity or CA.
+    /// The old node's identity or CA is unusable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Its CA.
+    /// The old node's CA is unusable.
     #[error(transparent)]
     Ca(#[from] TlsError),
-    /// Its log.
+    /// The old node's log cannot be read.
     #[error(transparent)]
     Log(#[from] LogTailError),
-    /// Its rows.
+    /// The old node's rows cannot be recovered.
     #[error("the rows of {path} cannot be brought into a new lineage: {cause}")]
     Rows {
         /// The old directory.
         path: PathBuf,
-        /// What is wrong with them.
+        /// The reason why the rows cannot be recovered.
         cause: RecoveryError,
     },
     /// The new directory.
@@ -170,7 +170,7 @@ async fn write(
     Ok(Recovered { lineage, rows, keys, sealed: is_sealed })
 }
 
-/// What no checkpoint has yet.
+/// Copies the rows of the log entries that no checkpoint covers yet, and returns their number.
 async fn put_log(storage: &Storage, node: &mut NewNode<'_>) -> Result<u64, RecoverError> {
     let mut tail = storage.log_tail(FIRST_CELL).await?;
     let mut count = 0;
@@ -182,7 +182,7 @@ async fn put_log(storage: &Storage, node: &mut NewNode<'_>) -> Result<u64, Recov
     Ok(count)
 }
 
-/// Where the new node is, if nobody says: beside the old one.
+/// The default directory of the new node: beside the old one.
 pub fn beside(from: &Path) -> PathBuf {
     let mut name = from.file_name().unwrap_or_default().to_owned();
     name.push("-recovered");

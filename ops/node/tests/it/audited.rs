@@ -10,7 +10,7 @@ use crate::world::World;
 /// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
 const READS: [&str; 3] = ["batchGetTwins", "query", "inviteToConsole"];
 
-/// What an operation is sent, where an empty object is refused and its success is easily had.
+/// The body to send to an operation, for those that refuse an empty object and can easily be made to succeed.
 fn body_of(operation: &str) -> Value {
     match operation {
         "addGateway" => json!({"name": "x"}),

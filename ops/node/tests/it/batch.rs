@@ -1,4 +1,4 @@
-//! What a batch does with its lines.
+//! Tests of how a batch handles its lines.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What a batch does with its client.
+//! Tests of how a batch treats its client.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};

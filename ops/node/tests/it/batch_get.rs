@@ -1,4 +1,4 @@
-//! What a batch of readings answers.
+//! Tests of the answers to a batch of reads.
 
 use std::time::{Duration, Instant};
 

@@ -27,7 +27,7 @@ pub async fn register(node: &Node, prefix: &str, twins: usize) {
     }
 }
 
-/// One request, open in both directions.
+/// A batch request, open in both directions.
 pub struct Batch {
     to: TcpStream,
     results: Results<TcpStream>,
@@ -54,7 +54,7 @@ impl Batch {
         Self { to, results }
     }
 
-    /// One chunk.
+    /// Sends the text as one HTTP chunk.
     pub fn send(&mut self, text: &str) {
         write!(self.to, "{:x}\r\n{text}\r\n", text.len()).unwrap();
     }

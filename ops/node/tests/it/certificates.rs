@@ -29,7 +29,7 @@ impl Tls {
         self.connection.peer_certificates().unwrap()[0].to_vec()
     }
 
-    /// One request on this connection; status and body.
+    /// Sends a request on this connection, and returns status and body.
     fn ask(&mut self, method: &str, path: &str, token: &str) -> (u16, String) {
         let request = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}\r\nContent-Length: 0\r\n\r\n"

@@ -60,7 +60,7 @@ impl Response {
 }
 
 impl Client {
-    /// What `/metrics` says of a name with its labels.
+    /// The value in `/metrics` of a name with its labels.
     #[track_caller]
     pub fn metric<T: std::str::FromStr>(&self, name: &str) -> T {
         let text = String::from_utf8(self.get("/metrics").expect(200).body).unwrap();

@@ -29,12 +29,12 @@ impl Pki {
         self.make_for(&KeyPair::generate().unwrap(), name, Duration::from_secs(3600))
     }
 
-    /// One that ends so long from now.
+    /// Makes a certificate that expires after `ends_in`.
     pub fn make_for(&self, key: &KeyPair, name: &str, ends_in: Duration) -> Made {
         self.signed(key, name, |params| params.not_after = (SystemTime::now() + ends_in).into())
     }
 
-    /// One of which the owner was far ahead: it begins so long from now.
+    /// Makes a certificate that becomes valid only after `begins_in`, as if its issuer's clock were far ahead.
     pub fn make_ahead(&self, name: &str, begins_in: Duration) -> Made {
         let begins = SystemTime::now() + begins_in;
         self.signed(&KeyPair::generate().unwrap(), name, |params| {

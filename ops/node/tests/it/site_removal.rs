@@ -118,7 +118,7 @@ fn back_up(client: &Client) -> Vec<u8> {
     client.send("POST", "backup", &[("Content-Length", "0")], None).expect(200).body
 }
 
-/// What a backup says of itself, and its frames.
+/// Reads a backup's manifest and frames.
 fn frames(backup: &[u8]) -> (Manifest, Vec<Frame>) {
     let (mut reader, manifest) = Reader::begin(backup).unwrap();
     let mut all = Vec::new();

@@ -1,4 +1,4 @@
-//! Which gateway serves a device after a box was lost, swapped or found again. The boxes and the node share a clock that the tests
+//! Tests of which gateway serves a device after a box was lost, swapped or found again. The boxes and the node share a clock that the tests
 //! set ahead.
 
 use std::path::Path;
@@ -86,7 +86,7 @@ fn folder() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-/// What `examples/minimal.rs` does up to its first line.
+/// Does the steps of `examples/minimal.rs` up to its first line of output.
 async fn example(gateway: &Gateway, twin: &TwinId, price: f64) {
     gateway.attach(twin).unwrap();
     let receipt = gateway.report(twin, &json!({"price": price, "currency": "EUR"})).await.unwrap();

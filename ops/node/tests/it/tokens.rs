@@ -222,7 +222,7 @@ async fn a_line_put_into_the_data_directory_is_the_way_back_in_but_only_once() {
     node.shutdown().await;
 }
 
-/// What must not come to be by a slip: every operation by its id and scope. A new one must be added here.
+/// The expected scope of every operation, by its id, so that none changes by accident. A new one must be added here.
 fn expected(operation: &str) -> &'static str {
     let operate = [
         "putSite",

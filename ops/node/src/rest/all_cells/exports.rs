@@ -63,7 +63,7 @@ struct Lines {
     unread: Vec<u8>,
     heads: VecDeque<Head>,
     after: Option<Key>,
-    /// How often in a row it broke off without a line.
+    /// Number of consecutive times that the stream broke without a line.
     breaks: usize,
 }
 

@@ -160,7 +160,7 @@ fn by_id(sites: Vec<Box<RawValue>>) -> Result<Vec<(String, Box<RawValue>)>, serd
 struct Written {
     /// A page that is not written yet.
     first: Option<SitePage>,
-    /// Where the next page begins; `None` behind the last.
+    /// The start of the next page; `None` after the last.
     after: Option<String>,
     has_sites: bool,
 }

@@ -1,5 +1,5 @@
-//! One answer of all cells, at any node: this one asks the nodes that lead them, itself too, and merges what they say by key. So cursors are those
-//! of one cell, and a client needs to know nothing of cells.
+//! Answers that span all cells, at any node: this node asks the cells' leaders, itself included, and merges their answers by key. So
+//! cursors are those of one cell, and a client needs to know nothing of cells.
 //!
 //! - [`pages`] merges pages of any kind;
 //! - [`lists`] are those of twins and sites, and the sites in a few numbers;

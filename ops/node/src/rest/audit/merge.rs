@@ -8,7 +8,8 @@ use twin_cluster::limits::NODES_MAX;
 use crate::audit::Line;
 use crate::limits::CURSOR_BYTES_MAX;
 
-/// Where the next page begins in each node's log, by the node's number: what is before that entry has not been shown. 0: all was.
+/// The start of the next page in each node's log, by the node's number: the entries before that one have not been shown. A value of 0 means
+/// that all were.
 ///
 /// A node that did not answer has none until it does: then its newest entries come first, later than those of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl fmt::Display for Positions {
     }
 }
 
-/// What one node answered.
+/// The page of the audit log that one node returned.
 pub(super) struct Part {
     /// The node's number.
     pub(super) node: u64,

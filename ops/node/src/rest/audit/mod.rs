@@ -24,7 +24,7 @@ use merge::{Part, Positions, merge};
 
 /// The query parameter that says whose log; the node that is asked sees to it.
 pub(crate) const NODE: &str = "node";
-/// Its value for those of all nodes.
+/// The parameter value that selects the logs of all nodes.
 const ALL: &str = "all";
 
 /// A page of the audit log.
@@ -43,7 +43,7 @@ pub(crate) struct PageBody {
     unreached: Option<Vec<String>>,
 }
 
-/// What is wanted of each log.
+/// The kind and number of entries wanted from each log.
 #[derive(Clone, Copy)]
 struct Wanted {
     kind: Option<Kind>,

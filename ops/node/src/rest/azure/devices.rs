@@ -188,7 +188,7 @@ fn identity(rest: &Rest, document: &TwinDocument, shows_keys: bool) -> Result<Ht
     Ok(answer)
 }
 
-/// What a PUT asks for, beside what is always so.
+/// The variable parts of a PUT of a device.
 struct Wanted {
     /// `None`: as it is.
     authentication: Option<Authentication>,
@@ -251,7 +251,7 @@ impl Wanted {
         format!("{by}{}", if self.is_disabled == Some(true) { ", disabled" } else { "" })
     }
 
-    /// What a device is to have that has `present`, and with it these keys.
+    /// The credentials that replace `present`, for a device whose current keys are `keys`.
     fn in_place_of(&self, present: &Credentials, keys: Vec<DeviceKey>) -> Result<Credentials, Problem> {
         let proof = match &self.authentication {
             None => present.proof.clone(),

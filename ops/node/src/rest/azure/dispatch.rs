@@ -26,7 +26,7 @@ use super::problem::in_azures_form;
 use super::{devices, methods, query, twins};
 use crate::metrics::RouteMetrics;
 
-/// What every request says, and nothing depends on.
+/// The query parameter that every request carries, and that is ignored.
 const API_VERSION: &str = "api-version=";
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Query parameter that the handlers of the admin REST are given for changes of twins.

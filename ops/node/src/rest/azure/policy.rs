@@ -12,13 +12,13 @@ use super::super::problem::Problem;
 use super::super::strangers::Stranger;
 use crate::audit::{Event, Record};
 
-/// What the handlers have to know of the policy. In the request's extensions.
+/// The facts that handlers need about the caller's policy. In the request's extensions.
 #[derive(Clone, Debug)]
 pub(super) struct Policy {
     pub(super) name: TokenName,
-    /// Where the devices go that it registers.
+    /// The site of the devices that the policy registers.
     pub(super) site: SiteId,
-    /// It may register devices.
+    /// The policy may register devices, and so sees their keys.
     pub(super) sees_keys: bool,
 }
 
@@ -70,7 +70,7 @@ fn is_host(given: &str, name: &str) -> bool {
         })
 }
 
-/// Whose request it is.
+/// Authenticates a request, and returns its caller and policy.
 pub(super) async fn admit(rest: &Rest, request: &ServiceRequest) -> Result<(Admin, Policy), Problem> {
     let token = token(request)?;
     let named = token.policy().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What is refused, as Azure IoT Hub says it: a number and a name that its SDKs know, and our own words.
+//! Refusals in Azure IoT Hub's form: a number and a name that its SDKs know, and our own message.
 
 use actix_web::HttpResponse;
 use actix_web::body::BoxBody;

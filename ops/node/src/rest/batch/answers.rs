@@ -1,4 +1,4 @@
-//! Where the core leaves the answers of a batch, from whichever thread has them.
+//! Collects the answers of a batch from whichever thread has them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -10,7 +10,7 @@ pub(super) enum Fed {
     Chunk(Bytes),
     /// The body is complete.
     End,
-    /// It broke off.
+    /// The request body broke off.
     Broken(String),
 }
 

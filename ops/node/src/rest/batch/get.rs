@@ -21,7 +21,7 @@ use super::open::open;
 use super::result::BatchRefused;
 use crate::limits::{GET_LINE_BYTES_MAX, GET_VIEW_BYTES_MAX};
 
-/// One line: the twin that is asked for.
+/// A request line, which names the twin to read.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]
@@ -31,7 +31,7 @@ pub(crate) struct GetItem {
     id: String,
 }
 
-/// One line of the answer, for a twin that exists.
+/// A response line for a twin that exists.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what is written by hand")]
 pub(crate) struct GetDone<'a> {
@@ -43,7 +43,7 @@ pub(crate) struct GetDone<'a> {
     twin: TwinBody<'a>,
 }
 
-/// One line of the answer.
+/// A response line: the twin, or a refusal.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what the results are")]
 #[serde(untagged)]

@@ -31,7 +31,7 @@ use super::take_over::TakeOver;
 use super::update::BatchResult;
 use crate::limits::IMPORT_LINE_BYTES_MAX;
 
-/// One line of an import: a twin as it shall be. What an export shows beside it is taken and ignored.
+/// A line of an import: a twin as it should be. Other fields that an export contains are accepted and ignored.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -39,7 +39,7 @@ pub(crate) struct ImportItem {
     /// The twin's id.
     #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
     id: String,
-    /// Its site, which must exist; absent: as it is, and `default` for a new twin.
+    /// The twin's site, which must exist; if absent, the site is unchanged, or `default` for a new twin.
     #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
     site: Option<String>,
     /// Replaces the twin's tags whole: `{}` empties them. Absent or null: they stay as they are.
@@ -148,7 +148,7 @@ impl Job for Import {
 }
 
 impl Import {
-    /// What is to let the device in from now on, and why it is locked out if it is.
+    /// The device's new credentials, and the reason if it is locked out.
     fn credentials(&self, twin: &TwinId, identity: &Identity) -> Result<SignsIn, Problem> {
         let present = self.cluster.device_credentials(twin)?;
         let proof = |given: Option<Authentication>| {

@@ -1,4 +1,4 @@
-//! What the lines of all batches share: an object that names its twin.
+//! The form that the lines of all batches share: an object that names its twin.
 
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::json::{self, JsonError};
@@ -22,7 +22,7 @@ pub(crate) fn begins_a_text(line: &[u8]) -> bool {
     line.starts_with(b"[") || goes_on && json::parse(line, "the line").is_err()
 }
 
-/// What is said of such a body.
+/// The problem for a body that is a JSON array or multi-line JSON instead of one object per line.
 pub(crate) fn not_ndjson() -> Problem {
     let detail = "the body is a JSON array, or one JSON text over several lines, and nothing of it was carried out: send one object a line, \
                   without brackets around them and commas between them (jq -c '.[]' makes that of an array)";

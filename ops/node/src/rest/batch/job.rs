@@ -1,4 +1,4 @@
-//! What is particular to one kind of batch.
+//! The behaviour that is specific to one kind of batch.
 
 use twin_core::command::{Answer, Command};
 use twin_core::ids::TwinId;
@@ -6,7 +6,7 @@ use twin_core::refusal::Refusal;
 
 use super::super::problem::Problem;
 
-/// What a line asks for.
+/// The command that a line asks for, with its twin.
 #[derive(Debug)]
 pub(super) struct Item {
     pub(super) twin: TwinId,
@@ -14,33 +14,33 @@ pub(super) struct Item {
     pub(super) remarks: Remarks,
 }
 
-/// What the result of an item that was carried out says beside it.
+/// Additional remarks in the result of an item that was carried out.
 #[derive(Debug, Default)]
 pub(super) struct Remarks {
     /// Members that are not taken over. Each is named once in an answer.
     pub(super) ignored: Vec<&'static str>,
     /// Why the device cannot sign in, where it could elsewhere.
     pub(super) locked_out: Option<Box<str>>,
-    /// It lets the device in with what it brings.
+    /// The item registers the device with the credentials that it contains.
     pub(super) registers: bool,
 }
 
 /// A line that asks for nothing that can be done.
 #[derive(Debug)]
 pub(crate) struct BadItem {
-    /// What stood as `id`, if it could be read.
+    /// The line's `id`, if it could be read.
     pub(crate) id: Option<Box<str>>,
     pub(crate) problem: Problem,
 }
 
-/// What a batch does with its lines.
+/// A kind of batch: how its lines are read, carried out and answered.
 pub(super) trait Job: Send + Sized + 'static {
-    /// What an item that was carried out leaves for its result.
+    /// The data that a successful item leaves for its result.
     type Outcome: Send;
 
     /// Longest line.
     const LINE_BYTES_MAX: usize;
-    /// What an outcome may weigh: kept free for each item that is under way.
+    /// The most that an outcome may weigh, reserved for each item under way.
     const OUTCOME_BYTES_MAX: usize;
 
     /// Reads a line. `None`: it asks for nothing and gets no result.
@@ -56,10 +56,10 @@ pub(super) trait Job: Send + Sized + 'static {
         std::future::ready(())
     }
 
-    /// What the twin's answer means.
+    /// Turns the twin's answer into the item's outcome.
     fn settle(&self, answer: Answer) -> Result<Self::Outcome, Problem>;
 
-    /// What its refusal means.
+    /// Turns the twin's refusal into a problem.
     fn refused(&self, refusal: Refusal) -> Problem {
         refusal.into()
     }

@@ -2,7 +2,7 @@
 
 use actix_web::web::Bytes;
 
-/// What some editors and spreadsheets write before UTF-8: no part of the first line.
+/// The mark that some editors and spreadsheets write before UTF-8; not part of the first line.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// A line of the body, without its end.
@@ -14,7 +14,7 @@ pub(crate) enum Line {
     TooLong(u64),
 }
 
-/// What has arrived and is not handed out yet: the rest of one chunk, and the beginning of a line from chunks before it.
+/// Splits chunks into lines, holding the rest of the current chunk and the start of a line from earlier ones.
 #[derive(Debug)]
 pub(crate) struct Lines {
     chunk: Bytes,
@@ -60,7 +60,7 @@ impl Lines {
         Some((self.number, self.take()))
     }
 
-    /// What stands behind the last line end, if anything: only once [`Lines::next`] has nothing more.
+    /// The text after the last line end, if any; to be called only once [`Lines::next`] has nothing more.
     pub(crate) fn last(&mut self) -> Option<(u64, Line)> {
         if self.begun.is_empty() && self.skipped == 0 {
             return None;

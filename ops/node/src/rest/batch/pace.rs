@@ -85,7 +85,7 @@ impl Pace {
         share.is_probing
     }
 
-    /// Who waits here for a permit for each item of a chunk gets it in turn.
+    /// The semaphore from which batches get, in turn, a permit for each item of a chunk.
     pub(super) fn room(&self) -> Arc<Semaphore> {
         Arc::clone(&self.room)
     }

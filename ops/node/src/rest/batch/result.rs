@@ -10,19 +10,19 @@ use super::super::problem::{ItemProblem, Problem};
 use super::job::{Job, Remarks};
 use super::window::{Finished, Named};
 
-/// One line of the answer, for an item that was not carried out; nothing of it was.
+/// A response line for an item that was refused; no part of it was carried out.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct BatchRefused<'a> {
     /// The item's id, if it can be told.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<&'a str>,
-    /// Which line of the request, from 1.
+    /// The number of the request's line, from 1.
     line: u64,
     #[serde(flatten)]
     problem: ItemProblem<'a>,
 }
 
-/// One line of the answer, for an item that changed a twin.
+/// A response line for an item that changed a twin.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BatchDone<'a> {
@@ -50,7 +50,7 @@ pub(crate) struct BatchDone<'a> {
     locked_out: Option<&'a str>,
 }
 
-/// What became of a twin that was changed.
+/// The versions and etag of a twin after a change.
 #[derive(Debug)]
 pub(super) struct Steered {
     created: bool,

@@ -43,18 +43,18 @@ struct Ready {
     line_bytes: usize,
 }
 
-/// What the first line that is not blank says of the body.
+/// The body's format, as its first non-blank line shows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// None came yet.
     Unknown,
     /// An item a line.
     Lines,
-    /// One JSON text over many lines, of which none is an item.
+    /// A single JSON text over many lines, none of which is an item.
     OneText,
 }
 
-/// One batch.
+/// The state of a running batch.
 pub(super) struct Batch<J: Job> {
     job: J,
     cluster: Cluster,
@@ -92,7 +92,7 @@ pub(super) struct Batch<J: Job> {
     out: Vec<u8>,
     /// Until when `out` must have been taken, while it is not.
     unread_at: Option<Instant>,
-    /// Nobody is there to read results. What was sent is carried out all the same.
+    /// The client no longer reads results. The items that it sent are still carried out.
     is_unread: bool,
 }
 

@@ -1,4 +1,4 @@
-//! What a batch does about a node that has no room, or no leader, at the moment: it waits, for a bounded time.
+//! Makes a batch wait, for a bounded time, while the node has no room or no leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

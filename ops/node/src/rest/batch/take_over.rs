@@ -9,7 +9,7 @@ use twin_core::refusal::Refusal;
 use crate::audit::{Audit, Kind, Record};
 use crate::limits::AUDIT_RETRY_AFTER;
 
-/// One import's.
+/// The audit record of one import that takes over device credentials.
 pub(super) struct TakeOver {
     audit: Audit,
     /// Of what is written next.

@@ -1,4 +1,4 @@
-//! What a batch came to, for the audit log.
+//! The totals of a batch, for the audit log.
 
 use tokio::sync::oneshot;
 

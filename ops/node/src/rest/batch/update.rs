@@ -22,7 +22,7 @@ use super::open::open;
 use super::result::{BatchDone, BatchRefused, Steered};
 use crate::limits::BATCH_LINE_BYTES_MAX;
 
-/// One line of a batch: an RFC 7396 merge patch of the steering part of one twin.
+/// A line of a batch: an RFC 7396 merge patch of the steering part of one twin.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -44,7 +44,7 @@ pub(crate) struct BatchItem {
     idempotency_key: Option<String>,
 }
 
-/// One line of the answer.
+/// A response line: the outcome of an item, or its refusal.
 #[derive(Serialize, ToSchema)]
 #[allow(dead_code, reason = "documents what the results are")]
 #[serde(untagged)]

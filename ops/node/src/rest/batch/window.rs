@@ -16,7 +16,7 @@ use crate::limits::{BATCH_ITEM_BYTES, BATCH_WINDOW_BYTES_MAX, BATCH_WINDOW_ITEMS
 #[derive(Debug)]
 pub(super) enum Named {
     Twin(TwinId),
-    /// What stood there as an id, but is none.
+    /// The text given as an id, which is not a valid one.
     Text(Box<str>),
     Nobody,
 }
@@ -40,7 +40,7 @@ enum State<T> {
     Finished(Result<T, Problem>),
 }
 
-/// One line that is not answered yet.
+/// A line that is not answered yet.
 #[derive(Debug)]
 struct Slot<T> {
     line: u64,
@@ -90,14 +90,14 @@ impl<T> Window<T> {
         self.add(line, Named::Twin(twin), text.len() + self.outcome_bytes_max, State::Waiting(text.into()))
     }
 
-    /// What its result is to say beside it.
+    /// Attaches remarks for the item's result.
     pub(super) fn remark(&mut self, item: u64, remarks: Remarks) {
         if let Some(slot) = self.slot(item) {
             slot.remarks = remarks;
         }
     }
 
-    /// It is given to its twin now.
+    /// Marks the item as submitted to its twin.
     pub(super) fn given(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
             && let State::Waiting(text) = &mut slot.state
@@ -132,7 +132,7 @@ impl<T> Window<T> {
         self.slots.get_mut(item.checked_sub(self.first)? as usize)
     }
 
-    /// What became of an item, which holds so many bytes.
+    /// Records an item's outcome, which holds `outcome_bytes`.
     pub(super) fn finish(&mut self, item: u64, outcome: Result<T, Problem>, outcome_bytes: usize) {
         if let Some(slot) = self.slot(item) {
             slot.state = State::Finished(outcome.map_err(Problem::shortened));

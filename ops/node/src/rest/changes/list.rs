@@ -23,7 +23,7 @@ use crate::rest::query::Query;
 use crate::rest::section_schema::SectionInput;
 use crate::rest::segments::change_id;
 
-/// One line of a list.
+/// A line of a list: one twin and its patches.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]

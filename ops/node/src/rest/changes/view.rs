@@ -71,7 +71,7 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     counts: Option<TallyBody>,
-    /// The same of each site, with `by=site`.
+    /// The counts for each site, with `by=site`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     sites: Option<Vec<SiteBody>>,

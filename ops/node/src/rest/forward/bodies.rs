@@ -12,7 +12,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::AbortOnDropHandle;
 
-/// What a client sends.
+/// The body of a client's request.
 pub(super) struct RequestBody {
     payload: Payload,
     /// `None`: it shows at the end.
@@ -43,7 +43,7 @@ impl Body for RequestBody {
     }
 }
 
-/// What the active node answers. Dropped, it ends the stream there.
+/// The body of the active node's answer. Dropping it ends the stream on that node.
 pub(crate) struct AnswerBody {
     body: Incoming,
     /// Carries both bodies.

@@ -13,8 +13,8 @@ use super::bodies::RequestBody;
 use super::nodes::ByteStream;
 use crate::limits::{FORWARD_BUFFER_BYTES_MAX, FORWARD_OPEN_TIMEOUT};
 
-/// What the request is sent by, and the task that carries both bodies. `is_download`: it asks for a backup or an export. The node got nothing
-/// if this fails.
+/// Connects to a node, and returns the request sender and the task that carries both bodies. `is_download` marks a request for a backup or
+/// an export. The node received nothing if this fails.
 pub(super) async fn connect(
     rest: &Rest,
     to: &Member,
@@ -25,7 +25,7 @@ pub(super) async fn connect(
     over(opened.map_err(|late| late.to_string())?.map_err(|error| error.to_string())?).await
 }
 
-/// The same over a stream that is open.
+/// Sets up the request sender and its task over a stream that is already open.
 pub(super) async fn over(
     stream: Box<dyn ByteStream>,
 ) -> Result<(SendRequest<RequestBody>, AbortOnDropHandle<()>), String> {

@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::bodies::{AnswerBody, RequestBody};
 
-/// Where there are several cells: the number of the one that a request is for, as the node found that sends it on. Nobody else says so.
+/// The header with the number of the cell that a request is for, if there are several. Only the forwarding node sets it.
 pub(crate) const CELL_HEADER: &str = "twinmesh-cell";
 
 /// The form in which a node wants a cell's part of an answer that it merges. Nobody else says so.

@@ -1,4 +1,4 @@
-//! What is under way here when another node takes the lead: it has to know, as this node can do no more for it.
+//! Tells requests under way here that another node has taken the lead, as this node can do no more for them.
 
 use tokio::time::timeout;
 use twin_cluster::Cluster;

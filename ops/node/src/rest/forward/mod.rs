@@ -1,5 +1,5 @@
-//! One address for all: a request that reaches a standby is sent on to the active node, and the answer back. Both bodies flow while they
-//! arrive, as fast as the slower side takes them, so batches, exports, backups and event streams work through any node.
+//! Makes any node's address serve all requests: a standby forwards a request to the active node, and the answer back. Both bodies flow
+//! while they arrive, as fast as the slower side takes them, so batches, exports, backups and event streams work through any node.
 //!
 //! [`nodes`] is what this asks of the links between nodes, [`send`] the standby's side with [`connect`], [`heads`] and [`bodies`], and
 //! [`serve`] the active node's. [`ask`] asks any node for what only that one knows, and [`cell`] the node that leads a cell for its part of an answer. [`lead`] tells what is under way when the lead moves.

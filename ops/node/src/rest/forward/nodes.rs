@@ -1,5 +1,4 @@
-//! Which node is active, which others there are, and the way to them. The REST asks for it with each request; the links between nodes
-//! answer.
+//! The active node, the other nodes, and the way to them. The REST asks for this with each request; the links between nodes answer.
 
 use std::future::ready;
 use std::io;
@@ -15,10 +14,10 @@ use twin_core::numbers::CellId;
 
 use crate::limits::ELECTION_RETRY_AFTER;
 
-/// Which node answers requests.
+/// The node that answers requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Active {
-    /// This one.
+    /// This node is the active one.
     Here,
     /// Another one.
     There(Member),
@@ -58,7 +57,7 @@ fn active(role: &Role) -> Active {
     }
 }
 
-/// One of several nodes: the cluster says which is active, and its links lead there.
+/// The routing of a node in a cluster: the cluster says which node is active, and its links lead there.
 pub(crate) struct OfCluster(pub(crate) Cluster);
 
 impl OtherNodes for OfCluster {
@@ -85,7 +84,7 @@ impl OtherNodes for OfCluster {
     }
 }
 
-/// The same for a cell that this node has no part in.
+/// The routing for a cell that this node does not replicate.
 pub(crate) struct OfCell(pub(crate) Cluster, pub(crate) CellId);
 
 impl OtherNodes for OfCell {
@@ -115,7 +114,7 @@ impl OtherNodes for OfCell {
     }
 }
 
-/// The same for all cells: the node that was asked makes one answer of theirs.
+/// The routing for a request to all cells: the node that was asked merges their answers.
 pub(crate) struct OfAllCells(pub(crate) Cluster);
 
 impl OtherNodes for OfAllCells {

@@ -26,15 +26,15 @@ use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REP
 
 /// Why there is no answer of the active node.
 enum Failure {
-    /// It got nothing of the request.
+    /// The node received nothing of the request.
     Unreached(String),
-    /// It may have got the request.
+    /// The node may have received the request.
     Lost(String),
     /// The client's own request broke off.
     Broken(String),
 }
 
-/// What of a request can be sent on more than once.
+/// The part of a request that can be forwarded more than once.
 enum Content {
     /// Nothing, as it reads: what a GET may carry is looked at by nobody, here or there.
     Nothing,
@@ -44,7 +44,7 @@ enum Content {
     Asked(Bytes),
 }
 
-/// Where questions are asked: of the admin REST, and of Azure's.
+/// The paths of queries, in the admin REST and in Azure's.
 const QUESTIONS: [&str; 2] = ["/api/v1/query", "/devices/query"];
 
 impl Content {

@@ -96,7 +96,7 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
     let _cut = timeout(STOP_TIMEOUT, connections.wait()).await;
 }
 
-/// What the REST reads and writes.
+/// A forwarded connection, which the REST reads and writes.
 struct ForwardedConnection<const BY_STANDBY: bool> {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,

@@ -27,7 +27,7 @@ use super::nodes::{Active, ByteStream, OtherNodes};
 use super::serve::ForwardedStreams;
 use crate::{Node, NodeOptions};
 
-/// What the link holds in each direction.
+/// Bytes that the link buffers in each direction.
 const LINK_BYTES: usize = 16 * 1024;
 /// Longest wait for anything.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -41,7 +41,7 @@ struct Link {
     cut: Mutex<CancellationToken>,
     /// So many next streams bring the request, and end when its answer begins.
     losing: AtomicUsize,
-    /// What is active once the next answer is lost.
+    /// The node that is active once the next answer is lost.
     after_loss: Mutex<Option<Active>>,
     opened: AtomicUsize,
     /// Carried to the standby.

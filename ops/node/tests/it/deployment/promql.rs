@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an expression uses.
+/// The metrics and labels that an expression uses.
 #[derive(Debug, Default)]
 pub struct Used {
     /// Metrics, and the labels that they are selected by.

@@ -7,7 +7,7 @@ use twin_visible_skip::skipped;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus");
 const RULES: &str = include_str!("../../../../deploy/prometheus/alerts.yml");
-/// What the alerts are tried with.
+/// The test cases for the alert rules.
 const TESTS: &str = include_str!("../../../../deploy/prometheus/alerts_test.yml");
 
 /// An alert.
