@@ -1,4 +1,4 @@
-//! What every HTTP client of this program has in common: one TLS, for the node and for object stores.
+//! The setup that all HTTP clients of this program share: one TLS configuration, for the node and for object stores.
 
 use std::sync::Arc;
 

@@ -20,7 +20,7 @@ impl ApiPath {
         Self { text: format!("/api/v1/{collection}"), has_query: false }
     }
 
-    /// One of the paths beside the API, e.g. `healthz`.
+    /// A path outside the API, such as `healthz`.
     pub(crate) fn root(name: &str) -> Self {
         Self { text: format!("/{name}"), has_query: false }
     }

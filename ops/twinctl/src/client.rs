@@ -59,7 +59,7 @@ impl Ask {
         self.body_bytes(media_type, body.into_bytes())
     }
 
-    /// The same of bytes that may be no text.
+    /// Sets a body of bytes that need not be text.
     pub(crate) fn body_bytes(mut self, media_type: &str, body: Vec<u8>) -> Self {
         self.body = body;
         self.header(header::CONTENT_TYPE, media_type.to_owned())
@@ -94,7 +94,7 @@ impl Ask {
     }
 }
 
-/// What the server answered to a request that it carried out.
+/// The server's answer to a request that it carried out.
 #[derive(Debug)]
 pub(crate) struct Answer {
     url: String,
@@ -122,7 +122,7 @@ impl Answer {
     }
 }
 
-/// Whatever the server answered.
+/// The server's answer, whatever its status.
 #[derive(Debug)]
 pub(crate) struct Seen {
     /// Any status.
@@ -171,7 +171,7 @@ impl Client {
         }
     }
 
-    /// Where the node is that answered last.
+    /// The base URL of the node that answered last.
     pub(crate) fn base(&self) -> &str {
         self.nodes.current()
     }
@@ -325,7 +325,7 @@ fn missing(option: &str, variable: &str) -> Failure {
     Failure::Usage(format!("{option} is missing (or {variable} in the environment)"))
 }
 
-/// What a lost answer means: nothing for a read; a change may or may not have been made.
+/// The remark for a lost answer: none for a read; a change may or may not have been made.
 fn unknown(reads: bool) -> &'static str {
     if reads { "" } else { "; whether the change was made is unknown" }
 }

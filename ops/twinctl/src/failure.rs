@@ -14,9 +14,9 @@ pub(crate) enum Failure {
     /// The server said yes in a form that this version doesn't know. Use a `twinctl` of the node's version.
     #[error("the answer of {url} is not understood: {reason}")]
     Answer {
-        /// What was asked.
+        /// The requested URL.
         url: String,
-        /// What is odd about the answer.
+        /// The reason why the answer is unexpected.
         reason: String,
     },
     /// The command can't be carried out as given; nothing was asked of the server unless the message says so.
@@ -25,7 +25,7 @@ pub(crate) enum Failure {
     /// No answer.
     #[error("can't reach {url}: {reason}")]
     Unreachable {
-        /// What was asked.
+        /// The requested URL.
         url: String,
         /// Why there was no answer.
         reason: String,
@@ -35,9 +35,9 @@ pub(crate) enum Failure {
     /// An object store could not be read or written.
     #[error("{url}: {reason}")]
     Store {
-        /// What was asked.
+        /// The requested URL.
         url: String,
-        /// What went wrong.
+        /// Description of the error.
         reason: String,
     },
     /// The server refused some items of a file. Which and why stands on standard error, or on standard output with --json.
@@ -56,7 +56,7 @@ pub(crate) enum Failure {
          When it is mended, go on with: {on}"
     )]
     Stopped {
-        /// What stopped it.
+        /// The failure that stopped the run.
         why: Box<Failure>,
         /// The first line without an outcome.
         line: u64,
@@ -64,7 +64,7 @@ pub(crate) enum Failure {
         items: u64,
         /// Of these, how many went well.
         done: u64,
-        /// What that is called.
+        /// The word for the items that succeeded.
         word: &'static str,
         /// The command that sends the rest.
         on: String,
@@ -90,7 +90,7 @@ pub(crate) enum Failure {
     Needed {
         /// The node.
         name: String,
-        /// What would not go on.
+        /// Describes what would stop without the node.
         breaks: &'static str,
     },
     /// A site did not move where it was to.
@@ -109,7 +109,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// What the process ends with.
+    /// The process's exit code for this failure.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Stopped { why, .. } => why.exit_code(),
@@ -126,7 +126,7 @@ impl Failure {
         }
     }
 
-    /// What to do about a node that is there, but is not trusted.
+    /// The remedy for a node that is reachable, but not trusted.
     pub(crate) fn hint(&self) -> Option<String> {
         match self {
             Self::Unreachable { reason, .. } => meaning_of_tls(reason),

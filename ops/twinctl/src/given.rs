@@ -1,4 +1,4 @@
-//! What a user names on the command line to be read: a file, a pipe, or standard input.
+//! An input named on the command line: a file, a pipe, or standard input.
 //!
 //! A pipe is waited for, as its writer may come later; but not in silence, as none may come at all.
 

@@ -38,7 +38,7 @@ pub(crate) const PAGE_AUDIT_MAX: u64 = 1000;
 pub(crate) const DEVICES_SENT_MAX: usize = 4000;
 /// Sites asked for at once: the node's bound. With ten gateways each an answer has a few MB.
 pub(crate) const PAGE_SITES: u64 = 1000;
-/// How often it is looked whether a site has moved: a small one takes less than a second.
+/// Pause between checks of whether a site has moved: a small one takes less than a second.
 pub(crate) const MOVE_LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// Fewer twins than this are asked for by number; otherwise the server's own page size stands.
 pub(crate) const PAGE_TWINS: u64 = 100;
@@ -61,8 +61,8 @@ pub(crate) const STORE_SILENCE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const STORE_RETRY_PAUSE_MIN: Duration = Duration::from_secs(3);
 /// Longest one.
 pub(crate) const STORE_RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How often a request is tried again: about a minute of pauses, after which stores that are busy or restart are back. What it takes to send
-/// a part does not count.
+/// Most retries of a request: about a minute of pauses, after which stores that are busy or restarting are back. The time spent sending a
+/// part does not count.
 pub(crate) const STORE_RETRIES_MAX: usize = 14;
 /// No retry begins later than this after the first try began: sending may take its longest time, and a minute more. Meanwhile the node's
 /// stream waits: the node gives it this time and that of the last try together.
@@ -120,5 +120,5 @@ pub(crate) const KEYS_REFUSED_MIN: u64 = 100;
 /// See [`KEYS_REFUSED_MIN`].
 pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 
-/// How often it is asked how far a change is: the node looks as often.
+/// Interval at which a change's progress is polled; the node checks it as often.
 pub(crate) const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use crate::client::Ask;
 use crate::failure::Failure;
 use crate::limits::NODES_MAX;
 
-/// What a node answers that does not lead and knows of no other one that does.
+/// The error code of a node that does not lead and knows of no other that does.
 pub(crate) const NO_ACTIVE_NODE: &str = "no-active-node";
 
 /// At least one address.

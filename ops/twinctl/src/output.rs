@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use crate::failure::Failure;
 use crate::pretty;
 
-/// Where results go. Messages to the operator go to standard error instead.
+/// The printer of results, as text or JSON. Messages to the operator go to standard error instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Output {
     /// `--json`: one document or item a line, as the server sent it.

@@ -14,13 +14,13 @@ use crate::table::printable;
 pub(crate) struct Problem {
     /// HTTP status; the one of the status line, whatever the body says.
     pub(crate) status: u16,
-    /// What kind of problem, for people.
+    /// The kind of problem, for people.
     pub(crate) title: Option<String>,
-    /// What is wrong with this request.
+    /// The explanation for this particular request.
     pub(crate) detail: Option<String>,
-    /// What kind of problem, for programs.
+    /// The kind of problem, for programs.
     pub(crate) code: Option<String>,
-    /// Which document rule was broken.
+    /// The document rule that was broken.
     pub(crate) rule: Option<String>,
     /// JSON pointer to what is wrong.
     pub(crate) pointer: Option<String>,

@@ -2,7 +2,7 @@
 
 use crate::limits::EVENT_BYTES_MAX;
 
-/// One event of a stream.
+/// An event of a server-sent event stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Event {
     /// The `event` field; empty where the stream named none.

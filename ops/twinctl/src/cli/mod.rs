@@ -1,4 +1,4 @@
-//! What can be typed: [`top`] is the whole, and each group of commands has a file of its own.
+//! The command line's definition: [`top`] is the whole, and each group of commands has a file of its own.
 
 mod audit;
 mod aws;

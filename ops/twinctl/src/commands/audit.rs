@@ -15,7 +15,7 @@ use crate::nodes::NO_ACTIVE_NODE;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
 
-/// What the server takes for a name that stands for all nodes.
+/// The name that the server takes to mean all nodes.
 const ALL: &str = "all";
 
 /// A page, each entry as it was sent.
@@ -52,7 +52,7 @@ struct Nodes {
     nodes: Vec<IgnoredAny>,
 }
 
-/// Where a page begins.
+/// The start of a page.
 #[derive(Clone, PartialEq)]
 enum Place {
     Before(u64),

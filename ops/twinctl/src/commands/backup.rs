@@ -93,7 +93,7 @@ struct Taken {
     bytes: u64,
 }
 
-/// What takes a backup's bytes as they come.
+/// A destination for a backup's bytes as they arrive.
 trait Sink {
     fn take(&mut self, bytes: &[u8]) -> io::Result<()>;
     fn failed(&self, error: &io::Error) -> Failure;

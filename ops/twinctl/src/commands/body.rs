@@ -31,7 +31,7 @@ pub(super) fn read_given(path: &str) -> Result<String, Failure> {
     read_bounded(name, given)
 }
 
-/// The same of a text in whatever encoding.
+/// Reads a file, or standard input for `-`, as bytes in whatever encoding.
 pub(super) fn read_given_bytes(path: &str) -> Result<Vec<u8>, Failure> {
     let name = if path == "-" { "standard input" } else { path };
     let wrong = |why: String| Failure::Usage(format!("{name}: {why}"));

@@ -11,7 +11,7 @@ use twin_small_file::read_given_file;
 use crate::failure::Failure;
 use crate::limits::CERTIFICATE_BYTES_MAX;
 
-/// What DER begins with, and no PEM does.
+/// The first byte of DER, with which no PEM begins.
 const SEQUENCE: u8 = 0x30;
 
 /// Reads a certificate of [`CERTIFICATE_BYTES_MAX`] at most, in PEM or DER; PEM text is what comes of it. What may be a private key is

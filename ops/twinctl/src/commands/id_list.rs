@@ -3,9 +3,9 @@
 use csv::StringRecord;
 use twin_table_file::{RowError, Rows, Start, Text, TextError, cell};
 
-/// What the column of ids may be named, whatever its case and whatever stands between its words.
+/// The accepted names of the id column, ignoring case and separators between words.
 const ID_COLUMNS: [&str; 3] = ["id", "deviceid", "twinid"];
-/// What the only column may be named besides, as nothing else in the file can be meant.
+/// Further names accepted for a file's only column, as nothing else can be meant.
 const ONLY_COLUMNS: [&str; 13] = [
     "ids",
     "device",
@@ -130,7 +130,7 @@ fn id_in(id: &str, line: u64) -> Result<String, IdListError> {
     Ok(id.to_owned())
 }
 
-/// Where the table begins, and which of its columns has the ids. No column: the first row is none of names, but the first id.
+/// Finds where the table begins, and which of its columns has the ids. No column is returned if the first row is not a header but the first id.
 fn column_of(text: &Text) -> Result<(Start, Option<usize>), IdListError> {
     let first = Start::of_first_row(text)?;
     if let Some((start, row)) = Start::of_header(text, |row| named(row).next().is_some())?

@@ -1,4 +1,4 @@
-//! One file per noun of the command line.
+//! The commands, with one file per noun of the command line.
 
 mod audit;
 mod aws;

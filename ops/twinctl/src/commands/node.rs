@@ -18,7 +18,7 @@ use crate::nodes::NO_ACTIVE_NODE;
 use crate::output::{self, Output};
 use crate::table::Table;
 
-/// What join tokens begin with.
+/// The prefix of join tokens.
 const JOIN_TOKEN_PREFIX: &str = "twj.";
 
 /// All nodes, each as it was sent.
@@ -154,13 +154,13 @@ fn invite(
     }
 }
 
-/// What a restart of any node would break where none leads.
+/// The reason against restarting any node while none leads.
 const NO_NODE_LEADS: &str = "no node leads at the moment: first start those that are away (`twinctl node ls`)";
 
 /// The cluster, and each of its nodes.
 struct Listed {
     answer: Answer,
-    /// It is the copy of a node, as none leads.
+    /// The list comes from one node's copy, as none leads.
     is_copy: bool,
     /// Each node as it was sent.
     sent: Vec<Box<RawValue>>,
@@ -173,7 +173,7 @@ impl Listed {
         Self::read(client.get(ApiPath::new("nodes"))?)
     }
 
-    /// Where no node leads, by the copy of one that answers.
+    /// Lists the nodes; if none leads, from the copy of one that answers.
     fn of_any_node(client: &Client) -> Result<Self, Failure> {
         match client.get(ApiPath::new("nodes")) {
             Err(Failure::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => {
@@ -192,7 +192,7 @@ impl Listed {
         Ok(Self { answer, is_copy: false, sent, losses_survived, nodes })
     }
 
-    /// Which losses are survived, or why that is not known. `None`: the node is of a release without clusters.
+    /// Describes which losses the cluster survives, or why that is unknown. `None` if the node's release has no clusters.
     fn outlook(&self, base: &str) -> Option<String> {
         if self.is_copy {
             let age = self.answer.staleness_ms.map(|ms| format!("{} s old", ms.div_ceil(1000)));
@@ -276,7 +276,7 @@ fn leaves_two(nodes: &[NodeView], name: &str) -> bool {
     nodes.len() == 3 && nodes.iter().any(|node| node.name == name)
 }
 
-/// What would not go on while the node is away.
+/// Describes what would stop while the node is away, if anything.
 fn broken_by_restart(nodes: &[NodeView], losses_survived: u64, name: &str) -> Result<Option<&'static str>, Failure> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
         return Err(Failure::Usage(format!("there is no node {name}; `twinctl node ls` shows those there are")));

@@ -14,7 +14,7 @@ use crate::limits::QUESTION_TIMEOUT;
 use crate::output::{self, Output};
 use crate::table::Table;
 
-/// One page of an answer, each row as it was sent.
+/// A page of an answer, with each row as it was sent.
 #[derive(Deserialize)]
 struct Page {
     /// None for `SELECT *`.

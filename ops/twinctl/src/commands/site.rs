@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
 
-/// What the tables show of a site.
+/// The fields of a site that the tables show.
 #[derive(Debug, Deserialize)]
 pub(crate) struct SiteView {
     id: String,
@@ -83,7 +83,7 @@ impl GatewayStatus {
 }
 
 impl SiteView {
-    /// Where one gateway holds the uplink, which one, and which one should.
+    /// Describes which gateway holds the uplink and which should, if one holds it for all.
     fn uplink_in_words(&self) -> String {
         let Some(uplink) = self.uplink.as_ref().filter(|uplink| uplink.mode == "one") else { return String::new() };
         let nobody = || "nobody yet (a connected gateway with a LAN address takes it)".to_owned();
@@ -104,7 +104,7 @@ impl SiteView {
         format!("  one uplink, held by {holder}{pinned}")
     }
 
-    /// The same where it was set, which also confirms that each gateway has its own.
+    /// Describes the uplink after it was set, also confirming when each gateway has its own.
     fn uplink_as_set(&self) -> String {
         let Some(uplink) = self.uplink.as_ref().filter(|uplink| uplink.mode == "each") else {
             return self.uplink_in_words();
@@ -129,7 +129,7 @@ impl SiteView {
         ]
     }
 
-    /// Who may have a twin in it; nobody new once it is being deleted.
+    /// The site's enrolment, or that it is being deleted and accepts no new twins.
     fn state(&self) -> &str {
         if self.deleting { "being deleted" } else { &self.enrolment }
     }

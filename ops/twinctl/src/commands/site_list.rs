@@ -11,7 +11,7 @@ use crate::limits::PAGE_SITES;
 use crate::output::{self, Output};
 use crate::table::Table;
 
-/// One page of sites, each as it was sent.
+/// A page of sites, each as it was sent.
 #[derive(Deserialize)]
 struct Page {
     sites: Vec<Box<RawValue>>,

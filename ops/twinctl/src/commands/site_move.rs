@@ -21,7 +21,7 @@ struct SiteView {
     place: Option<Place>,
 }
 
-/// Where a site is.
+/// A site's placement.
 #[derive(Debug, Deserialize)]
 pub(super) struct Place {
     cell: String,

@@ -16,14 +16,14 @@ use crate::limits::PAGE_TWINS;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
 
-/// One page of twins, each as it was sent.
+/// A page of twins, each as it was sent.
 #[derive(Deserialize)]
 struct Page {
     twins: Vec<Box<RawValue>>,
     next: Option<String>,
 }
 
-/// What the table shows of a twin.
+/// The fields of a twin that the table shows.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct TwinView {
@@ -36,7 +36,7 @@ struct TwinView {
     convergence: Map<String, Value>,
 }
 
-/// What is said of a twin after a change.
+/// The version and etag reported after a change of a twin.
 #[derive(Deserialize)]
 struct Changed {
     version: u64,

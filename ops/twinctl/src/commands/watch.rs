@@ -19,7 +19,7 @@ use crate::table::printable;
 enum End {
     /// As many events as asked for were written.
     Counted,
-    /// It broke, for this reason.
+    /// The stream broke, for this reason.
     Lost(String),
 }
 

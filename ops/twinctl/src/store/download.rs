@@ -13,7 +13,7 @@ use crate::limits::STORE_PART_BYTES_MIN;
 pub(crate) struct Download {
     store: Store,
     size_bytes: u64,
-    /// What it was when it was begun: a range of another object is refused.
+    /// The object's etag when the download began: a range of another object is refused.
     etag: Option<String>,
     read_bytes: u64,
     range: Bytes,
@@ -27,7 +27,7 @@ impl Download {
         Ok(Self { size_bytes: head.size, etag: head.e_tag, read_bytes: 0, range: Bytes::new(), store })
     }
 
-    /// Where it is.
+    /// The object's location.
     pub(crate) fn at(&self) -> &Location {
         &self.store.at
     }

@@ -108,7 +108,7 @@ fn makes_object(request: &Parts) -> bool {
     }
 }
 
-/// What decides whether the request is tried again.
+/// Classifies an error, which decides whether the request is retried.
 fn kind_of(error: &ureq::Error) -> HttpErrorKind {
     match error {
         ureq::Error::Timeout(ureq::Timeout::Connect | ureq::Timeout::Resolve)

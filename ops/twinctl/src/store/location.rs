@@ -46,7 +46,7 @@ impl Location {
         Self { bucket: self.bucket.clone(), path: self.path.clone().join(name) }
     }
 
-    /// Its last part.
+    /// The last segment of the location's path.
     pub(crate) fn name(&self) -> Option<&str> {
         self.path.filename()
     }
@@ -183,7 +183,7 @@ impl Store {
     }
 }
 
-/// What an object store's refusal means to the operator.
+/// Explains an object store's error to the operator.
 pub(super) fn reason(error: &object_store::Error) -> String {
     match error {
         object_store::Error::NotFound { .. } => "there is no such object".to_owned(),

@@ -1,4 +1,4 @@
-//! What an upload leaves in a store unless it is completed or aborted: its parts, which cost money and which no listing of objects shows.
+//! Handles the parts that an upload leaves in a store unless it is completed or aborted; they cost money, and no listing of objects shows them.
 
 use std::io::{self, Write as _};
 use std::sync::Arc;

@@ -13,10 +13,10 @@ use super::unfinished::Unfinished;
 use crate::failure::Failure;
 use crate::limits::{STORE_PART_BYTES_MAX, STORE_PART_BYTES_MIN, STORE_PARTS_IN_FLIGHT_MAX, STORE_PARTS_MAX};
 
-/// What the head of the stream says about the object.
+/// The object's name and estimated size, from the head of the stream.
 #[derive(Debug)]
 pub(crate) struct Plan {
-    /// Its name.
+    /// The object's name.
     pub(crate) name: String,
     /// About how long it will be.
     pub(crate) bytes_estimate: u64,
@@ -44,7 +44,7 @@ impl Upload {
         Ok(Self { store, plan, filled: Vec::new(), parts: 0, unfinished, under_way: VecDeque::new() })
     }
 
-    /// Where it goes.
+    /// The location that is uploaded to.
     pub(crate) fn at(&self) -> Location {
         self.plan.get().map_or_else(|| self.store.at.clone(), |plan| self.store.at.child(&plan.name))
     }
@@ -74,7 +74,8 @@ impl Upload {
         Ok(at)
     }
 
-    /// Where the store made the object and its answer was lost, the next try finds the object there, or its parts gone.
+    /// Turns a store's error into a failure. If the store made the object and its answer was lost, the retry finds the object there, or its
+    /// parts gone.
     fn failure(&self, at: &Location, error: object_store::Error) -> Failure {
         let error = never_replaced(error);
         let may_be_there =

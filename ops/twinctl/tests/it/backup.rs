@@ -10,7 +10,7 @@ use twin_node::{Node, NodeOptions};
 
 use crate::twinctl::{Operator, Ran};
 
-/// What is in the directory of backups.
+/// The files in the backup directory.
 fn files(operator: &Operator) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(operator.path("backups")) else { return Vec::new() };
     entries.map(|entry| entry.unwrap().path()).collect()
@@ -33,7 +33,7 @@ pub(crate) fn node_that_says(body: Vec<u8>) -> String {
     node_that_ends_by(body, |_| ())
 }
 
-/// The same, and what it does with the connection then.
+/// Answers one request with this body, then passes the connection to `end`.
 pub(crate) fn node_that_ends_by(body: Vec<u8>, end: impl FnOnce(TcpStream) + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,4 +1,4 @@
-//! What goes over the wire, and what comes back to the operator.
+//! Tests of the requests that go over the wire, and of the output that the operator sees.
 
 use std::net::TcpListener;
 

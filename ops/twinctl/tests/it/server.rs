@@ -12,7 +12,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 /// No step of a test takes this long unless something is broken.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a client asked.
+/// A request that a client sent.
 #[derive(Debug)]
 pub(crate) struct Asked {
     /// `GET /api/v1/...`, as it came off the wire.
@@ -39,7 +39,7 @@ impl Server {
         Self::run(answers, None)
     }
 
-    /// The same over TLS.
+    /// Starts the server with TLS.
     pub(crate) fn start_tls(answers: impl IntoIterator<Item = String>, config: ServerConfig) -> Self {
         Self::run(answers, Some(Arc::new(config)))
     }

@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-/// What a client asked.
+/// A request that a client sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     /// `PUT /bucket/object?partNumber=1...`
@@ -21,7 +21,7 @@ impl Request {
     }
 }
 
-/// What a door's `answer` gives where the request reaches the server, and its answer gets lost.
+/// The value by which a door's `answer` lets the request reach the server, but drops the server's answer.
 pub(crate) const LOST: &str = "";
 
 pub(crate) struct Door {
@@ -54,7 +54,7 @@ impl Door {
     }
 }
 
-/// One request for each connection.
+/// Serves the single request of a connection.
 fn pass(
     mut client: TcpStream,
     store: &str,

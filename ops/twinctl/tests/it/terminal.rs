@@ -16,7 +16,7 @@ fn on_a_terminal(operator: &Operator, url: &str, arguments: &[&str]) -> (Option<
     before_a_person(operator, url, arguments, None)
 }
 
-/// The same with a person who types this line.
+/// Runs the program on a terminal at which `typed` is entered, and returns its exit code and the terminal's content.
 fn before_a_person(operator: &Operator, url: &str, arguments: &[&str], typed: Option<&str>) -> (Option<i32>, String) {
     let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
     grantpt(&screen).unwrap();

@@ -13,7 +13,7 @@ pub(crate) struct Operator {
     folder: TempDir,
 }
 
-/// What a run left behind.
+/// The exit code and output of a run.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,

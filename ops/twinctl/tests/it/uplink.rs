@@ -3,7 +3,7 @@
 use crate::server::{Server, json};
 use crate::twinctl::Operator;
 
-/// What is typed, what of it goes out, what the node has then, and what is said of it.
+/// Test cases: the arguments, the part of the request that they produce, the node's state afterwards, and the expected output.
 const CASES: [(&str, &str, &str, &str); 7] = [
     (
         "--uplink one",

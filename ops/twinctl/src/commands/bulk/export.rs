@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::problem::Problem;
 
-/// What is looked at in a line; the rest goes through as it came.
+/// The fields that are read from a line; the rest is passed through unchanged.
 #[derive(Deserialize)]
 struct Seen {
     id: Option<String>,
@@ -26,7 +26,7 @@ struct Seen {
     cursor_site_missing: bool,
 }
 
-/// What an export has so far.
+/// The progress of an export.
 #[derive(Debug, Default, PartialEq)]
 struct SoFar {
     twins: u64,

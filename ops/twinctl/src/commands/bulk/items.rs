@@ -8,15 +8,15 @@ use super::lines::{self, Line};
 use super::values::Values;
 use crate::limits::BULK_LINE_BYTES_MAX;
 
-/// What some editors and spreadsheets write before UTF-8.
+/// The mark that some editors and spreadsheets write before UTF-8.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Where an item begins.
+/// The position at which an item begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Its line, from 1.
+    /// The item's line, from 1.
     pub(super) line: u64,
-    /// What a part of the file is cut off by, from 1: the line where each item has one, and the byte elsewhere.
+    /// The position by which a part of the file is cut off, from 1: the line if each item has its own, otherwise the byte.
     pub(super) at: u64,
 }
 
@@ -84,7 +84,7 @@ impl<R: BufRead> Items<R> {
         }
     }
 
-    /// Where the next item begins, or the one that can't be read.
+    /// The start of the next item, or of the one that can't be read.
     pub(super) fn place(&self) -> Place {
         match &self.layout {
             Layout::Lines { lines, .. } => Place { line: lines + 1, at: lines + 1 },

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read};
 
 use crate::limits::BULK_LINE_BYTES_MAX;
 
-/// What was read.
+/// The result of reading a line.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Line {
     /// With its end.

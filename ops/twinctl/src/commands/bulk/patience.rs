@@ -11,7 +11,7 @@ pub(crate) struct Patience {
     delay: Duration,
     waiting_since: Option<Instant>,
     has_connected: bool,
-    /// What the node said last, while nothing got through.
+    /// The node's last message while nothing got through.
     told: Option<String>,
 }
 

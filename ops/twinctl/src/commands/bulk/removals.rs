@@ -31,7 +31,7 @@ struct Removals {
     first: Option<String>,
 }
 
-/// One result of `twins:batchGet`.
+/// A result line of `twins:batchGet`.
 #[derive(Deserialize)]
 struct Found {
     /// Absent where there is no such twin.

@@ -49,10 +49,10 @@ pub(crate) fn apply(client: &Client, output: Output, file: &Path, run: Option<Ru
     Sending::new(client, output, "twins:batchUpdate", "applied", Some(run.unwrap_or_else(Run::begin))).run(file)
 }
 
-/// What the node says of a twin that remembers as many keys as it can.
+/// The node's error code for a twin that remembers as many idempotency keys as it can.
 const KEYS_USED_UP: &str = "idempotency-keys-used-up";
 
-/// What became of an item.
+/// The outcome of an item.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Outcome {

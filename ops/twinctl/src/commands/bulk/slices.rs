@@ -15,7 +15,7 @@ pub(super) struct Item {
     text: Vec<u8>,
     /// Empty where it has none: the node says so.
     pub(super) id: String,
-    /// One that is given to it besides what stands in the file.
+    /// An idempotency key added to the item, besides what the file contains.
     pub(super) key: Option<String>,
 }
 
@@ -40,7 +40,7 @@ impl Item {
     }
 }
 
-/// What is looked at in an item of the file.
+/// The fields that are read from an item of the file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 #[allow(clippy::struct_excessive_bools, reason = "which members there are")]
@@ -58,14 +58,14 @@ struct Seen {
     /// Only twins that this service showed have one.
     #[serde(rename = "incarnation", deserialize_with = "is_there")]
     is_shown: bool,
-    /// What twins have that are shown, here or by another service, and shadows.
+    /// Whether the item has a member found in twins as this or another service shows them, and in shadows.
     #[serde(alias = "state", deserialize_with = "is_there")]
     properties: bool,
-    /// What the last line of an export counts.
+    /// The number of twins stated in the last line of an export.
     twins: u64,
 }
 
-/// Whatever it is.
+/// Deserializes any value as `true`, to note that the member is present.
 fn is_there<'de, D: Deserializer<'de>>(member: D) -> Result<bool, D::Error> {
     IgnoredAny::deserialize(member).map(|_| true)
 }

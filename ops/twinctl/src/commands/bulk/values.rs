@@ -46,7 +46,7 @@ impl Values {
         self.bytes
     }
 
-    /// Where the next object begins, or the one that can't be read.
+    /// The start of the next object, or of the one that can't be read.
     pub(super) fn place(&self) -> Place {
         if self.object.is_empty() { Place { line: self.line_ends + 1, at: self.bytes + 1 } } else { self.begins }
     }
@@ -93,7 +93,7 @@ impl Values {
         Err(format!("the object that begins there is not JSON: {why} in line {line}"))
     }
 
-    /// What is missing at the end.
+    /// Describes what is missing if the file ends here.
     fn end(&self) -> Option<String> {
         if self.depth > 0 {
             return Some("the object that begins there has no end".to_owned());

@@ -65,7 +65,7 @@ impl Counts {
     pub(super) const HEADINGS: [&str; 8] =
         ["WAITING", "PENDING", "DELIVERED", "APPLIED", "REJECTED", "SUPERSEDED", "GONE", "AWAY"];
 
-    /// One cell for each.
+    /// Formats each count as a table cell.
     pub(super) fn cells(&self) -> impl Iterator<Item = String> {
         let Self { waiting, pending, delivered, applied, rejected, superseded, gone, away } = *self;
         [waiting, pending, delivered, applied, rejected, superseded, gone, away].into_iter().map(|n| n.to_string())

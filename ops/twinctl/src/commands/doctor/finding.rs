@@ -24,7 +24,7 @@ impl Level {
     }
 }
 
-/// What was found so far; each is shown at once.
+/// The findings so far; each is printed at once.
 pub(super) struct Findings {
     output: Output,
     wrong: usize,

@@ -232,7 +232,7 @@ fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<Seen, Failure> 
     Ok(seen)
 }
 
-/// How often each gateway came again.
+/// The average number of reconnections per gateway and hour.
 fn sessions_an_hour(metrics: &Metrics, gateways: usize) -> Option<f64> {
     let opened = metrics.get("twinmesh_quic_sessions_total")?;
     // Each comes once after a start of the node; those that are away now did, too.

@@ -3,7 +3,7 @@
 use super::finding::{Findings, Level};
 use crate::failure::Failure;
 
-/// What the reason of a failed connection says, what it means, and what to do. The words are those of rustls and of the system.
+/// Known causes of a failed connection: the words in its error, what they mean, and what to do. The words are those of rustls and of the system.
 const CAUSES: [(&[&str], &str, &str, &str); 7] = [
     (
         &["UnknownIssuer", "BadSignature", "unknown issuer"],
@@ -50,7 +50,7 @@ const CAUSES: [(&[&str], &str, &str, &str); 7] = [
     ),
 ];
 
-/// What a failure of TLS means, and what to do about it.
+/// Explains a TLS failure, with the remedy.
 pub(crate) fn meaning_of_tls(said: &str) -> Option<String> {
     let mut of_tls = CAUSES.iter().filter(|(_, check, ..)| *check == "tls");
     let (_, _, meaning, remedy) = of_tls.find(|(words, ..)| words.iter().any(|word| said.contains(word)))?;

@@ -1,4 +1,4 @@
-//! What `/metrics` says of room, pressure and restarts.
+//! Checks `/metrics` for disk space, pressure and restarts.
 
 use std::collections::BTreeMap;
 

@@ -28,7 +28,7 @@ use crate::problem::Problem;
 pub(crate) use self::link::meaning_of_tls;
 pub(crate) use self::moment::Moment;
 
-/// What helps a node without room on its disk.
+/// The remedy for a node without room on its disk.
 const MAKE_ROOM: &str =
     "make room on the disk of the data directory; writes are taken again by themselves, without a restart";
 
