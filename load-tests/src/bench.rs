@@ -1,4 +1,4 @@
-//! What every scenario is given: the plan, a place for files, a runtime, and somewhere to put what it found.
+//! The context of every scenario: the plan, a place for files, a runtime, and a place for its results.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,14 +22,14 @@ const OTHERS_SHARE_MAX: f64 = 0.05;
 /// The host may withhold this share.
 const STOLEN_SHARE_MAX: f64 = 0.02;
 
-/// One run of the harness.
+/// A run of the harness.
 pub(crate) struct Bench {
     pub(crate) plan: Plan,
     pub(crate) runtime: Runtime,
     pub(crate) machine: Machine,
     /// Are peers wanted?
     pub(crate) peers: bool,
-    /// What W1 measured in this run, or was said instead, for those who want half of it.
+    /// The write rate that W1 measured in this run, or that was given instead, for scenarios that run at half of it.
     pub(crate) writes_per_s: Option<f64>,
     pub(crate) figures: Vec<Figure>,
     pub(crate) plots: Vec<Plot>,
@@ -37,7 +37,7 @@ pub(crate) struct Bench {
     noise: Vec<String>,
     scratch: Scratch,
     bar: ProgressBar,
-    /// What [`Self::counting`] showed last.
+    /// The tenth of the work that [`Self::counting`] showed last.
     tenth: Cell<u64>,
     scenario: &'static str,
     directories: u32,
@@ -77,7 +77,7 @@ impl Bench {
         self.bar.enable_steady_tick(std::time::Duration::from_millis(200));
     }
 
-    /// What is going on, for the user at the terminal.
+    /// Shows the current activity to the user at the terminal.
     pub(crate) fn doing(&self, what: impl Into<String>) {
         let what = what.into();
         if self.bar.is_hidden() {

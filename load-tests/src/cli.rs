@@ -144,7 +144,7 @@ pub(crate) struct AuditArgs {
 }
 
 impl AuditArgs {
-    /// What each gateway is like.
+    /// The configuration of each gateway.
     pub(crate) fn kind(&self) -> Kind {
         Kind { devices: self.devices, ..Kind::default() }
     }

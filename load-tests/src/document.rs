@@ -53,7 +53,7 @@ impl Documents {
         Ok(Arc::new(Self { values, json }))
     }
 
-    /// One of them; two with neighbouring numbers differ.
+    /// The document with this number; two with neighbouring numbers differ.
     pub(crate) fn value(&self, number: u64) -> Arc<Value> {
         Arc::clone(&self.values[number as usize % PREPARED])
     }
@@ -79,7 +79,7 @@ impl Documents {
         update
     }
 
-    /// The same as JSON.
+    /// The document with this number, as JSON.
     pub(crate) fn json(&self, number: u64) -> &[u8] {
         &self.json[number as usize % PREPARED]
     }

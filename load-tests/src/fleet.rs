@@ -17,7 +17,7 @@ use crate::rest::Rest;
 /// How long connecting, attaching and draining may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// One gateway.
+/// A gateway of the fleet, with its devices.
 #[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) gateway: Gateway,
@@ -32,7 +32,7 @@ pub(crate) struct Fleet {
 
 /// How a fleet is opened.
 pub(crate) struct FleetOptions {
-    /// Where the node listens.
+    /// The node's address.
     pub(crate) node: String,
     pub(crate) credentials: Vec<Credentials>,
     /// The outboxes are below it.
@@ -41,7 +41,7 @@ pub(crate) struct FleetOptions {
     pub(crate) prefix: String,
     /// Devices of each gateway.
     pub(crate) devices: u32,
-    /// They take part in a LAN.
+    /// The gateways take part in a LAN.
     pub(crate) on_lan: bool,
 }
 
@@ -80,7 +80,7 @@ impl Fleet {
         Ok(Self { members: members.collect::<anyhow::Result<_>>()?, documents: Arc::clone(documents) })
     }
 
-    /// What its devices report.
+    /// The documents that the fleet's devices report.
     pub(crate) fn documents(&self) -> &Arc<Documents> {
         &self.documents
     }
@@ -211,7 +211,7 @@ pub(crate) enum By {
     Properties,
 }
 
-/// One closed loop of reports.
+/// A client that reports in a closed loop.
 pub(crate) struct Reporter {
     gateway: Gateway,
     devices: Vec<TwinId>,

@@ -15,7 +15,7 @@ use twin_transports::frames::device::{Attach, AttachItem};
 use twin_transports::frames::session::{Hello, Open, PROTOCOL_VERSION, Proof, StreamClass};
 use twin_transports::limits::FRAME_BYTES_MAX;
 
-/// Who a gateway says it is, besides its name: its outbox, and how often that was opened.
+/// A gateway's identity besides its name: its outbox, and how often that was opened.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Run {
     pub(crate) outbox: OutboxId,
@@ -24,7 +24,7 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// One that nobody had before.
+    /// A fresh, random identity.
     pub(crate) fn random() -> Self {
         Self { outbox: OutboxId(rand::random()), boot: Boot::new(1), boot_nonce: rand::random() }
     }

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::measure::Client;
 
-/// One connection with the requests that it sends in turn, made beforehand.
+/// A connection with the prepared requests that it sends in turn.
 pub(crate) struct HttpGets {
     stream: TcpStream,
     requests: Vec<Vec<u8>>,

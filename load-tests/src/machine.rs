@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
-/// What the figures were measured on.
+/// The machine that the figures were measured on.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Machine {
     cores: usize,

@@ -1,4 +1,4 @@
-//! What makes a node one of a cluster, as the hidden subcommand `node` takes it: with the names that `twind serve` has for it.
+//! The cluster options of the hidden subcommand `node`, under the names that `twind serve` has for them.
 
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -17,14 +17,14 @@ use crate::planted_disk::{DiskIs, PlantedDisk};
 /// The word on standard input that makes a node stop as an operator's signal would.
 pub(crate) const STOP: &str = "stop";
 
-/// What a sealed node is sealed with here: a measurement has no secrets.
+/// The fixed key of a sealed node: a measurement has no secrets.
 const SEALED_WITH: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-/// How often a leak leaks.
+/// Interval between the allocations of a planted leak.
 const LEAK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Words on standard input by which a node begins to log much, and ends that.
 pub(crate) const CHATTER: [&str; 2] = ["chatter", "quiet"];
-/// How often it says something then.
+/// Interval between log lines while the node chatters.
 const CHATTER_INTERVAL: Duration = Duration::from_micros(500);
 
 /// Runs a node until it is killed, reads [`STOP`], or until its standard input ends: it must not outlive the process that started it.

@@ -30,23 +30,23 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct NodeSpec {
     /// A `twind` to use; none: this binary's own `node`.
     pub(crate) twind: Option<PathBuf>,
-    /// Its data directory.
+    /// The node's data directory.
     pub(crate) data_dir: PathBuf,
-    /// Where its log goes.
+    /// The node's log file.
     pub(crate) log: PathBuf,
     /// Addresses; port 0 at the first start.
     pub(crate) http: SocketAddr,
-    /// Likewise.
+    /// The QUIC address; port 0 at the first start.
     pub(crate) quic: SocketAddr,
-    /// Likewise; `None`: it speaks no MQTT.
+    /// The MQTT address, with port 0 at the first start; `None` disables MQTT.
     pub(crate) mqtt: Option<SocketAddr>,
-    /// What makes it one of a cluster; nothing: it is by itself.
+    /// The node's cluster options; empty for a node by itself.
     pub(crate) member: Member,
     /// The bug it is given.
     pub(crate) plant: Option<Plant>,
     /// Is what it writes sealed?
     pub(crate) sealed: bool,
-    /// What it leaks, likewise as a bug.
+    /// The rate of a planted memory leak.
     pub(crate) leak_bytes_per_s: Option<u64>,
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct Chain {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) name: &'static str,
-    /// How often each pair A B is measured.
+    /// Number of times that each pair A B is measured.
     pub(crate) repeats: u32,
     /// Load before the clock starts.
     pub(crate) warm_up: Duration,

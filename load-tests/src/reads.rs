@@ -102,13 +102,13 @@ impl Looks {
     }
 }
 
-/// Which twins a client reads next.
+/// Selects the twins that a client reads next.
 enum Which {
     Hot { devices: Arc<Vec<TwinId>>, next: usize },
     Cold(Arc<ColdIds>),
 }
 
-/// One closed loop of reads.
+/// A client that reads in a closed loop.
 pub(crate) struct SdkReads {
     gateway: Gateway,
     which: Which,

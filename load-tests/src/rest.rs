@@ -45,10 +45,10 @@ impl LastId {
     }
 }
 
-/// What the audit wants to know of a twin.
+/// The fields of a twin that the audit checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reported {
-    /// Its id.
+    /// The twin's id.
     pub(crate) device: String,
     /// `reported.$version`
     pub(crate) version: u64,
@@ -141,12 +141,12 @@ impl Rest {
         Self { agent: agent(Some(TIMEOUT)), base: format!("http://{http}"), ..self.clone() }
     }
 
-    /// The same node, over connections of its own.
+    /// A client of the same node with its own connections.
     pub(crate) fn anew(&self) -> Self {
         Self { agent: agent(Some(TIMEOUT)), ..self.clone() }
     }
 
-    /// The same, for answers that take long.
+    /// A client of the same node without a timeout, for answers that take long.
     pub(crate) fn patient(&self) -> Self {
         Self { agent: agent(None), ..self.clone() }
     }
@@ -256,7 +256,7 @@ impl Rest {
     }
 }
 
-/// What `/metrics` showed at one moment.
+/// A snapshot of `/metrics`.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics(String);
 

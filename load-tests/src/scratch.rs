@@ -1,4 +1,4 @@
-//! Where a run keeps its files.
+//! The scratch directory of a run.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +10,15 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// The status of a program that a signal ended is this and the signal's number, as shells have it.
 const ENDED_BY_SIGNAL: i32 = 128;
-/// How often it is tried to remove a directory in which processes are still ending.
+/// Attempts to remove a directory in which processes are still ending.
 const REMOVALS: u32 = 20;
 
-/// It is gone when it was absent so often in a row.
+/// The directory counts as gone once it was absent this many times in a row.
 const ABSENT_TIMES: u32 = 3;
 /// A signal came, and its thread ends the program.
 static IS_ENDING: AtomicBool = AtomicBool::new(false);
 
-/// Where a signal ends the run, this does not return: what fails meanwhile, as its files are gone, is not the run's outcome.
+/// Never returns if a signal is ending the run: failures caused by its files being gone are not the run's outcome.
 pub(crate) fn leave_the_end_to_signals() {
     while IS_ENDING.load(Ordering::SeqCst) {
         std::thread::park();

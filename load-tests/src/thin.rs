@@ -25,7 +25,7 @@ const HANDSHAKES: usize = 16;
 /// Threads that register gateways over REST.
 const REGISTRARS: u32 = 8;
 
-/// One session.
+/// A hand-made session with its state stream.
 pub(crate) struct Thin {
     pub(crate) session: HandSession,
     pub(crate) state: (FrameWriter<SendStream>, FrameReader<RecvStream>),

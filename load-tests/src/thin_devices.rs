@@ -24,14 +24,14 @@ use crate::thin::Thin;
 
 /// The only stay of a device.
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
-/// What a busy node took not is sent again after this.
+/// Messages that a busy node refused are sent again after this time.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// Gateways that attach their devices at the same time. What is measured begins when all have; thousands at once would only be refused,
 /// over and over.
 static ATTACHING: Semaphore = Semaphore::const_new(32);
 
-/// What all gateways count together.
+/// Counters that all gateways share.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// Devices attached.
@@ -47,7 +47,7 @@ pub(crate) struct Progress {
 /// A device's answer: its place, its number, and what it took over.
 type Applied = (u32, Seq, Version);
 
-/// One gateway.
+/// The devices of one gateway.
 struct Devices {
     ids: Vec<TwinId>,
     places: HashMap<TwinId, u32>,
@@ -176,7 +176,7 @@ impl Devices {
         Some(StateBatch { batch, reset: is_first, twins, paths: Vec::new(), messages, trace: None })
     }
 
-    /// Those that are to be sent again.
+    /// Handles an ack, and returns the messages that must be sent again.
     fn acked(&mut self, ack: BatchAck) -> anyhow::Result<Vec<Applied>> {
         let applied = self.under_way.remove(&ack.batch).with_context(|| format!("batch {} was not sent", ack.batch))?;
         self.progress.applied.fetch_add((applied.len() - ack.refused.len()) as u64, Ordering::Relaxed);

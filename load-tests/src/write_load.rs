@@ -1,4 +1,4 @@
-//! One measured stretch of durable updates in a closed loop: for W1, and for scenarios that ask what is left of it.
+//! A measured stretch of durable updates in a closed loop: for W1, and for scenarios that ask how much of its rate remains.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::measure::{CpuUse, CpuWatch, Loaded, closed_loop};
 use crate::rest::{Metrics, Rest};
 use crate::stage::Stage;
 
-/// What it measured.
+/// The measurements of one stretch.
 pub(crate) struct Slice {
     loaded: Loaded,
     used: CpuUse,

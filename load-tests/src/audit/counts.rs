@@ -1,11 +1,11 @@
-//! One observer's view of the twins, and what it finds wrong with it.
+//! An observer's view of the twins, and the violations that it finds.
 
 use std::collections::HashMap;
 
 use crate::rest::Reported;
 
-/// What one observer saw of all twins, in its order. Each observer has its own: only what one sees after the other's answer
-/// can be compared with it.
+/// An observer's view of all twins, in the order in which it saw them. Each observer has its own, since two readings can be compared only
+/// if one began after the other was answered.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observer {
     last: HashMap<String, Reported>,

@@ -15,14 +15,14 @@ use crate::audit::journal::JournalReader;
 use crate::audit::worker::{Drained, device_id};
 use crate::rest::Rest;
 
-/// What each gateway is like.
+/// The configuration of each gateway.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Kind {
     /// Devices behind it.
     pub(crate) devices: u32,
     /// Pause between the reports of a device; zero: as fast as it goes.
     pub(crate) every: Duration,
-    /// It takes part in a LAN.
+    /// The gateway takes part in a LAN.
     pub(crate) on_lan: bool,
 }
 

@@ -31,7 +31,7 @@ impl Gateways {
         Ok(Self { processes: (0..count).map(start).collect::<anyhow::Result<_>>()?, ways: Vec::new() })
     }
 
-    /// The same with ways to the nodes that can be cut.
+    /// Starts gateways whose paths to the nodes can be cut.
     pub(crate) fn start_apart(
         rest: &Rest,
         dir: &Path,

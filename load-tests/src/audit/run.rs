@@ -21,11 +21,11 @@ use crate::scratch::Scratch;
 
 /// After a restart acks must flow again within this. Generous: a debug build on a machine that compiles.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often journals are looked into.
+/// Interval at which journals are checked.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest pause from flowing acks to a kill, unless `--seconds` says otherwise.
 pub(super) const PAUSE_MS_MAX: u64 = 300;
-/// The same with a planted bug: it shows in the moments after an ack.
+/// Longest pause from flowing acks to a kill when a bug is planted, which shows in the moments after an ack.
 const PAUSE_PLANTED_MS_MAX: u64 = 30;
 /// Longest time that a victim stays dead.
 const DEAD_MS_MAX: u64 = 100;

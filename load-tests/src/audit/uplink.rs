@@ -23,7 +23,7 @@ const COMMAND: &str = "uplink";
 const LAST_S_MAX: f64 = 2.5;
 /// Each gateway has some devices that report this often.
 const KIND: Kind = Kind { devices: 5, every: Duration::from_millis(50), on_lan: true };
-/// What was acked and not noted when the holder ends is noted by then.
+/// Acks that were not yet noted when the holder ends are noted within this time.
 const NOTED_WITHIN: Duration = Duration::from_millis(20);
 /// Pause between two ends: gateways whose sessions are shorter wait longer before they connect again.
 const CALM: Duration = Duration::from_secs(11);

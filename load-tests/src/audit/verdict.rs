@@ -1,4 +1,4 @@
-//! What the audit found.
+//! The audit's findings.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -36,7 +36,7 @@ pub(crate) struct Verdict {
     pub(crate) looks: (u64, u64),
     /// Seconds from a kill until every gateway was acked something new: of a gateway, and of the node.
     pub(crate) recovery_s: [Spread; 2],
-    /// What only a cluster can do wrong, and how long it takes over.
+    /// The faults that only a cluster can have, and its takeover times.
     pub(crate) cluster: Option<ClusterVerdict>,
     pub(crate) findings: Vec<String>,
 }

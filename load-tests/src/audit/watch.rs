@@ -22,7 +22,7 @@ pub(crate) struct Watch {
     heard: Arc<Mutex<Observer>>,
 }
 
-/// What they saw.
+/// The observations made by reading twins and by listening to events.
 pub(crate) struct Observed {
     pub(crate) read: Observer,
     pub(crate) heard: Observer,

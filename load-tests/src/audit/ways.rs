@@ -37,7 +37,7 @@ fn refuse_tcp(addr: SocketAddr) -> io::Result<Socket> {
 pub(crate) struct Ways {
     wires: Wires,
     nodes: Vec<SocketAddr>,
-    /// Where the gateway connects, with its ports for TCP.
+    /// The addresses that the gateway connects to, with their ports for TCP.
     addrs: Vec<(SocketAddr, Socket)>,
 }
 
@@ -57,7 +57,7 @@ impl Ways {
         Ok(Self { wires, nodes: nodes.to_vec(), addrs })
     }
 
-    /// Where the gateway connects, with commas between.
+    /// The addresses that the gateway connects to, separated by commas.
     pub(crate) fn addresses(&self) -> String {
         let addrs: Vec<String> = self.addrs.iter().map(|(addr, _)| addr.to_string()).collect();
         addrs.join(",")
@@ -74,7 +74,7 @@ impl Ways {
         self.nodes.iter().for_each(|node| self.wires.cut(*node, nodes_are));
     }
 
-    /// It reaches the nodes again.
+    /// Lets the gateway reach the nodes again.
     pub(crate) fn heal(&self) {
         self.wires.heal();
     }

@@ -20,7 +20,7 @@ use crate::node::log_to_stderr;
 /// Reports of a device that wait for their ack. Enough to have whole batches under way when the kill comes.
 const WINDOW: usize = 64;
 
-/// What a worker says once it has drained.
+/// A worker's report once it has drained.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Drained {
     /// Messages that the node refused for good.

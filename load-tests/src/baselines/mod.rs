@@ -1,4 +1,4 @@
-//! What the parts can do without us, with the same bytes: the raw limits that each figure of ours is a share of.
+//! Baselines: the raw throughput of the underlying components with the same bytes, of which each of our figures is a share.
 
 mod actix;
 mod fdatasync;

@@ -49,12 +49,12 @@ async fn echo_all(server: Endpoint) {
     }
 }
 
-/// Who echoes, and how to reach it.
+/// A QUIC echo server, and the means to reach it.
 pub(crate) struct QuicEcho {
     clients: Endpoint,
     addr: SocketAddr,
     ca_pem: String,
-    /// It lives as long as this.
+    /// The server's process, which lives as long as this value.
     _server: Option<BaselineProcess>,
 }
 

@@ -1,5 +1,5 @@
-//! What redb alone makes of checkpoints: sorted rows of one table into a file with many, one durable commit after the other, as
-//! the node's checkpointer does it, with nothing else on the machine. The file is the node's, so it has sums here as well.
+//! Measures redb alone on checkpoints: sorted rows of one table into a file with many, one durable commit after the other, as the node's
+//! checkpointer does it, with nothing else on the machine. The file is the node's, so it has sums here as well.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -29,7 +29,7 @@ use crate::thin::{PER_ENDPOINT, register};
 
 /// Gateways of a store.
 const PER_SITE: u32 = 10;
-/// How often it is looked whether all are back.
+/// Interval between checks of whether all gateways are back.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A session of a gateway.
@@ -37,7 +37,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 struct Opened {
     at: SocketAddr,
     when: Instant,
-    /// How often the gateway had been sent back before.
+    /// Number of times that the gateway had been sent back before.
     times: u32,
 }
 

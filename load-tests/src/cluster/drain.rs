@@ -15,16 +15,16 @@ use crate::output::{Figure, Target, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "drain";
-/// What is looked at before each drain.
+/// Time that the load is observed before each drain.
 const BEFORE: Duration = Duration::from_secs(1);
 /// How long a write may take, in milliseconds.
 const LONGEST_MS_MAX: f64 = 300.0;
 
-/// One drain.
+/// The timestamps of one drain.
 struct Drained {
     /// The second before it begins.
     before: Instant,
-    /// It is asked for.
+    /// The time at which the drain was requested.
     from: Instant,
     /// Every gateway goes on.
     to: Instant,

@@ -19,7 +19,7 @@ use crate::output::{Figure, Target, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "failover";
-/// What ends the active node, in turn.
+/// The faults that end the active node, in turn.
 const ENDS: [Fault; 6] =
     [Fault::Kill, Fault::Pause, Fault::Cut(Cut::Deaf), Fault::Kill, Fault::Pause, Fault::Cut(Cut::Mute)];
 /// A store may wait so long for its first write, in seconds.
@@ -27,7 +27,7 @@ const FIRST_S_MAX: f64 = 2.0;
 /// And its last gateway so much longer.
 const LAST_S_MAX: f64 = 1.5;
 
-/// What the store noticed of one end.
+/// The store's view of one failure of the active node.
 struct Takeover {
     end: Fault,
     first_s: f64,

@@ -1,4 +1,4 @@
-//! What can happen to a node of a cluster.
+//! The faults that can hit a node of a cluster.
 
 use std::fmt;
 use std::str::FromStr;

@@ -19,11 +19,11 @@ use crate::seeded::{SEEDERS, seed, seeded_id};
 const COMMAND: &str = "join";
 /// The site of the twins that are only there.
 const CHAIN: &str = "chain";
-/// What is looked at before the node joins.
+/// Time that the load is observed before the node joins.
 const BEFORE: Duration = Duration::from_secs(10);
-/// How often something is looked for.
+/// Interval at which an awaited condition is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// What the p99 of the others' writes may grow to.
+/// The factor by which the p99 of the other writes may grow.
 const P99_TIMES_MAX: f64 = 2.0;
 
 /// Measures, prints and writes; `false`: a target is missed.

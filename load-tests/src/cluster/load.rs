@@ -20,11 +20,11 @@ use crate::document::Documents;
 use crate::fleet::{Fleet, Member};
 use crate::measure::Latencies;
 
-/// How often a gateway reports.
+/// Interval between a gateway's reports.
 const TICK: Duration = Duration::from_millis(20);
 /// Calls of a gateway without an ack at which the load is more than the cluster takes: minutes of them.
 const UNDER_WAY_MAX: usize = 15_000;
-/// How often it is looked whether something was acked.
+/// Interval between checks for acks.
 const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A call that was acked.
@@ -114,7 +114,7 @@ impl SteadyLoad {
     }
 }
 
-/// One gateway.
+/// A gateway that reports at a steady rate.
 struct Reporting {
     member: Member,
     documents: Arc<Documents>,

@@ -23,10 +23,10 @@ pub(crate) const NODES: usize = 3;
 pub(crate) const AGREE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time whose writes a disk lacks that is set back.
 const WRITES_BEHIND_IMAGE: Duration = Duration::from_secs(1);
-/// How often they are asked.
+/// Interval at which the nodes are polled until they agree.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a node is called.
+/// The name of the node at this index.
 pub(crate) fn name(at: usize) -> String {
     format!("n{}", at + 1)
 }
@@ -36,7 +36,7 @@ pub(crate) struct Members {
     specs: Vec<NodeSpec>,
     processes: Vec<Option<NodeProcess>>,
     rests: Vec<Rest>,
-    /// Those between them that can be cut; `None`: they reach each other directly.
+    /// The wires between the nodes, which can be cut; `None` if the nodes reach each other directly.
     wires: Option<Wires>,
 }
 
@@ -111,13 +111,13 @@ impl Members {
         after.iter().chain(before).flatten().map(NodeProcess::pid).collect()
     }
 
-    /// Where gateways connect.
+    /// The addresses that gateways connect to, separated by commas.
     pub(crate) fn quic(&self) -> String {
         let addrs: Vec<String> = self.quic_addrs().iter().map(ToString::to_string).collect();
         addrs.join(",")
     }
 
-    /// The same, by node.
+    /// Each node's address for gateways.
     pub(crate) fn quic_addrs(&self) -> Vec<SocketAddr> {
         self.specs.iter().map(|spec| spec.quic).collect()
     }
@@ -132,12 +132,12 @@ impl Members {
         Ok(())
     }
 
-    /// What the nodes say of each other, once it is `good`.
+    /// Polls the nodes' view of the cluster until it is `good`, and returns it.
     fn nodes(&self, what: &str, good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
         self.nodes_but(None, what, good)
     }
 
-    /// The same without asking this one.
+    /// Like `nodes`, without asking the node `lost`.
     fn nodes_but(&self, lost: Option<usize>, what: &str, good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
         let deadline = Instant::now() + AGREE_TIMEOUT;
         loop {
@@ -187,7 +187,7 @@ impl Members {
         self.rests[at].insist(&Method::POST, &path, |_| None).map(drop)
     }
 
-    /// Which one is active.
+    /// The index of the active node.
     pub(crate) fn active(&self) -> anyhow::Result<usize> {
         let position = |nodes: &Value| (0..self.specs.len()).find(|at| nodes["active"] == name(*at));
         let nodes = self.nodes("an active node", |nodes| position(nodes).is_some())?;

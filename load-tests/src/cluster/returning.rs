@@ -14,9 +14,9 @@ use crate::output::{Figure, Target, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "returning";
-/// What is looked at before it comes back, and at least after.
+/// Time that the load is observed before the node comes back, and at least afterwards.
 const LOOK: Duration = Duration::from_secs(10);
-/// What the others must keep of their rate.
+/// The share of their rate that the other nodes must keep.
 const KEPT_MIN: f64 = 0.8;
 
 /// Measures, prints and writes; `false`: a target is missed.

@@ -40,7 +40,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Its gateways are connected, and each was acked something.
+    /// Opens the store, and returns once its gateways are connected and each has had an ack.
     pub(super) fn open(bench: &mut Bench, members: &Members, per_s: f64) -> anyhow::Result<Self> {
         let fleet = gateways(bench, members)?;
         let mut load = SteadyLoad::begin(bench.runtime.handle(), &fleet, per_s)?;

@@ -16,13 +16,13 @@ const COMMAND: &str = "backlog";
 /// 10 Mbit/s, a round trip of 40 ms, and 40 ms of queue.
 const LINE: Thin =
     Thin { bytes_per_s: 1_250_000.0, delay: Duration::from_millis(20), queue: Duration::from_millis(40) };
-/// What the gateway has to say, as documents.
+/// Size of the gateway's backlog, in bytes of documents.
 const BACKLOG_BYTES: u64 = 50_000_000;
-/// What is looked at before.
+/// Time that the load is observed before the backlog is sent.
 const BEFORE: Duration = Duration::from_secs(15);
 /// Share of the line that the backlog is to use.
 const USED_MIN: f64 = 0.7;
-/// What the p99 of the others' writes may grow to.
+/// The factor by which the p99 of the other writes may grow.
 const P99_TIMES_MAX: f64 = 2.0;
 
 /// Measures, prints and writes; `false`: a target is missed.

@@ -43,7 +43,7 @@ impl Thin {
     }
 }
 
-/// What crossed the line in both directions.
+/// The traffic that crossed the line, in both directions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Crossed {
     /// Only those of UDP are seen.
@@ -65,7 +65,7 @@ struct Counts {
 
 /// The line, until this is dropped.
 pub(crate) struct Crossing {
-    /// Where gateways connect.
+    /// The address that gateways connect to.
     pub(crate) addr: SocketAddr,
     counts: Arc<Counts>,
     _stop: DropGuard,
@@ -96,7 +96,7 @@ impl Crossing {
     }
 }
 
-/// The same port for both.
+/// Binds TCP and UDP to the same port.
 async fn bind() -> io::Result<(TcpListener, UdpSocket)> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for _ in 0..TRIES {
@@ -161,7 +161,7 @@ struct Parcel {
     to: SocketAddr,
 }
 
-/// One direction.
+/// A single direction of the line.
 #[derive(Clone)]
 struct Way {
     thin: Option<Thin>,

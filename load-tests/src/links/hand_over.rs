@@ -11,11 +11,11 @@ use crate::output::{Figure, Target, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "hand-over";
-/// How often, without `--times`.
+/// Number of handovers unless `--times` is given.
 const TIMES: u32 = 20;
 /// Pause between two: gateways whose sessions are shorter wait longer before they connect again.
 const CALM: Duration = Duration::from_secs(11);
-/// What a write may take, in milliseconds.
+/// Longest time that a write may take, in milliseconds.
 const LONGEST_MS_MAX: f64 = 300.0;
 
 /// Measures, prints and writes; `false`: the target is missed.

@@ -1,4 +1,4 @@
-//! What the ways cost that a store's gateways may take to their node.
+//! Measures the cost of the routes that a store's gateways may take to their node.
 
 pub(crate) mod args;
 pub(crate) mod backlog;

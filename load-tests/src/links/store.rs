@@ -21,7 +21,7 @@ use crate::stage::{SITE, open_fleet};
 pub(super) const DEVICES: u32 = 100;
 /// How long the gateways may take to agree on their ways.
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// How often the site is looked at.
+/// Interval at which the site is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Begins a run: a place for its files, and for its figures.
@@ -49,7 +49,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Its gateways are connected by these links.
+    /// Opens a store whose gateways are connected by this kind of link.
     pub(super) fn open(bench: &mut Bench, link: Link, thin: Option<Thin>) -> anyhow::Result<Self> {
         let mut spec = bench.node()?;
         let node = spec.start()?;

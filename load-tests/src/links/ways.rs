@@ -18,14 +18,14 @@ const COMMAND: &str = "ways";
 /// The first is what the others are beside.
 const WAYS: [(&str, Link); 3] =
     [("a link for each gateway", Link::Each), ("one for all", Link::One), ("TCP for each", Link::Tcp)];
-/// How often, without `--times`.
+/// Number of repeats unless `--times` is given.
 const TIMES: u32 = 3;
 /// How long the traffic is looked at.
 const LOOK: Duration = Duration::from_secs(10);
 /// Before a look, so that what was under way is over.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// What was seen of one way under load.
+/// The measurements of one route under load.
 struct Seen {
     connections: f64,
     packets_a_report: f64,
@@ -37,7 +37,7 @@ struct Seen {
     carried_per_s: f64,
 }
 
-/// What crosses a way in an hour without a report.
+/// The traffic on a route in an hour without a report.
 struct Idle {
     packets: f64,
     bytes: f64,

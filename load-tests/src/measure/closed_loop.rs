@@ -12,11 +12,11 @@ use crate::measure::Latencies;
 
 /// Something that does one step after the other.
 pub(crate) trait Client: Send + 'static {
-    /// One step; how many operations it carried out.
+    /// Runs one step, and returns the number of operations that it carried out.
     fn step(&mut self) -> impl Future<Output = anyhow::Result<u64>> + Send;
 }
 
-/// What a closed loop did after its warm-up.
+/// The measurements of a closed loop after its warm-up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Loaded {
     /// Operations done.
@@ -37,7 +37,7 @@ impl Loaded {
 
 /// How long a warm-up or a measurement may be prolonged.
 const PROLONGED_MAX: Duration = Duration::from_secs(60);
-/// How often it is looked whether that may end.
+/// Interval between checks of whether a prolonged warm-up or measurement may end.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs the clients side by side for `warm_up`, calls `mark`, goes on for `lasting`, calls `mark` again, and gives the clients back. Only
@@ -135,7 +135,7 @@ fn take<C>((operations, client): (u64, C), sum: &mut Loaded, clients: &mut Vec<C
 mod tests {
     use super::*;
 
-    /// How often it slept, and all of them.
+    /// A client that counts its own sleeps, and those of all clients.
     #[derive(Default)]
     struct Sleeper(u64, Arc<AtomicU64>);
 

@@ -1,4 +1,4 @@
-//! Whose CPU time a stretch of a run took, and how much of the machine others used meanwhile.
+//! Measures the CPU time of each process over a stretch of a run, and how much of the machine others used meanwhile.
 
 use std::time::Instant;
 
@@ -45,7 +45,7 @@ impl CpuWatch {
         })
     }
 
-    /// What happened since it began.
+    /// The CPU use since the watch began.
     pub(crate) fn end(&self) -> anyhow::Result<CpuUse> {
         let now = Self::begin(&self.pids)?;
         let lasted_s = (now.at - self.at).as_secs_f64();

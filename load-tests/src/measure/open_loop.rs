@@ -29,7 +29,7 @@ pub(crate) struct Arrivals {
     pub(crate) lanes: usize,
 }
 
-/// One arrival.
+/// An arrival, with its intended time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Due {
     /// Rises by one with each arrival.
@@ -38,7 +38,7 @@ pub(crate) struct Due {
     pub(crate) intended: Instant,
 }
 
-/// Where operations say that they are done.
+/// The handle by which operations report that they are done.
 #[derive(Clone)]
 pub(crate) struct Done {
     counted_from: Instant,
@@ -57,7 +57,7 @@ impl Done {
     }
 }
 
-/// What an open loop measured after its warm-up.
+/// The measurements of an open loop after its warm-up.
 #[derive(Clone, Debug)]
 pub(crate) struct Opened {
     /// From the intended start to the end.
@@ -129,14 +129,14 @@ where
     Ok(Opened { latencies, late, arrivals: expected })
 }
 
-/// Where arrivals are at least this far apart, the pacer spins before each of them: a sleep ends a tenth of a millisecond late, which
-/// is a good part of what is measured at low load.
+/// If arrivals are at least this far apart, the pacer spins before each of them: a sleep ends a tenth of a millisecond late, which is a
+/// good part of what is measured at low load.
 const SPINS_FROM: Duration = Duration::from_millis(2);
 /// How long it spins.
 const SPIN: Duration = Duration::from_micros(200);
-/// What the pacer sleeps at least where a lane has more than one arrival in that time: woken four times as often it took, with the calls
-/// that it makes each time, a tenth of the CPU time of what is measured, on a machine that both share. Those that are due meanwhile are
-/// late by that, and charged with it.
+/// The pacer's shortest sleep when a lane has more than one arrival in that time. Woken four times as often, it took, with the calls that
+/// it makes each time, a tenth of the CPU time of the measured system, on a machine that both share. Arrivals that fall due meanwhile are
+/// late by that much, and are charged with it.
 const GATHERS: Duration = Duration::from_millis(1);
 
 fn wait(until: Instant, arrivals: Arrivals) {

@@ -1,4 +1,4 @@
-//! What Linux shows of processes and of the machine's time.
+//! Reads process statistics and the machine's CPU time from Linux's `/proc`.
 
 use std::fs;
 
@@ -31,7 +31,7 @@ pub(crate) fn resident_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
 
-/// Those of them that no file backs: heap and stacks.
+/// Resident bytes of a process that no file backs: heap and stacks.
 pub(crate) fn anonymous_bytes(pid: u32) -> anyhow::Result<u64> {
     status_bytes(pid, "RssAnon:")
 }

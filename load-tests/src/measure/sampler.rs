@@ -20,7 +20,7 @@ pub(crate) struct Peaks {
     pub(crate) dirty_share: f64,
     /// Log that is not purged, as a share of its budget.
     pub(crate) log_share: f64,
-    /// How often it was looked.
+    /// Number of samples taken.
     pub(crate) looks: u32,
 }
 
@@ -74,7 +74,7 @@ impl Sampler {
         Self { stop, thread }
     }
 
-    /// What it saw. An error if the node could not be looked at.
+    /// Stops sampling and returns the peaks, or an error if the node could not be sampled.
     pub(crate) fn end(self) -> anyhow::Result<Peaks> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| anyhow::anyhow!("the sampler panicked"))?

@@ -21,7 +21,7 @@ use crate::scratch::Scratch;
 
 /// Every device must be acked again within this. Generous: a debug build on a machine that compiles.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// How often that is looked at.
+/// Interval between checks of whether every device was acked again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// Pause before a connection that failed is made again.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);

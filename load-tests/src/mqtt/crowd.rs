@@ -25,7 +25,7 @@ const HANDSHAKES: usize = 16;
 /// Before memory is looked at, and before reports are counted.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// What a broker showed.
+/// The measurements of a broker.
 struct Seen {
     bytes_a_device: f64,
     reports_per_s: f64,

@@ -15,14 +15,14 @@ use tokio_rustls::client::TlsStream;
 
 /// How long a connection or an answer may take.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// What is asked for: pings would be part of what is measured.
+/// The keep-alive that devices ask for: long, since pings would distort the measurement.
 const KEEP_ALIVE_S: u16 = 600;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Where devices connect.
+/// The broker that devices connect to.
 #[derive(Clone)]
 pub(crate) struct Broker {
     pub(crate) addr: SocketAddr,

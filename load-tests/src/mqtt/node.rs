@@ -17,7 +17,7 @@ pub(super) const SITE: &str = "mqtt-devices";
 /// Threads that register devices.
 const REGISTRARS: u32 = 8;
 
-/// Its devices' ids and keys, in order.
+/// The ids and keys of the node's devices, in order.
 pub(super) type Keys = Vec<(String, String)>;
 
 /// Starts it, and registers so many devices.
@@ -47,7 +47,7 @@ pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodePr
     Ok((node, rest, keys))
 }
 
-/// Where its devices connect.
+/// The node as a broker for its devices to connect to.
 pub(super) fn broker(spec: &NodeSpec) -> anyhow::Result<Broker> {
     let ca = std::fs::read_to_string(spec.data_dir.join("ca.pem")).context("the node's CA")?;
     trusted(spec.mqtt.context("the node speaks no MQTT")?, &ca)

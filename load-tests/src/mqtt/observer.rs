@@ -1,4 +1,4 @@
-//! What an observer hears of the devices' events.
+//! An observer that checks the devices' events.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use anyhow::anyhow;
 use super::node::SITE;
 use crate::rest::{LastId, Rest};
 
-/// How often it is looked at what was heard.
+/// Interval at which the received events are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An observer that comes back to each node with the id of what it heard last. Each device's events have numbers that rise by one; one may
@@ -29,7 +29,7 @@ pub(super) struct Observer {
 }
 
 impl Observer {
-    /// It has heard nothing yet, and nothing has happened.
+    /// Creates an observer that has received nothing, before any event has happened.
     pub(super) fn new(devices: &Arc<HashMap<String, usize>>) -> Self {
         let next = devices.iter().map(|_| AtomicU64::new(1)).collect();
         let (devices, next) = (devices.clone(), Arc::new(next));

@@ -1,10 +1,10 @@
-//! One figure: what was measured, what it should be, and what it is a share of.
+//! A figure: its measured value, its target, and the baseline that it is a share of.
 
 use serde::Serialize;
 
 use crate::measure::Spread;
 
-/// What a figure should be.
+/// The target for a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Target {
@@ -39,7 +39,7 @@ pub(crate) struct Share {
     pub(crate) spread: Spread,
 }
 
-/// One line of the table.
+/// A measured figure, shown as one line of the table.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figure {
     pub(crate) scenario: &'static str,
@@ -56,7 +56,7 @@ pub(crate) struct Figure {
     pub(crate) share: Option<Share>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) note: Option<String>,
-    /// Its repeats differ by nature: that is no noise.
+    /// The repeats differ by nature, so their spread is not noise.
     #[serde(skip)]
     pub(crate) varies: bool,
 }
@@ -84,27 +84,27 @@ impl Figure {
         Self::new(scenario, name, unit, vec![value])
     }
 
-    /// What it should be.
+    /// Sets the figure's target.
     pub(crate) fn target(mut self, target: Target) -> Self {
         self.reached = Some(!self.repeats.is_empty() && target.is_reached(self.spread.median));
         self.target = Some(target);
         self
     }
 
-    /// What it is a share of: repeat by repeat where both have as many, since they were interleaved.
+    /// Sets the baseline that the figure is a share of, compared repeat by repeat if both have as many, since they were interleaved.
     pub(crate) fn share_of(mut self, of: impl Into<String>, baseline: &[f64]) -> Self {
         let spread = ratio(&self.repeats, baseline);
         self.share = Some(Share { of: of.into(), spread });
         self
     }
 
-    /// Its repeats are events of their own, such as takeovers, rather than the same thing measured again.
+    /// Marks the repeats as separate events, such as takeovers, rather than the same thing measured again.
     pub(crate) fn varying(mut self) -> Self {
         self.varies = true;
         self
     }
 
-    /// What a reader must know to understand it.
+    /// Adds a note that a reader needs to understand the figure.
     pub(crate) fn note(mut self, note: impl Into<String>) -> Self {
         self.note = Some(note.into());
         self

@@ -34,7 +34,7 @@ fn table(figures: &[Figure]) -> String {
     text
 }
 
-/// One repeat needs no spread.
+/// Formats the figure's value, without a spread if there is only one repeat.
 fn value(figure: &Figure) -> String {
     let text = figure.spread.to_string();
     match figure.repeats.len() {

@@ -43,7 +43,7 @@ impl Beside {
         Ok(beside)
     }
 
-    /// One more repeat, with each window. `ours`: processes of ours that run as well.
+    /// Runs one more repeat with each window. `ours` lists our processes that run as well.
     pub(crate) fn write(&mut self, bench: &mut Bench, ours: &[u32]) -> anyhow::Result<()> {
         let (runtime, lasting) = (bench.runtime.handle().clone(), bench.plan.baseline);
         let pids: Vec<u32> = ours.iter().copied().chain(self.peer.pids()).collect();
@@ -57,7 +57,7 @@ impl Beside {
         Ok(())
     }
 
-    /// Its repeats with the window that has the best median.
+    /// The repeats with the window that has the best median.
     pub(crate) fn best(&self) -> &[f64] {
         &self.per_s[self.best_window()]
     }
@@ -67,7 +67,7 @@ impl Beside {
         (0..WINDOWS.len()).max_by(|a, b| median(a).total_cmp(&median(b))).unwrap_or_default()
     }
 
-    /// What it did with each window; the best comes last, with how durable it is.
+    /// The peer's figures for each window; the best comes last, with a note on its durability.
     pub(crate) fn figures(&self, scenario: &'static str) -> Vec<Figure> {
         let (best, operation) = (self.best_window(), self.kind.operation());
         let others = WINDOWS.into_iter().enumerate().filter(|(at, _)| *at != best);

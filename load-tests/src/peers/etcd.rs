@@ -19,7 +19,7 @@ use crate::peers::process::{PeerProcess, free_addrs};
 
 /// How long the members may take to agree on a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often they are asked, and how long an answer may take.
+/// Interval at which the members are polled for a leader, and the timeout of each request.
 const ASK_INTERVAL: Duration = Duration::from_millis(50);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -79,7 +79,7 @@ pub(super) async fn connect(addr: SocketAddr, writes: Writes, window: usize) -> 
 
 type Answer = std::pin::Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 
-/// One client.
+/// A client that sends puts.
 pub(super) struct Puts {
     sender: SendRequest<Bytes>,
     uri: http::Uri,

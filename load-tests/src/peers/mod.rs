@@ -1,4 +1,4 @@
-//! What a user would run instead, measured on the same machine in the same run.
+//! The services that a user would run instead, measured on the same machine in the same run.
 //!
 //! Each is a program from the system's packages, started on loopback with a directory of its own ([`process`]), durable as far
 //! as it can be (each says how far), and loaded by as many clients as we have gateways, each pipelining over one
@@ -27,7 +27,7 @@ use process::PeerProcess;
 /// Requests under way of each client that are tried; the best counts.
 pub(crate) const WINDOWS: [usize; 3] = [1, 16, 128];
 
-/// What kind of service it is, and how it is spoken to.
+/// The kind of service, which determines its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Redis,
@@ -38,7 +38,7 @@ pub(crate) enum Kind {
     Mosquitto,
 }
 
-/// Those beside one node.
+/// The peers that a single node is compared with.
 pub(crate) const KINDS: [Kind; 4] = [Kind::Redis, Kind::Nats, Kind::Etcd, Kind::Mosquitto];
 
 impl Kind {
@@ -52,7 +52,7 @@ impl Kind {
         }
     }
 
-    /// What is measured.
+    /// The name of the measured operation.
     pub(crate) fn operation(self) -> &'static str {
         match self {
             Self::Redis => "Redis SET",
@@ -89,7 +89,7 @@ pub(crate) struct Peer {
     load: Load,
 }
 
-/// What is written: the same documents under as many keys as there are hot twins.
+/// The write load: the same documents under as many keys as there are hot twins.
 #[derive(Clone)]
 pub(crate) struct Load {
     pub(crate) documents: Arc<Documents>,
@@ -97,7 +97,7 @@ pub(crate) struct Load {
     pub(crate) keys_per_client: u32,
 }
 
-/// What one client writes, one after the other.
+/// The sequence of writes of one client.
 #[derive(Clone)]
 pub(crate) struct Writes {
     load: Load,
@@ -137,7 +137,7 @@ impl Peer {
         Ok(Some(Self { kind, version, addr, processes, load }))
     }
 
-    /// Its processes, whose CPU time is its own.
+    /// The peer's processes, whose CPU time is charged to it.
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.processes.iter().map(PeerProcess::pid)
     }

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::measure::Client;
 
-/// What is read at a time.
+/// Bytes read at a time.
 const READ_BYTES: usize = 64 * 1024;
 
 /// How a service is spoken to.

@@ -13,7 +13,7 @@ use crate::peers::Kind;
 
 /// How long a start may take.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
-/// Where servers are that are not in everybody's PATH.
+/// Directories with servers that are not in every user's PATH.
 const MORE_PATHS: [&str; 3] = ["/usr/sbin", "/usr/local/sbin", "/sbin"];
 
 /// A child that does not outlive us, also where we are killed.
@@ -48,7 +48,7 @@ impl PeerProcess {
     }
 }
 
-/// The same program, which the kernel kills when the thread that started it ends: it has no other way to notice that we are gone.
+/// Wraps the command so that the kernel kills it when the thread that started it ends: it has no other way to notice that we are gone.
 /// `setpriv` is of util-linux, which every Debian has; where it is missing a peer may be left behind by a run that was killed.
 fn ending_with_us(command: &Command) -> Command {
     let program = command.get_program();
@@ -90,7 +90,7 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
     directories.map(|directory| directory.join(program)).find(|file| file.is_file())
 }
 
-/// What it says its version is.
+/// The version that the program reports.
 pub(crate) fn version(kind: Kind, program: &Path) -> String {
     let flag = if kind == Kind::Mosquitto { "-h" } else { "--version" };
     let output = Command::new(program).arg(flag).stdin(Stdio::null()).output();

@@ -26,7 +26,7 @@ use crate::thin_devices::{Progress, serve};
 /// The change: 1,500,000 twins within a minute.
 const SECONDS_MAX: f64 = 60.0;
 const TWINS: u64 = 1_500_000;
-/// What the other traffic's p99 may grow to.
+/// The factor by which the other traffic's p99 may grow.
 const P99_TIMES_MAX: f64 = 3.0;
 /// The other traffic, and its devices.
 const OTHER_PER_S: f64 = 200.0;

@@ -18,10 +18,10 @@ use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::Stage;
 use crate::write_load::{Slice, write_slice};
 
-/// What must be left of the rate: the work is a few microseconds an update, and the disk is the same.
+/// The share of the rate that must remain: the work is a few microseconds an update, and the disk is the same.
 const LEFT_MIN: f64 = 0.7;
 
-/// One of the two nodes, and what it did.
+/// A node of the two that are compared, with its measurements.
 struct Side {
     name: &'static str,
     stage: Stage,

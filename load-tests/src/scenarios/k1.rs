@@ -19,7 +19,7 @@ use crate::stage::Stage;
 
 /// Updates a second: a store chain's evening rather than what the machine can do.
 const PER_S: f64 = 2_000.0;
-/// What the p99 may grow to.
+/// The factor by which the p99 may grow.
 const P99_TIMES_MAX: f64 = 3.0;
 
 /// The backups that were taken meanwhile.
@@ -90,7 +90,7 @@ fn updates(bench: &mut Bench, stage: &Stage) -> anyhow::Result<Opened> {
     Ok(opened)
 }
 
-/// One backup after the other, at least one; those that end count.
+/// Takes backups one after the other, at least one, and counts those that complete.
 fn back_up(rest: &Rest, finished: &AtomicBool) -> anyhow::Result<Taken> {
     let rest = rest.patient();
     let mut taken = Taken::default();

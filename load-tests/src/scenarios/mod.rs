@@ -1,4 +1,4 @@
-//! What is measured, one file each.
+//! The scenarios, one per file.
 
 mod a1;
 mod b1;

@@ -19,7 +19,7 @@ use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::{SITE, Stage};
 use crate::write_load::{Slice, write_slice};
 
-/// What must be left of the rate.
+/// The share of the rate that must remain.
 const LEFT_MIN: f64 = 0.8;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {

@@ -23,9 +23,9 @@ use crate::stage::Stage;
 const CONNECTIONS: usize = 32;
 /// Twins of a call; the first is what the target is for.
 const BATCHES: [usize; 3] = [256, 64, 1];
-/// What the SDK's reads must reach.
+/// The rate of reads per second that the SDK must reach.
 const SDK_PER_S_MIN: f64 = 400_000.0;
-/// What REST must reach of actix-web.
+/// The share of bare actix-web's rate that REST must reach.
 const OF_ACTIX_MIN: f64 = 0.5;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {

@@ -16,7 +16,7 @@ use crate::reads::SdkReads;
 use crate::stage::Stage;
 use crate::write_load::write_slice;
 
-/// What must be left of the figure with the fewest twins.
+/// The share of the figure with the fewest twins that must remain.
 const LEFT_MIN: f64 = 0.8;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
@@ -66,7 +66,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     random::run(bench, &documents)
 }
 
-/// What memory and budgets came to.
+/// Adds figures for the peaks of memory and budgets.
 fn put_peaks(bench: &mut Bench, when: &str, peaks: Peaks) {
     let mut put = |figure: Figure| bench.figures.push(figure);
     put(Figure::once("S1", format!("highest resident, {when}"), "MB", peaks.resident_bytes as f64 / 1e6)

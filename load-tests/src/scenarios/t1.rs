@@ -13,7 +13,7 @@ use crate::plan::{BATCH, DOCUMENT_BYTES};
 use crate::stage::Stage;
 
 const CLEAN_MS_MAX: f64 = 200.0;
-/// What is promised of a kill: at most so long with up to so many twins, and a second with any number.
+/// The target for a restart after a kill: at most this long with up to `KILLED_TWINS` twins, and a second with any number.
 const KILLED_MS_MAX: f64 = 200.0;
 const KILLED_TWINS: u64 = 1_000_000;
 const KILLED_MS_MAX_OF_MORE: f64 = 1_000.0;

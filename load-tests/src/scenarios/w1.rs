@@ -23,7 +23,7 @@ use crate::write_load::{Slice, write_slice};
 const BATCHES: [u32; 3] = [1, 16, 64];
 /// Checkpoints that the figure must have gone through.
 const CHECKPOINTS_MIN: f64 = 10.0;
-/// What W1 must reach of Redis.
+/// The multiple of Redis's rate that W1 must reach.
 const OF_REDIS_MIN: f64 = 1.5;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {

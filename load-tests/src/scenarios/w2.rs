@@ -73,13 +73,13 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     stage.end(bench)
 }
 
-/// What nothing durable can be quicker than, just before a low load.
+/// The lower bound on the latency of a durable write, measured just before a low load.
 struct Floor {
     syncs: Latencies,
     round_trip_ms: f64,
 }
 
-/// What one open loop showed.
+/// The measurements of one open loop.
 struct Ran {
     opened: Opened,
     /// CPU of the node, and of this process, for each update of the schedule, in microseconds.
@@ -87,7 +87,7 @@ struct Ran {
     gateways_us: f64,
 }
 
-/// One open loop at this rate.
+/// Runs an open loop at this rate.
 fn at(bench: &mut Bench, stage: &Stage, per_s: f64) -> anyhow::Result<Ran> {
     let arrivals = bench.arrivals(per_s, stage.fleet.members.len());
     let watch = CpuWatch::begin(&[stage.node()?.pid()])?;

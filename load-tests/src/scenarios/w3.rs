@@ -17,9 +17,9 @@ use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::{Stage, open_fleet};
 use crate::write_load::{Loading, Slice, write_slice, write_slice_of};
 
-/// What three nodes must keep of the rate of one.
+/// The share of a single node's rate that three nodes must keep.
 const OF_ONE_MIN: f64 = 0.35;
-/// What they must reach of etcd.
+/// The multiple of etcd's rate that three nodes must reach.
 const OF_ETCD_MIN: f64 = 5.0;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {

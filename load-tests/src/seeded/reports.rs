@@ -134,7 +134,7 @@ impl Uplink {
     }
 }
 
-/// One closed loop of reports of any twin.
+/// A client that reports for any twin in a closed loop.
 pub(crate) struct WideReporter {
     uplink: Arc<Uplink>,
     twins: Arc<SeededTwins>,

@@ -1,4 +1,4 @@
-//! Who seeded what.
+//! The seeded twins, and the gateways that seeded them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,15 +28,15 @@ const HOT_TABLE: &str = "twin_hot";
 
 /// Twins that were seeded, and what it takes to report them.
 pub(crate) struct SeededTwins {
-    /// One for each gateway, by its number.
+    /// The credentials of each gateway, by its number.
     pub(super) credentials: Vec<Credentials>,
-    /// Their hot rows as seeded.
+    /// The twins' hot rows as seeded.
     hot: Vec<(Renamed, Renamed)>,
     /// By gateway: in which order its twins are reported, and the place of the next.
     orders: Vec<(Shuffled, AtomicU64)>,
 }
 
-/// Who the gateway with this number is, whenever it connects: the node takes it for the same boot.
+/// The fixed identity of the gateway with this number, so that the node takes every connection for the same boot.
 pub(super) fn run_of(seeder: u64) -> Run {
     let mut bytes = *b"seeding-gateway-";
     bytes[15] = seeder as u8;
@@ -68,7 +68,7 @@ impl SeededTwins {
         rows
     }
 
-    /// Their table.
+    /// The table of the hot rows.
     pub(crate) fn hot_table() -> Rows<'static> {
         Rows::new(HOT_TABLE)
     }

@@ -1,4 +1,4 @@
-//! Those who have credentials: a gateway that reports, and a client that asks for something each time over a new connection.
+//! The legitimate clients: a gateway that reports, and a client that makes each request over a new connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The device that is read.
 const READ: &str = "read";
 
-/// What both share with the siege.
+/// The state that both clients share with the siege.
 #[derive(Default)]
 struct Shared {
     stop: AtomicBool,
@@ -39,7 +39,7 @@ struct Shared {
 pub(super) struct Clients {
     shared: Arc<Shared>,
     gateway: JoinHandle<anyhow::Result<Latencies>>,
-    /// What the other one is.
+    /// The name of the client that is not the gateway.
     name: &'static str,
     /// And how often it was cut before it had an answer.
     client: JoinHandle<anyhow::Result<(Latencies, u32)>>,

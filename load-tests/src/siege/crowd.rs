@@ -16,7 +16,7 @@ const AGAIN_AFTER: Duration = Duration::from_secs(10);
 /// So many come at once, and the next ones a moment later.
 const AT_ONCE: usize = 64;
 const MOMENT: Duration = Duration::from_millis(10);
-/// How often the node is looked at.
+/// Interval at which the node is sampled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts the strangers that were connected once.
@@ -27,7 +27,7 @@ pub(super) struct Arrival {
 }
 
 impl Arrival {
-    /// This one is connected.
+    /// Counts this member of the crowd as connected, the first time only.
     pub(super) fn connected(&self) {
         if !self.before.swap(true, Ordering::Relaxed) {
             self.all.fetch_add(1, Ordering::Relaxed);

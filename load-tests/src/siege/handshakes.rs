@@ -23,7 +23,7 @@ const CONNECTIONS_OF_OTHERS: usize = 8;
 /// So many try at the same time: those that got in stay besides. With more of them they spend their time on sending again what was lost
 /// for want of room in the node's socket.
 const AT_A_TIME: usize = 128;
-/// How often the node is asked, which costs it something.
+/// Interval at which the node is polled, which costs it something.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tries one after the other, some at a time; counts those that had their try.
@@ -96,7 +96,7 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     seen.tell(bench, SIEGE)
 }
 
-/// What the node did with strangers, and how long a gateway that came in the middle waited for its first ack.
+/// Adds figures on how the node treated strangers, and how long a gateway that came in the middle waited for its first ack.
 pub(super) fn tell_refused(
     bench: &mut Bench,
     siege: &'static str,

@@ -45,7 +45,7 @@ fn begin(bench: &mut Bench) -> anyhow::Result<(Node, Broker, Clients)> {
     Ok((node, broker, clients))
 }
 
-/// What a stranger does with its connection, until the node closes it.
+/// Plays an unauthenticated client on a connection, until the node closes it.
 async fn behave(number: usize, broker: Broker, arrival: Arrival) -> io::Result<()> {
     let mut stream = broker.reach(HOSTILE).await?;
     arrival.connected();
@@ -73,7 +73,7 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     seen.tell(bench, SIEGE)
 }
 
-/// One host that connects without end.
+/// Runs the siege in which one host connects endlessly.
 pub(super) fn besiege_by_one_host(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     const SIEGE: &str = "mqtt-connects";
     let (node, broker, clients) = begin(bench)?;

@@ -23,23 +23,23 @@ pub(super) struct Node {
     pub(super) quic: SocketAddr,
     /// `None`: it speaks no MQTT.
     pub(super) mqtt: Option<SocketAddr>,
-    /// What gateways trust.
+    /// The CA certificate that gateways trust.
     pub(super) ca_pem: String,
     pub(super) door: Door,
 }
 
 impl Node {
-    /// Its REST listens on loopback only.
+    /// Starts a node whose REST listens on loopback only.
     pub(super) fn start(bench: &mut Bench) -> anyhow::Result<Self> {
         Self::start_at(bench, [127, 0, 0, 1], None)
     }
 
-    /// The same, and it serves MQTT devices.
+    /// Starts a node on loopback that also serves MQTT devices.
     pub(super) fn start_with_mqtt(bench: &mut Bench) -> anyhow::Result<Self> {
         Self::start_at(bench, [127, 0, 0, 1], Some(([127, 0, 0, 1], 0).into()))
     }
 
-    /// Its REST listens everywhere, so it speaks TLS.
+    /// Starts a node whose REST listens on all addresses, and so speaks TLS.
     pub(super) fn start_beyond_loopback(bench: &mut Bench) -> anyhow::Result<Self> {
         Self::start_at(bench, [0, 0, 0, 0], None)
     }
@@ -72,7 +72,7 @@ impl Node {
         Ok(Credentials::from_json(&made)?)
     }
 
-    /// What `/metrics` says of a name, whatever its labels.
+    /// The sum of a metric in `/metrics` over all its labels.
     pub(super) fn metric(&self, name: &str) -> anyhow::Result<f64> {
         let (_, text) = self.door.exchange("GET", "/metrics", None)?;
         Ok(Metrics::new(text).sum(name))

@@ -1,4 +1,4 @@
-//! One host that connects faster than others agree on TLS, and says nothing.
+//! A single host that connects faster than others complete TLS, and sends nothing.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,7 +13,7 @@ use super::clients::Clients;
 use super::watched::{Seen, Watched};
 use super::{HOSTILE, PATIENCE, Scale};
 
-/// How often the node is looked at.
+/// Interval at which the node is sampled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Connects as fast as it can, and keeps as many connections as this.

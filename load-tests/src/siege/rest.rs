@@ -14,7 +14,7 @@ use super::watched::Watched;
 use crate::bench::Bench;
 use crate::output::{Figure, Target};
 
-/// What a stranger does with its connection, until the node closes it.
+/// Plays an unauthenticated client on a connection, until the node closes it.
 async fn behave(number: usize, addr: SocketAddr, arrival: Arrival) -> std::io::Result<()> {
     let mut stream = tokio::net::TcpStream::connect(addr).await?;
     arrival.connected();

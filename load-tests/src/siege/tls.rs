@@ -14,7 +14,7 @@ use super::rest::{kept, tell};
 use super::watched::Watched;
 use crate::bench::Bench;
 
-/// What a stranger does with its connection, until the node closes it.
+/// Plays an unauthenticated client on a connection, until the node closes it.
 async fn behave(number: usize, door: Door, arrival: Arrival) -> io::Result<()> {
     let mut stream = TcpStream::connect(door.addr).await?;
     arrival.connected();
@@ -69,7 +69,7 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     seen.tell(bench, SIEGE)
 }
 
-/// One host that connects without end.
+/// Runs the siege in which one host connects endlessly.
 pub(super) fn besiege_by_one_host(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     const SIEGE: &str = "connects";
     let node = Node::start_beyond_loopback(bench)?;

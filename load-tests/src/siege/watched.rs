@@ -1,4 +1,4 @@
-//! What a node takes of the machine's memory and cores while it is besieged, and after.
+//! Measures a node's memory and CPU use during and after a siege.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::measure::{CpuUse, CpuWatch};
 use crate::output::{Figure, Target};
 
 const MB: f64 = 1e6;
-/// What the node may grow by under any siege, in megabytes.
+/// The most that the node's memory may grow by under any siege, in megabytes.
 const GROWTH_MB_MAX: f64 = 200.0;
 /// Cores that the node may take when all attackers are there, those with credentials included. It must not matter how many attackers there
 /// are beside those that it keeps.

@@ -10,7 +10,7 @@ use crate::ndjson::batch;
 use crate::rest::Rest;
 use crate::seeded::seeded_id;
 
-/// How often each twin is changed.
+/// Number of times that each twin is changed.
 const ROUNDS: u64 = 2;
 /// Items of a batch.
 const ITEMS: u64 = 5_000;

@@ -17,9 +17,9 @@ const OBSERVERS: u32 = 6;
 /// How long one follows, and how long it is away.
 const FOLLOW_MS: (u64, u64) = (5_000, 30_000);
 const AWAY_MS: (u64, u64) = (100, 2_000);
-/// One visit in so many reads nothing.
+/// An observer reads nothing in one visit out of this many.
 const READS_NOTHING_OF: u32 = 6;
-/// What is read at a time.
+/// Bytes read at a time.
 const READ_BYTES: usize = 64 * 1024;
 
 /// Lets them come and go until it is over.

@@ -19,9 +19,9 @@ use twin_transports::frames::session::Heartbeat;
 use super::scene::{Scene, Tally, between_ms};
 use crate::hand_session::{HandSession, Run};
 
-/// Those who say goodbye, one task each.
+/// Number of passing gateways that close their sessions properly, one task each.
 pub(super) const POLITE: u32 = 12;
-/// Those who vanish come in turn, some at a time; by the time that one comes again the node has noticed.
+/// Number of passing gateways that vanish. They come in turn, some at a time, so that the node has noticed before one comes again.
 pub(super) const VANISHING: u32 = 60;
 const VANISH_TOGETHER: usize = 3;
 /// Devices of each.
@@ -29,10 +29,10 @@ const DEVICES: u32 = 5;
 /// How long they stay and are away.
 const STAY_MS: (u64, u64) = (300, 4_000);
 const AWAY_MS: (u64, u64) = (50, 1_000);
-/// Their devices' only stay: a known one gets its number again.
+/// The only stay of these gateways' devices: a known one gets its number again.
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 
-/// One of them.
+/// A gateway that connects briefly and leaves.
 struct Passer {
     credentials: Credentials,
     run: Run,

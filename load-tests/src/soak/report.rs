@@ -1,4 +1,4 @@
-//! What a soak found: figures with their targets, curves, and the verdict.
+//! The report of a soak: figures with their targets, curves, and the verdict.
 
 use std::sync::atomic::AtomicU64;
 
@@ -14,7 +14,7 @@ use crate::cli::SoakArgs;
 use crate::machine::Machine;
 use crate::output::{Axis, Figure, Plot, Series, Target, print_table, render, say};
 
-/// What a curve may be off by.
+/// The most that a curve may drift, in percent.
 const OFF_PERCENT_MAX: f64 = 10.0;
 /// Open files may differ by as many: connections that come and go, at two moments.
 const OPEN_FILES_OFF_MAX: f64 = 40.0;
@@ -90,7 +90,7 @@ pub(super) fn show(
     Ok(flat)
 }
 
-/// What must be flat, or bounded.
+/// Adds the figures that must be flat or bounded.
 fn judged(bench: &mut Bench, samples: &Samples) {
     let mut put = |figure: Figure| bench.figures.push(figure);
     let early_and_late = |trend: &Trend, by: f64, unit: &str| {
@@ -132,7 +132,7 @@ fn judged(bench: &mut Bench, samples: &Samples) {
     }
 }
 
-/// What the clients did, and what must not have happened.
+/// Adds the figures on what the clients did, and on what must not have happened.
 fn done(bench: &mut Bench, spell: &Spell, capacity_per_s: Option<f64>) {
     let tally = &spell.scene.tally;
     let mut put = |figure: Figure| bench.figures.push(figure);

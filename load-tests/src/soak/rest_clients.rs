@@ -21,7 +21,7 @@ const CLIENTS: u32 = 3;
 const REQUESTS: u32 = 40;
 /// The pause between two of them.
 const PAUSE_MS: (u64, u64) = (5, 25);
-/// One client in so many leaves in the middle of a request.
+/// A client breaks off in the middle of a request one time in this many.
 const BREAKS_OFF_OF: u32 = 5;
 /// Twins that each made and did not delete yet: then the oldest goes.
 const OWN_MAX: usize = 300;

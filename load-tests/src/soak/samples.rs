@@ -11,7 +11,7 @@ use super::trend::Trend;
 use crate::measure::procfs::{anonymous_bytes, open_files, resident_bytes};
 use crate::rest::{Metrics, Rest};
 
-/// What is looked at, in this order.
+/// The sampled quantities, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
     Resident,
@@ -66,7 +66,7 @@ impl What {
     }
 }
 
-/// One look.
+/// The values sampled at one time.
 #[derive(Clone, Copy, Debug)]
 struct Sample {
     at_s: f64,
@@ -108,7 +108,7 @@ impl Samples {
     }
 }
 
-/// One look at a node; of a process that is gone, no numbers.
+/// Samples a node; a process that is gone yields no numbers.
 fn look(pid: u32, data_dir: &Path, metrics: &Metrics) -> [f64; What::ALL.len()] {
     let size = |name: &str| std::fs::metadata(data_dir.join(name)).map_or(0.0, |file| file.len() as f64);
     What::ALL.map(|what| match what {
@@ -169,7 +169,7 @@ impl Looking {
         Self { samples, over, thread }
     }
 
-    /// What was seen so far.
+    /// The latest sampled value of a quantity.
     pub(super) fn last(&self, what: What) -> f64 {
         self.samples.lock().last(what)
     }

@@ -1,4 +1,4 @@
-//! What all clients of a soak share: where the node is, what they count, and when it is over.
+//! The state that all clients of a soak share: the node's address, their counters, and when it is over.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::rest::Rest;
 /// Unexpected answers that are described in words.
 const TOLD_MAX: usize = 5;
 
-/// What the clients did.
+/// Counters of the clients' actions.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Reports that were due.
@@ -50,7 +50,7 @@ pub(super) struct Tally {
     pub(super) events: AtomicU64,
     /// Items of batches and exports.
     pub(super) items: AtomicU64,
-    /// What must not happen.
+    /// Number of events that must not happen.
     pub(super) unexpected: AtomicU64,
     told: Mutex<Vec<String>>,
     /// From when a report was due to its ack.
@@ -90,7 +90,7 @@ pub(super) struct Scene {
     pub(super) devices: u32,
     /// Seeded twins, used now and then.
     pub(super) registered: u64,
-    /// What the ids of the devices of each place begin with at the moment; empty: there is none.
+    /// The current id prefix of each place's devices; empty if there is none.
     pub(super) prefixes: Vec<Mutex<String>>,
     pub(super) tally: Tally,
     pub(super) over: watch::Receiver<bool>,

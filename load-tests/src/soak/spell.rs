@@ -34,7 +34,7 @@ const GOING_MAX: Duration = Duration::from_secs(60);
 /// By then the node must have noticed that they are gone: those that vanished are noticed by silence.
 const NOTICED_WITHIN: Duration = Duration::from_secs(45);
 
-/// What was seen of it.
+/// The observations of one stretch of a soak.
 pub(super) struct Spell {
     pub(super) scene: Arc<Scene>,
     pub(super) samples: Samples,
@@ -42,7 +42,7 @@ pub(super) struct Spell {
     pub(super) lasted_s: f64,
     /// Reports that were acked until the time was up.
     pub(super) acked_per_s: f64,
-    /// What the node, this process and others took of the machine.
+    /// The CPU use of the node, this process and others.
     pub(super) used: CpuUse,
     before: Metrics,
     after: Metrics,
@@ -124,7 +124,7 @@ impl Spell {
         present(&self.last)
     }
 
-    /// Its memory then, in bytes.
+    /// The node's resident memory after all clients left, in bytes.
     pub(super) fn resident_after(&self) -> f64 {
         self.last.sum("process_resident_memory_bytes")
     }

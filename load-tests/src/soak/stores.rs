@@ -25,9 +25,9 @@ use crate::stage::SITE;
 const VISIT_MS: (u64, u64) = (20_000, 60_000);
 /// The pause between two visits.
 const AWAY_MS: (u64, u64) = (300, 3_000);
-/// One visit in so many is the last under its name.
+/// A gateway changes its name after one visit in this many.
 const NEW_NAME_OF: u32 = 4;
-/// How often what is due is handed out.
+/// Interval at which due reports are handed out.
 const TICK: Duration = Duration::from_millis(5);
 /// Calls that may wait before a gateway, and be under way on it.
 const WAITING_MAX: usize = 64;
@@ -41,7 +41,7 @@ struct Due {
     intended: Instant,
 }
 
-/// Where a gateway takes them while it is there.
+/// The channel from which a gateway takes due reports while it is there.
 type Place = Mutex<Option<mpsc::Sender<Due>>>;
 
 /// Lets gateways come and go on all places of the scene until it is over.
@@ -79,7 +79,7 @@ async fn pace(scene: Arc<Scene>, places: Arc<Vec<Place>>, rate_per_s: f64) -> an
     Ok(())
 }
 
-/// One place, on which one gateway comes after the other.
+/// A place in which one gateway follows another.
 struct Store {
     scene: Arc<Scene>,
     places: Arc<Vec<Place>>,
@@ -133,7 +133,7 @@ impl Store {
         Ok(Visitor { credentials, outbox: self.scene.dir.join(&name), name, devices, next: 0 })
     }
 
-    /// One visit; `true`: nothing is left in the outbox.
+    /// Runs one visit of a gateway; `true` if nothing is left in its outbox.
     async fn visit(&self, visitor: &mut Visitor) -> anyhow::Result<bool> {
         let scene = &self.scene;
         let mut options = Options::new(scene.quic.to_string(), visitor.credentials.clone(), &visitor.outbox);

@@ -18,7 +18,7 @@ pub(super) struct Trend {
     pub(super) early: f64,
     /// Median of the last sixth.
     pub(super) late: f64,
-    /// What a line through everything after the warm-up rises by from its begin to its end.
+    /// The rise, from start to end, of a line fitted through everything after the warm-up.
     pub(super) rise: f64,
     /// The highest after the warm-up.
     pub(super) highest: f64,
@@ -41,12 +41,12 @@ impl Trend {
         })
     }
 
-    /// Which share of the early median it is off by: by the late median or by the line, whichever is more.
+    /// The drift as a share of the early median: by the late median or by the line, whichever is more.
     pub(super) fn off_share(&self) -> f64 {
         self.off() / self.early.abs().max(f64::MIN_POSITIVE)
     }
 
-    /// The same in units of the curve.
+    /// The drift in units of the curve.
     pub(super) fn off(&self) -> f64 {
         (self.late - self.early).abs().max(self.rise.abs())
     }

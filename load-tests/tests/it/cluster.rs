@@ -1,4 +1,4 @@
-//! What is measured of a cluster, once and small.
+//! Runs the cluster measurements once, at a small size.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! What a run does where it is badly treated: files that cannot be written, readers that go, signals.
+//! Tests of a run under bad conditions: files that cannot be written, readers that go away, signals.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! What devices on MQTT take, measured once and small.
+//! Runs the MQTT measurements once, at a small size.
 
 use std::process::Command;
 

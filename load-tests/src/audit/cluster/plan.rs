@@ -1,4 +1,4 @@
-//! What happens to a node or a gateway, and for how long.
+//! Plans the fault of a node or a gateway, and its duration.
 
 use std::time::Duration;
 
@@ -36,11 +36,11 @@ const HANGS_FOR: Duration = Duration::from_secs(12);
 #[allow(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
 pub(super) struct Plan {
     pub(super) fault: Fault,
-    /// Which node.
+    /// The node's index.
     pub(super) at: usize,
     /// How long it is away at least.
     pub(super) lasts: Duration,
-    /// It stays away until another node has taken over.
+    /// The node stays away until another has taken over.
     pub(super) until_taken_over: bool,
     /// Say how long the takeover took.
     pub(super) measured: bool,
@@ -127,7 +127,7 @@ fn draw_fault(random: &mut SmallRng) -> Fault {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatewayPlan {
     pub(super) fault: Fault,
-    /// Which gateway.
+    /// The gateway's index.
     pub(super) at: usize,
     /// How long it is away.
     pub(super) lasts: Duration,

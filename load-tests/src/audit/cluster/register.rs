@@ -25,7 +25,7 @@ const KNOCKS: usize = 8;
 /// Stale reads that are described in words; the count goes on.
 const FINDINGS_MAX: usize = 10;
 
-/// What was found.
+/// The results of the reads.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     /// Answers with a number, by node.

@@ -31,7 +31,7 @@ use crate::planted_disk::DiskIs;
 
 /// Before a paused node wakes, reads are sent to it: this long, so that they are there.
 const KNOCK: Duration = Duration::from_millis(200);
-/// What happened when, in the run's directory.
+/// The timeline of events, in the run's directory.
 const EVENTS_FILE: &str = "events.log";
 
 struct Audit<'a> {
@@ -49,7 +49,7 @@ struct Audit<'a> {
     /// Nothing is left of the last fault.
     recovered: bool,
     planted: Planted,
-    /// What happened to a gateway that is not back, and when it will be.
+    /// The fault of a gateway that is not back yet, and the time when it will be.
     away: Option<(GatewayPlan, Instant)>,
 }
 

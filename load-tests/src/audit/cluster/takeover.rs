@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use crate::measure::Spread;
 
-/// What the old active node had answered is in the journals by then, and no other node leads so soon: followers wait 600 ms for a leader.
+/// After this time the old active node's answers are in the journals, and no other node leads yet: followers wait 600 ms for a leader.
 const SETTLED_AFTER: Duration = Duration::from_millis(300);
 
-/// One takeover, seen from the gateways.
+/// A takeover, as the gateways saw it.
 pub(super) struct Takeover {
     ended_at: Instant,
     /// Acknowledgements of each gateway from before.
@@ -78,7 +78,7 @@ impl Takeovers {
         Spread::of(self.last_s.iter().copied())
     }
 
-    /// What to say of the times at which the machine itself stood still; empty: it never did.
+    /// A remark on the times at which the machine itself stalled; empty if it never did.
     pub(crate) fn disturbed(&self) -> String {
         let disturbed = self.still.iter().filter(|still| !still.is_zero()).count();
         match self.still.iter().max() {

@@ -1,4 +1,4 @@
-//! What the audit of a cluster found besides what that of one node does.
+//! The findings of a cluster's audit beyond those of a single node's.
 
 use std::fmt;
 
@@ -20,7 +20,7 @@ pub(crate) struct ClusterVerdict {
     pub(crate) unread: Takeovers,
     /// Advice that operators got meanwhile.
     pub(crate) doctor: Doctor,
-    /// How often gateways were killed, paused and cut off.
+    /// Number of times that gateways were killed, paused and cut off.
     pub(crate) gateways: [u32; 3],
 }
 

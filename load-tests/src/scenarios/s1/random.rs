@@ -21,7 +21,7 @@ use crate::rest::Metrics;
 use crate::seeded::{SeededTwins, reporters};
 use crate::stage::SITE;
 
-/// What it must reach of redb alone.
+/// The share of bare redb's rate that random updates must reach.
 const OF_REDB_MIN: f64 = 0.9;
 
 /// Rows of a commit of redb alone, at least and at most: a node that is slower than the disk has small checkpoints, and small commits
@@ -30,7 +30,7 @@ const COMMIT_ROWS: std::ops::RangeInclusive<usize> = 50_000..=200_000;
 
 const ACTIVATIONS: &str = "twinmesh_grain_activations_total";
 
-/// What the repeats found.
+/// The measurements of all repeats.
 #[derive(Default)]
 struct Found {
     updates: Vec<f64>,
@@ -78,7 +78,7 @@ pub(super) fn run(bench: &mut Bench, documents: &Arc<Documents>) -> anyhow::Resu
     Ok(())
 }
 
-/// One stretch of it, from the start of the node to its end; says how many rows a checkpoint had.
+/// Runs one stretch of random updates, from the start of the node to its end, and returns the rows per checkpoint.
 fn updates(bench: &mut Bench, registered: u64, documents: &Arc<Documents>, found: &mut Found) -> anyhow::Result<usize> {
     let (mut spec, twins) = bench.seeded_twins(SITE, registered, documents)?;
     let node = spec.start()?;
