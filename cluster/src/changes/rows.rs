@@ -184,7 +184,7 @@ impl ChangeTwinRow {
         RowChange::put(Family::Cluster, key, encode(&Self::Changed(touched)))
     }
 
-    /// The same in a later lineage.
+    /// The row with its versions raised into a later lineage.
     pub(crate) fn raised(mut self, raise: Raise) -> Self {
         if let Self::Changed(touched) | Self::Waiting(Some(FleetWork::Undo(touched))) = &mut self {
             for touched in touched.iter_mut() {

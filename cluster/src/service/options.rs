@@ -21,12 +21,12 @@ pub enum StartError {
     /// A Raft group does not start.
     #[error("group {group} does not start: {cause}")]
     Group {
-        /// Its name.
+        /// The group's name.
         group: String,
-        /// What it says.
+        /// Description of the error.
         cause: String,
     },
-    /// What the disk was recovered from goes on.
+    /// The cluster that the disk was recovered from is still running.
     #[error(transparent)]
     OtherLineage(#[from] OtherLineage),
     /// The rows of a new cluster could not be committed.
@@ -55,7 +55,7 @@ pub struct ClusterOptions {
     pub zone: Option<Zone>,
     /// Where its REST listens, for people.
     pub http: Option<String>,
-    /// Where its QUIC endpoint listens, for people.
+    /// The address that the QUIC endpoint listens on, for display.
     pub quic: Option<String>,
     /// Most grains active at once.
     pub active_grains_max: usize,

@@ -1,4 +1,4 @@
-//! What a node is given.
+//! A node's options.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::limits::OBSERVERS_MAX;
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
 pub struct NodeOptions {
-    /// Where everything durable is: the two data files, the CA and the admin token. Made if absent. One node a directory.
+    /// The directory for everything durable: the two data files, the CA and the admin token. Made if absent. One node a directory.
     pub data_dir: PathBuf,
     /// Disk of the data files; `None`: the disk of `data_dir`. For programs that let it fail.
     pub disk: Option<Arc<dyn Disk>>,
@@ -37,9 +37,9 @@ pub struct NodeOptions {
     pub audit_bytes_max: u64,
     /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
-    /// Where gateways connect by QUIC. Port 0 lets the system choose.
+    /// The address that gateways connect to by QUIC. Port 0 lets the system choose.
     pub quic: SocketAddr,
-    /// Where devices connect by MQTT; `None`: nowhere. Port 0 lets the system choose.
+    /// The address that devices connect to by MQTT; `None` disables MQTT. Port 0 lets the system choose.
     pub mqtt: Option<SocketAddr>,
     /// A second port for them, where Azure's back offices are served as well; only beside `mqtt`. Port 0 lets the system choose.
     pub mqtt_https: Option<SocketAddr>,
@@ -47,7 +47,7 @@ pub struct NodeOptions {
     pub server_name: String,
     /// More names and addresses for the node's certificate, for REST clients who come by them.
     pub tls_names: Vec<String>,
-    /// What REST clients beyond loopback are shown instead of the certificate of the node's own CA. Read again by a reload.
+    /// The certificate presented to REST clients beyond loopback instead of that of the node's own CA. Read again by a reload.
     pub rest_certificate: Option<CertificateFiles>,
     /// How it speaks to other nodes; `None`: it is a node by itself.
     pub peer: Option<PeerOptions>,
@@ -55,34 +55,34 @@ pub struct NodeOptions {
     pub advertise: Option<String>,
     /// Name of the node, caps and budgets. The addresses in it are filled in by the node.
     pub cluster: ClusterOptions,
-    /// What time it is by.
+    /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
 /// How a node speaks to others.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
-    /// Where it listens.
+    /// The address to listen on for other nodes.
     pub addr: SocketAddr,
-    /// Where others reach it, `host:port`; `None`: where it listens.
+    /// The `host:port` at which other nodes reach this one; `None` means the listen address.
     pub advertise: Option<String>,
     /// The cluster to join at the first start; `None`: it founds one.
     pub join: Option<JoinOptions>,
 }
 
 impl PeerOptions {
-    /// Where others reach it.
+    /// The address at which other nodes reach this one.
     pub(crate) fn advertised(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| self.addr.to_string())
     }
 }
 
-/// Which cluster a node joins.
+/// The cluster that a node joins, and its invitation.
 #[derive(Clone)]
 pub struct JoinOptions {
-    /// Where one of its nodes speaks to others, `host:port`.
+    /// The peer address of one of the cluster's nodes, `host:port`.
     pub at: String,
-    /// What `twinctl node invite` wrote.
+    /// The join token that `twinctl node invite` wrote.
     pub token: String,
 }
 

@@ -32,7 +32,7 @@ pub(crate) enum AuditError {
     /// The disk.
     #[error("the audit log cannot be written: {0}")]
     Io(io::Error),
-    /// Its disk is full.
+    /// The audit log's disk is full.
     #[error(
         "the node's disk is full: there is no room for the audit log in {0}; make room on that disk, and ask again"
     )]

@@ -148,7 +148,7 @@ pub(super) fn title(given: &Value) -> Result<String, Problem> {
     Ok(title.to_owned())
 }
 
-/// What a change of a site asks for, for the audit log.
+/// Describes a requested change of a site, for the audit log.
 fn asked_in_words(given: &Members) -> String {
     let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
     let asked = [
@@ -172,7 +172,7 @@ fn asked_in_words(given: &Members) -> String {
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }
 
-/// What is answered while a site, or the twins of a gateway, are being deleted.
+/// The response while a site, or the twins of a gateway, are being deleted.
 #[derive(Serialize, ToSchema)]
 #[schema(as = Removal)]
 pub(crate) struct RemovalBody<'a> {

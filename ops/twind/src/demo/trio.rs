@@ -14,14 +14,14 @@ use ureq::http::Method;
 use super::process::{ANY, Addresses, NodeProcess, NodeStart, read_addresses};
 use crate::cli::TracesArgs;
 
-/// Where the addresses stand, in the demo's directory.
+/// The file in the demo's directory that holds the nodes' addresses.
 const ADDRESSES_FILE: &str = "nodes.json";
-/// How often the cluster is asked how it is.
+/// Interval at which the cluster's status is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long three nodes may take to become a cluster.
 const TOGETHER_WITHIN: Duration = Duration::from_secs(60);
 
-/// What is known of the cluster.
+/// The cluster's last known status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     /// Name of the active node; empty: none is known.
@@ -104,7 +104,7 @@ impl Trio {
         &self.first_url
     }
 
-    /// Where gateways connect: all nodes.
+    /// The addresses of all nodes, for gateways to connect to.
     pub(crate) fn quic(&self) -> &str {
         &self.quic
     }
