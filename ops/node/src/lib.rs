@@ -36,5 +36,5 @@ pub use twin_transports::swap::CertificateFiles;
 
 /// The OpenAPI description that `/openapi.json` serves, for tools that want it without a node.
 pub fn openapi_json() -> String {
-    serde_json::to_string(&rest::openapi::description()).unwrap_or_default()
+    serde_json::to_string(&rest::openapi::description::description()).unwrap_or_default()
 }

@@ -34,10 +34,18 @@ use crate::mqtt::{self, Ports};
 use crate::options::NodeOptions;
 use crate::rejoin;
 use crate::reload::{self, ReloadError};
-use crate::rest::{
-    Alone, Backups, ConsoleCodes, OfCluster, OtherNodes, Pace, Rest, RestServer, RestTls, Serves, SiteSummaries,
-    answering,
-};
+use crate::rest::Alone;
+use crate::rest::Backups;
+use crate::rest::ConsoleCodes;
+use crate::rest::OfCluster;
+use crate::rest::OtherNodes;
+use crate::rest::Pace;
+use crate::rest::Rest;
+use crate::rest::RestServer;
+use crate::rest::RestTls;
+use crate::rest::Serves;
+use crate::rest::SiteSummaries;
+use crate::rest::answering;
 use crate::security_events::telling;
 use crate::telemetry;
 use crate::token::TokenFile;

@@ -69,7 +69,10 @@ impl Cluster {
         let number = node.membership.own.replica;
         let replica = Replica { number, founders: Some(BTreeSet::from([number])), peers: None };
         let replicated = stored.start(replica, (node.budgets.clone(), &node.options), node.membership.roster()).await;
-        Ok(Self { inner: replicated.map_err(failed)?.on(node.clone(), self.inner.route.beside(None)) })
+        Ok(Self {
+            inner: replicated.map_err(failed)?.on(node.clone(), self.inner.route.beside(None)),
+            site_limit: None,
+        })
     }
 
     /// Commits the rows of `old` that count into `group`, unless it has them. Gives the span of its floors.

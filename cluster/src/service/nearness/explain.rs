@@ -84,7 +84,7 @@ impl Cluster {
             None if *site == SiteId::default_site() => {
                 (PlaceRule::Pinned, format!("site {site} always stays in its cell"))
             }
-            None => self.rule_in_words(site, self.standing(row.as_ref()), surveys)?,
+            None => self.rule_in_words(site, self.site_standing(row.as_ref()), surveys)?,
         };
         let latest = surveys.and_then(|surveys| surveys.latest.clone());
         drop(sites);

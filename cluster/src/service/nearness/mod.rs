@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// The standing of a site of this cell whose row of moves this is.
-    fn standing(&self, row: Option<&MoveRow>) -> Standing {
+    fn site_standing(&self, row: Option<&MoveRow>) -> Standing {
         match row.map(|row| (row.by, row.number)) {
             // Older than the further cells, or restored: it is in use, and in no hurry.
             None if self.inner.id == FIRST_CELL => Standing::Settled,

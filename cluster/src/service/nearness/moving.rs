@@ -54,7 +54,7 @@ impl Cluster {
     pub(super) async fn move_a_site(&self) {
         let now = self.inner.node.clock.monotonic();
         let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
-            let standing = self.standing(surveys.row.as_ref());
+            let standing = self.site_standing(surveys.row.as_ref());
             let to = match surveys.trend.verdict(standing, now) {
                 _ if *site == SiteId::default_site() => return None,
                 Verdict::Move(to) => to,

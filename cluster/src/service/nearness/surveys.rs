@@ -100,7 +100,7 @@ impl Cluster {
         let mut due = Vec::new();
         for (site, gateways) in self.inner.sessions.with_own_links() {
             let Ok(row) = self.inner.directory.latest_move(&site) else { continue };
-            let standing = self.standing(row.as_ref());
+            let standing = self.site_standing(row.as_ref());
             let mut sites = self.inner.nearness.sites.lock();
             let surveys = sites.entry(site.clone()).or_insert_with(|| SiteSurveys::new(row.clone(), now));
             surveys.follow(row, now);
@@ -154,7 +154,7 @@ impl Cluster {
             to_voter: reach.as_ref().and_then(|reach| reach.to_voter),
         };
         let distances: Vec<Distance> = cells.iter().map(distance).collect();
-        let (clock, standing) = (&self.inner.node.clock, self.standing(surveys.row.as_ref()));
+        let (clock, standing) = (&self.inner.node.clock, self.site_standing(surveys.row.as_ref()));
         surveys.trend.add(self.inner.id, &distances, standing, clock.monotonic());
         (surveys.latest, surveys.unanswered) = (Some(Measured { gateway, at: clock.wall(), cells, distances }), 0);
     }

@@ -1,85 +1,19 @@
-//! The admin REST. One file per resource; what they share:
+//! The admin REST. A request passes the folders in this order:
 //!
-//! - [`routes`] is the table of routes, each with the scope that it needs; [`dispatch`] finds a request's; [`strangers`], [`auth`],
-//!   [`guard`] and [`request_log`] stand before it;
-//! - [`site_tokens`] lists the routes that take the token of a site, and limits them to it;
-//! - [`segments`], [`query`], [`body`] and [`conditional`] read a request, each refusing what it does not understand;
-//! - [`steer`] carries out changes of a twin, [`once`] those that have an idempotency key, [`wait`] those whose caller waits for the device;
-//! - [`document`] and [`ops_json`] write twins and changes, [`problem`] every error;
-//! - [`openapi`] describes it all, [`section_schema`] what a section may hold;
-//! - [`forward`] sends requests on where another node is the active one, and serves them there;
-//! - [`console`] is the page for people;
-//! - [`azure`] is the REST that Azure's SDKs speak, on a port of its own;
-//! - [`of_cell`] finds the cell that a request is for, where there are several;
-//! - [`questions`] asks many twins at once, [`changes`] changes them;
-//! - [`stale`] reads this node's own copy for those who take what is old;
-//! - [`server`] runs it all on threads of its own, and before that [`starting`], which answers while the node starts.
+//! - [`connections`] accepts it, on threads of its own;
+//! - [`routing`] finds its route, checks its token, and sends it on where another node answers;
+//! - [`resources`] has the handlers, which read it and write the answer by [`request`];
+//! - [`all_cells`] puts together the answers of several cells.
+//!
+//! [`openapi`] describes it all. [`azure`] is the REST that Azure's SDKs speak, on a port of its own.
 
-mod alarms;
 mod all_cells;
-mod audit;
-mod auth;
-mod authentication;
-mod aws_things;
 mod azure;
-mod backup;
-mod batch;
-mod body;
-mod call_body;
-mod cells;
-mod certificates;
-mod changes;
-mod conditional;
-mod console;
-mod console_codes;
-mod delta;
-mod device_keys;
-mod device_lines;
-mod devices;
-mod dispatch;
-mod document;
-mod entered;
-mod events;
-mod events_filter;
-mod events_stream;
-mod exports;
-mod forward;
-mod gateways;
-mod guard;
-mod health;
-mod history;
-mod methods;
-mod metrics;
-mod mqtt_devices;
-mod nodes;
-mod of_cell;
-mod once;
+mod connections;
 pub(crate) mod openapi;
-mod ops_json;
-mod problem;
-mod query;
-mod questions;
-mod request_log;
-mod routes;
-mod section_schema;
-mod sections;
-mod segments;
-mod server;
-mod site_bodies;
-mod site_list;
-mod site_place;
-mod site_summary;
-mod site_tokens;
-mod sites;
-mod stale;
-mod starting;
-mod steer;
-mod strangers;
-mod tokens;
-mod twins;
-mod wait;
-mod workers;
-mod written_elsewhere;
+mod request;
+mod resources;
+mod routing;
 
 use std::sync::{Arc, OnceLock};
 
@@ -94,15 +28,15 @@ use twin_transports::tls::NodeCertificates;
 use crate::audit::{Audit, Watch};
 use crate::metrics::Metrics;
 
-pub(crate) use backup::Backups;
-pub(crate) use batch::Pace;
+pub(crate) use resources::backup::Backups;
+pub(crate) use resources::batch::Pace;
 
-pub(crate) use console_codes::ConsoleCodes;
-pub(crate) use forward::{Alone, ForwardedStreams, OfCluster, OtherNodes};
-pub(crate) use server::{RestServer, RestTls, Serves};
-pub(crate) use site_summary::SiteSummaries;
-pub(crate) use starting::answering;
-pub(crate) use strangers::Strangers;
+pub(crate) use connections::server::{RestServer, RestTls, Serves};
+pub(crate) use connections::starting::answering;
+pub(crate) use connections::strangers::Strangers;
+pub(crate) use resources::console_codes::ConsoleCodes;
+pub(crate) use resources::site_summary::SiteSummaries;
+pub(crate) use routing::forward::{Alone, ForwardedStreams, OfCluster, OtherNodes};
 
 /// The state that the handlers work on.
 #[derive(Clone)]

@@ -16,12 +16,12 @@ use twin_cluster::one_cell::IntoOneCell;
 use twin_core::numbers::CellId;
 use twin_storage::{Backup, BackupChunk, BackupRow, read_rows, write_rows};
 
-use super::super::Rest;
-use super::super::backup::{Checking, begin, frame, refused, streamed};
-use super::super::forward::{AskedOfCell, CellAnswer, PART_HEADER, ask_cell};
-use super::super::problem::Problem;
-use super::super::routes::API;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::backup::{Checking, begin, frame, refused, streamed};
+use crate::rest::routing::forward::{AskedOfCell, CellAnswer, PART_HEADER, ask_cell};
+use crate::rest::routing::routes::API;
 use crate::restore::{SEAL_PURPOSE, unhex};
 
 /// A cell's part, in the order in which they are written.

@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
-use super::super::Rest;
-use super::super::body::NDJSON;
-use super::super::exports::{ExportBroken, ExportEnd};
-use super::super::forward::{AskedOfCell, CellAnswer, ask_cell, unavailable};
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::routes::API;
 use super::{Staleness, query, settled};
 use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAKS_MAX};
+use crate::rest::Rest;
+use crate::rest::request::body::NDJSON;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::resources::exports::{ExportBroken, ExportEnd};
+use crate::rest::routing::forward::{AskedOfCell, CellAnswer, ask_cell, unavailable};
+use crate::rest::routing::routes::API;
 
 /// A twin's place in an export.
 type Key = (String, String);

@@ -9,15 +9,15 @@ use futures_util::stream::{self, Stream};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::super::Rest;
-use super::super::body::JSON;
-use super::super::document::json;
-use super::super::forward::AskedOfCell;
-use super::super::problem::Problem;
-use super::super::routes::API;
 use super::pages::{Page, merge};
 use super::{Staleness, ask_each, not_read, query};
 use crate::limits::SITES_PART;
+use crate::rest::Rest;
+use crate::rest::request::body::JSON;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::routing::forward::AskedOfCell;
+use crate::rest::routing::routes::API;
 
 /// A cell's page of twins.
 #[derive(Deserialize)]

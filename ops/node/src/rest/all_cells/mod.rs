@@ -25,11 +25,11 @@ use futures_util::future::try_join_all;
 use tokio::time::interval;
 use twin_core::numbers::CellId;
 
-use super::Rest;
-use super::forward::{AskedOfCell, ask_cell, unavailable};
-use super::problem::Problem;
-use super::stale::STALENESS;
 use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PLACEMENT_PATIENCE};
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::stale::STALENESS;
+use crate::rest::routing::forward::{AskedOfCell, ask_cell, unavailable};
 
 pub(crate) use backups::back_up_all_cells;
 pub(crate) use events::{EVENTS, EXISTENCE, observe};

@@ -10,13 +10,13 @@ use twin_cluster::{AnswerRow, Ask, AskError, MergedAnswer, MergedRow, PartialAns
 use twin_core::numbers::CellId;
 use twin_query::{AnswerError, Collection};
 
-use super::super::Rest;
-use super::super::document::render;
-use super::super::forward::{AskedOfCell, PART_HEADER, ask_cell, unavailable};
-use super::super::problem::Problem;
-use super::super::questions::{check_cursor, unanswered};
-use super::super::routes::API;
 use super::{Staleness, not_read, whole};
+use crate::rest::Rest;
+use crate::rest::request::document::render;
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::questions::{check_cursor, unanswered};
+use crate::rest::routing::forward::{AskedOfCell, PART_HEADER, ask_cell, unavailable};
+use crate::rest::routing::routes::API;
 
 /// Content type of a cell's part of an answer.
 const PART: &str = "application/x-twinmesh-part";

@@ -8,12 +8,12 @@ use twin_cluster::FIRST_CELL;
 use twin_core::ids::TwinId;
 use twin_core::numbers::CellId;
 
-use super::super::Rest;
-use super::super::dispatch::Place;
-use super::super::of_cell::{on_cell, sent_on_for};
-use super::super::problem::Problem;
-use super::super::segments::percent_decode;
 use super::policy::admit;
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::segments::percent_decode;
+use crate::rest::routing::dispatch::Place;
+use crate::rest::routing::of_cell::{on_cell, sent_on_for};
 
 /// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions;
 /// and on the first one for jobs.

@@ -6,10 +6,10 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
 
-use super::super::Rest;
-use super::super::problem::Problem;
-use super::super::questions::unanswered;
 use super::jobs::job_type;
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::questions::unanswered;
 
 /// Answers a question of `devices.jobs`, over all cells.
 pub(crate) async fn ask_device_jobs(rest: &Rest, ask: &Ask) -> Result<Answer, Problem> {

@@ -16,21 +16,21 @@ use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
 
-use super::super::Rest;
-use super::super::authentication::{self, Authentication, in_both_places};
-use super::super::body::{Accepts, read_json};
-use super::super::conditional::precondition;
-use super::super::document::{json as answer_json, time};
-use super::super::guard::{audit_detail, unaudited};
-use super::super::once::keyless;
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::segments::twin_id;
-use super::super::twins::document_of;
 use super::document::{NEVER, thumbprints};
 use super::policy::Policy;
 use crate::audit::{Kind, Record};
 use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, read_json};
+use crate::rest::request::conditional::precondition;
+use crate::rest::request::document::{json as answer_json, time};
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::twin_id;
+use crate::rest::resources::twins::document_of;
+use crate::rest::routing::authentication::{self, Authentication, in_both_places};
+use crate::rest::routing::guard::{audit_detail, unaudited};
 
 pub(super) fn gateway_name() -> Result<GatewayName, Problem> {
     GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))

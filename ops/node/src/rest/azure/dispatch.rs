@@ -13,18 +13,18 @@ use actix_web::{Error, HttpMessage as _};
 use futures_util::future::LocalBoxFuture;
 use twin_cluster::tokens::Scope;
 
-use super::super::Rest;
-use super::super::dispatch::{Place, find, places};
-use super::super::forward::{Active, FromStandby, forward};
-use super::super::guard::guard;
-use super::super::problem::Problem;
-use super::super::request_log::observe;
-use super::super::routes::{API, Endpoint};
 use super::cells::of_cell;
 use super::policy::{admit, made_for_this};
 use super::problem::in_azures_form;
 use super::{devices, jobs, methods, query, twins};
 use crate::metrics::RouteMetrics;
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::routing::dispatch::{Place, find, places};
+use crate::rest::routing::forward::{Active, FromStandby, forward};
+use crate::rest::routing::guard::guard;
+use crate::rest::routing::request_log::observe;
+use crate::rest::routing::routes::{API, Endpoint};
 
 /// The query parameter that every request carries, and that is ignored.
 const API_VERSION: &str = "api-version=";

@@ -13,13 +13,13 @@ use twin_core::recovery::short_version;
 use twin_mqtt::PRODUCT_KEY;
 use twin_transports::auth::hex;
 
-use super::super::Rest;
-use super::super::authentication;
-use super::super::conditional::etag;
-use super::super::document::{TwinBody, render};
-use super::super::problem::Problem;
-use super::super::twins::document_of;
 use super::devices::gateway_name;
+use crate::rest::Rest;
+use crate::rest::request::conditional::etag;
+use crate::rest::request::document::{TwinBody, render};
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::twins::document_of;
+use crate::rest::routing::authentication;
 
 /// A time that never was, as a hub writes it. Some SDKs read no null there.
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";

@@ -8,14 +8,14 @@ use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
 use twin_query::Question;
 
-use super::super::body::without_reserved;
-use super::super::methods::seconds;
-use super::super::problem::Problem;
-use super::super::questions::not_understood;
-use super::super::segments::parse_method;
 use crate::limits::{
     CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MIN,
 };
+use crate::rest::request::body::without_reserved;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::segments::parse_method;
+use crate::rest::resources::methods::seconds;
+use crate::rest::resources::questions::not_understood;
 
 /// Type of the jobs that change twins.
 pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";

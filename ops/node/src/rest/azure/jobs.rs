@@ -10,14 +10,14 @@ use twin_cluster::{ChangeError, ChangeState, ChangeView, Hold, Tally};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
-use super::super::Rest;
-use super::super::body::{Accepts, read_json};
-use super::super::document::json as answer;
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::segments::job_id;
 use super::job_plan::{self, DEVICE_METHOD, UPDATE_TWIN};
 use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, read_json};
+use crate::rest::request::document::json as answer;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::job_id;
 
 /// Schedules a job. Sent again it changes nothing.
 pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {

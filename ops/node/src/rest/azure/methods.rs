@@ -10,17 +10,17 @@ use tokio_util::sync::CancellationToken;
 use twin_cluster::MethodCall;
 use twin_core::value::Value;
 
-use super::super::Rest;
-use super::super::body::{Accepts, read_text};
-use super::super::call_body::split;
-use super::super::methods::{call_device, seconds};
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::segments::{parse_method, twin_id};
-use super::super::wait::follow;
 use crate::limits::{
     CONNECT_LOOK_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
 };
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, read_text};
+use crate::rest::request::call_body::split;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::{parse_method, twin_id};
+use crate::rest::resources::methods::{call_device, seconds};
+use crate::rest::resources::wait::follow;
 
 /// Calls a method of the device. Where this is not connected, it is waited for as long as the caller says: not at all, unless it does.
 pub(super) async fn call(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {

@@ -6,11 +6,11 @@ use twin_cluster::tokens::{Admin, NotAdmitted, Scope};
 use twin_core::ids::{SiteId, TokenName};
 use twin_mqtt::SasToken;
 
-use super::super::Rest;
-use super::super::auth::source;
-use super::super::problem::Problem;
-use super::super::strangers::Stranger;
 use crate::audit::{Event, Record};
+use crate::rest::Rest;
+use crate::rest::connections::strangers::Stranger;
+use crate::rest::request::problem::Problem;
+use crate::rest::routing::auth::source;
 
 /// The facts that handlers need about the caller's policy. In the request's extensions.
 #[derive(Clone, Debug)]

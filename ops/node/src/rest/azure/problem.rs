@@ -7,8 +7,8 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENTICATE};
 use serde_json::json;
 
-use super::super::body::JSON;
-use super::super::problem::Problem;
+use crate::rest::request::body::JSON;
+use crate::rest::request::problem::Problem;
 
 const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 

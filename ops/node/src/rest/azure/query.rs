@@ -9,16 +9,16 @@ use twin_cluster::{AnswerRow, Ask};
 use twin_core::value::Value;
 use twin_query::{Collection, Question, Wants};
 
-use super::super::Rest;
-use super::super::all_cells::{Asking, ask_all_cells, write_part};
-use super::super::body::{Accepts, JSON, members, read_json};
-use super::super::document::render;
-use super::super::forward::wanted_part;
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::questions::{ask_fleet, not_understood, part_of_answer, write_twin};
 use super::document::{Notes, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
+use crate::rest::Rest;
+use crate::rest::all_cells::{Asking, ask_all_cells, write_part};
+use crate::rest::request::body::{Accepts, JSON, members, read_json};
+use crate::rest::request::document::render;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::resources::questions::{ask_fleet, not_understood, part_of_answer, write_twin};
+use crate::rest::routing::forward::wanted_part;
 
 pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");
 const ITEMS_MAX: HeaderName = HeaderName::from_static("x-ms-max-item-count");

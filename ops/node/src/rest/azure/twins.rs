@@ -7,14 +7,14 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_core::command::Command;
 use twin_core::value::Value;
 
-use super::super::Rest;
-use super::super::body::{Accepts, JsonBody, read_json};
-use super::super::document::answer_read;
-use super::super::problem::Problem;
-use super::super::query::Query;
-use super::super::segments::twin_id;
-use super::super::twins::{self, document_of};
 use super::document::{answered, shown};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, JsonBody, read_json};
+use crate::rest::request::document::answer_read;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::twin_id;
+use crate::rest::resources::twins::{self, document_of};
 
 /// Shows a twin.
 pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {

@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep_until};
 use twin_cluster::event_ring::EventId;
 use twin_core::numbers::CellId;
 
-use super::super::super::Rest;
-use super::super::super::events::ARRIVAL;
-use super::super::super::forward::{AnswerBody, AskedOfCell, CellFailure, PART_HEADER, ask_cell_once, unavailable};
-use super::super::super::problem::Problem;
 use super::EVENTS;
 use crate::limits::EVENTS_REJOIN_INTERVAL;
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::events::ARRIVAL;
+use crate::rest::routing::forward::{AnswerBody, AskedOfCell, CellFailure, PART_HEADER, ask_cell_once, unavailable};
 
 /// The client's request, which is sent on to each cell.
 pub(super) struct Source {

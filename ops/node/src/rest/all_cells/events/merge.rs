@@ -15,10 +15,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use twin_cluster::event_ring::{EventId, Reset};
 
-use super::super::super::events_stream::reset_event;
 use super::cell_stream::{CellStream, Source};
 use super::positions::write_id;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE};
+use crate::rest::resources::events_stream::reset_event;
 
 /// The body of the answer. Reads the cells only as fast as the client reads, so that a slow observer lags at the cells, and is told so by them.
 pub(super) struct Merged {

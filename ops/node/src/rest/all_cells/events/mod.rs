@@ -22,10 +22,10 @@ use twin_core::numbers::CellId;
 use self::cell_stream::{CellStream, Source};
 use self::merge::Merged;
 use self::positions::{Positions, UNKNOWN};
-use super::super::Rest;
-use super::super::events::{head, place_among};
-use super::super::forward::{CellFailure, ask_cell, unavailable};
-use super::super::problem::Problem;
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::events::{head, place_among};
+use crate::rest::routing::forward::{CellFailure, ask_cell, unavailable};
 
 /// Form of a part: the cell's events with its marks of arrivals, whether the site or twin that is asked for is in the cell or not.
 pub(crate) const EVENTS: &str = "events";

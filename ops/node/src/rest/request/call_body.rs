@@ -1,0 +1,96 @@
+//! Bodies of method calls, whose payload goes to the device as its author wrote it.
+
+use std::fmt;
+
+use serde::de::{Error as _, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use twin_core::json::{JsonText, parse};
+use twin_core::payload::Payload;
+use twin_core::value::Members;
+
+use super::body::malformed;
+use super::problem::Problem;
+
+const PAYLOAD: &str = "payload";
+
+/// An object's members, as they stand in a text.
+struct Written<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Written<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct InOrder;
+        impl<'de> Visitor<'de> for InOrder {
+            type Value = Written<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut members = Vec::<(String, &RawValue)>::new();
+                while let Some((name, value)) = map.next_entry::<String, _>()? {
+                    if members.iter().any(|(other, _)| *other == name) {
+                        return Err(A::Error::custom(format_args!("the member {name:?} comes twice")));
+                    }
+                    members.push((name, value));
+                }
+                Ok(Written(members))
+            }
+        }
+        deserializer.deserialize_map(InOrder)
+    }
+}
+
+/// The members of a method call but for its payload, and the payload.
+pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), Problem> {
+    let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
+    let unfit = |error: serde_json::Error| {
+        Problem::rule("not-an-object", "", format!("a method call is a JSON object of different members: {error}"))
+    };
+    let Written(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
+    let (mut members, mut payload) = (Members::new(), Payload::Empty);
+    for (name, value) in written {
+        let value = value.get().as_bytes();
+        if name == PAYLOAD {
+            payload = Payload::Text(JsonText::parse(value, PAYLOAD).map_err(|error| malformed(&error))?);
+        } else {
+            members.insert(name.into(), parse(value, "the body").map_err(|error| malformed(&error))?);
+        }
+    }
+    Ok((members, payload))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_payload_is_taken_as_it_was_written_or_there_is_none() {
+        for (body, expected) in [
+            (r#"{"methodName": "x", "payload": {"foo": 41, "bar": 1.10}}"#, r#"{"foo":41,"bar":1.10}"#),
+            (r#"{"payload":null,"methodName":"x"}"#, "null"),
+            (r#"{"methodName":"x","payload":{"a":1,"a":12345678901234567890}}"#, r#"{"a":1,"a":12345678901234567890}"#),
+        ] {
+            let (members, payload) = split(body.as_bytes()).unwrap();
+            assert_eq!(
+                (members.len(), &members["methodName"], payload.to_text()),
+                (1, &"x".into(), expected.to_owned())
+            );
+            assert!(!payload.is_empty());
+        }
+        assert_eq!(split(br#"{"methodName":"x"}"#).unwrap().1, Payload::Empty);
+    }
+
+    #[test]
+    fn what_is_no_object_of_different_members_is_refused() {
+        for (body, code) in [
+            (&b"{"[..], "malformed-json"),
+            (b"[]", "document-rule"),
+            (br#"{"payload":1,"payload":2}"#, "document-rule"),
+            (br#"{"methodName":99999999999999999999}"#, "document-rule"),
+        ] {
+            assert_eq!(split(body).unwrap_err().code(), code);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Reading a request and writing its answer, as all resources do it. Each reader refuses what it does not understand.
+
+pub(crate) mod body;
+pub(crate) mod call_body;
+pub(crate) mod conditional;
+pub(crate) mod document;
+pub(crate) mod once;
+pub(crate) mod ops_json;
+pub(crate) mod problem;
+pub(crate) mod query;
+pub(crate) mod segments;
+pub(crate) mod stale;

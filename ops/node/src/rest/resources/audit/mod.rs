@@ -1,0 +1,186 @@
+//! `/api/v1/audit`: who changed what, and who was turned away. Each node has a log of its own, and any node reads those of all.
+
+mod merge;
+
+use std::collections::VecDeque;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::future::{join, join_all};
+use serde::{Deserialize, Serialize};
+use twin_cluster::membership::Member;
+use utoipa::ToSchema;
+
+use crate::audit::{Kind, Line};
+use crate::limits::{AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX, CURSOR_BYTES_MAX, FORWARD_RETRY_AFTER};
+use crate::rest::Rest;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::percent_encode;
+use crate::rest::routing::forward::{FromStandby, ask};
+use merge::{Part, Positions, merge};
+
+/// The query parameter that says whose log; the node that is asked sees to it.
+pub(crate) const NODE: &str = "node";
+/// The parameter value that selects the logs of all nodes.
+const ALL: &str = "all";
+
+/// A page of the audit log.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[schema(as = AuditPage)]
+pub(crate) struct PageBody {
+    /// Newest first.
+    entries: Vec<Line>,
+    /// `before` of the next page; null: this was the last, or `cursor` leads on.
+    next: Option<u64>,
+    /// With `node=all`: `cursor` of the next page; absent: this was the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cursor: Option<String>,
+    /// With `node=all`: the nodes that did not answer. What they have comes on a later page, if they answer then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unreached: Option<Vec<String>>,
+}
+
+/// The kind and number of entries wanted from each log.
+#[derive(Clone, Copy)]
+struct Wanted {
+    kind: Option<Kind>,
+    limit: u64,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/audit", tag = "access", operation_id = "listAudit",
+    summary = "The audit log, newest first: changes, steering, and security events. Each node has its own",
+    params(
+        ("limit" = Option<u64>, Query, description = "Most entries of the page; 100 unless given", minimum = 1, maximum = 1000),
+        ("before" = Option<u64>, Query, description = "Only entries before this number: `next` of the page before", minimum = 1, maximum = 9_007_199_254_740_991_u64),
+        ("kind" = Option<Kind>, Query, description = "Only entries of this kind"),
+        ("node" = Option<String>, Query, description = "Name of the node whose log it is, or `all`: those of all nodes, by time. The active node's unless given"),
+        ("cursor" = Option<String>, Query, description = "With `node=all`: `cursor` of the page before", max_length = 512),
+    ),
+    responses(
+        (status = 200, description = "A page", body = PageBody), (status = 404, description = "There is no node of that name"),
+        (status = 503, description = "That node does not answer"),
+    ),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["limit", "before", "kind", NODE, "cursor"])?;
+    let limit = query.number("limit", 1..=AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_DEFAULT);
+    let before = query.number("before", 1..=(1 << 53) - 1)?;
+    let kind = |text| {
+        Kind::from_text(text).ok_or_else(|| {
+            let known = Kind::ALL.map(Kind::as_str).join(", ");
+            Problem::bad_request("bad-kind", format!("kind is one of {known}, not {text:?}"))
+        })
+    };
+    let wanted = Wanted { kind: query.get("kind").map(kind).transpose()?, limit };
+    let one_place = |other: &str, why: &str| Problem::bad_request("bad-parameter", format!("{other:?} {why}"));
+    let page = match query.get(NODE) {
+        Some(ALL) if before.is_some() => {
+            return Err(one_place(
+                "before",
+                "is a number in one node's log; of all nodes `cursor` leads to the next page",
+            ));
+        }
+        Some(ALL) => of_all(&request, &rest, wanted, query.get("cursor")).await?,
+        _ if query.get("cursor").is_some() => {
+            return Err(one_place("cursor", "goes with node=all; in one node's log `before` leads to the next page"));
+        }
+        Some(name) if name != rest.cluster.this_node().name => of_other(&request, &rest, wanted, name, before).await?,
+        _ => own(&rest, wanted, before).await?,
+    };
+    json(StatusCode::OK, &page)
+}
+
+/// The nodes that may be asked: a request takes one hop.
+fn others(request: &HttpRequest, rest: &Rest) -> Vec<Member> {
+    if request.conn_data::<FromStandby>().is_some() { Vec::new() } else { rest.nodes.all() }
+}
+
+async fn own(rest: &Rest, wanted: Wanted, before: Option<u64>) -> Result<PageBody, Problem> {
+    let audit = rest.audit.clone();
+    let kinds = wanted.kind.map_or_else(|| Kind::ALL.to_vec(), |kind| vec![kind]);
+    // On the node's threads: the REST's own are few.
+    let page = rest
+        .runtime
+        .spawn(async move { audit.read(kinds, before.unwrap_or(u64::MAX), wanted.limit as usize).await })
+        .await
+        .map_err(|error| Problem::internal(error.to_string()))?
+        .map_err(|error| Problem::internal(format!("the audit log cannot be read: {error}")))?;
+    Ok(PageBody { entries: page.lines, next: page.next, cursor: None, unreached: None })
+}
+
+async fn of_other(
+    request: &HttpRequest,
+    rest: &Rest,
+    wanted: Wanted,
+    name: &str,
+    before: Option<u64>,
+) -> Result<PageBody, Problem> {
+    // Names are unique but for a node that is being replaced, which is the older one.
+    let node = others(request, rest).into_iter().rfind(|node| node.name == name).ok_or_else(|| {
+        let detail = format!("there is no node {name:?}; GET /nodes lists those there are");
+        Problem::new(StatusCode::NOT_FOUND, "node-not-found", detail)
+    })?;
+    page_of(request, rest, wanted, &node, before).await.map_err(|error| {
+        let detail = format!("node {name} does not say what its audit log has: {error}");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail).retry_after(FORWARD_RETRY_AFTER)
+    })
+}
+
+async fn page_of(
+    request: &HttpRequest,
+    rest: &Rest,
+    Wanted { kind, limit }: Wanted,
+    node: &Member,
+    before: Option<u64>,
+) -> Result<PageBody, String> {
+    let kind = kind.map(|kind| format!("&kind={}", kind.as_str())).unwrap_or_default();
+    let before = before.map(|before| format!("&before={before}")).unwrap_or_default();
+    let target = format!("/api/v1/audit?{NODE}={}&limit={limit}{kind}{before}", percent_encode(&node.name));
+    let answer = ask(rest, request, node, &target).await?;
+    serde_json::from_slice(&answer).map_err(|error| error.to_string())
+}
+
+async fn of_all(request: &HttpRequest, rest: &Rest, wanted: Wanted, cursor: Option<&str>) -> Result<PageBody, Problem> {
+    let mut positions = cursor.map_or_else(
+        || Ok(Positions::default()),
+        |cursor| {
+            Positions::read(cursor).ok_or_else(|| {
+                let detail = "this is no cursor: send that of the page before as it was";
+                Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
+            })
+        },
+    )?;
+    let goes_on = |node: &Member| !positions.is_at_end(node.node);
+    let (this, others) = (rest.cluster.this_node(), others(request, rest));
+    let here = async {
+        if !goes_on(&this) {
+            return None;
+        }
+        let page = own(rest, wanted, positions.before(this.node)).await;
+        Some((&this, page.map_err(|problem| problem.to_string())))
+    };
+    let theirs = others
+        .iter()
+        .filter(|node| goes_on(node))
+        .map(async |node| (node, page_of(request, rest, wanted, node, positions.before(node.node)).await));
+    let (here, theirs) = join(here, join_all(theirs)).await;
+    let (mut parts, mut unreached) = (Vec::new(), Vec::new());
+    for (node, page) in here.into_iter().chain(theirs) {
+        match page {
+            Ok(PageBody { entries, next, .. }) => {
+                parts.push(Part { node: node.node, name: node.name.clone(), entries: VecDeque::from(entries), next });
+            }
+            Err(error) => {
+                tracing::debug!(node = node.name, error, "a part of the audit log is missing");
+                unreached.push(node.name.clone());
+            }
+        }
+    }
+    let entries = merge(parts, wanted.limit as usize, &mut positions);
+    let cursor = positions.go_on().then(|| positions.to_string());
+    Ok(PageBody { entries, next: None, cursor, unreached: Some(unreached) })
+}

@@ -1,0 +1,123 @@
+//! `/api/v1/sites/{id}/aws-things`: which device shadows a client that speaks AWS IoT's MQTT may touch.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{NewKey, Touch};
+use twin_core::credentials::Credentials;
+use twin_core::ids::{GatewayName, TwinId};
+use twin_core::value::Value;
+use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
+use twin_transports::auth::GatewayKey;
+use utoipa::ToSchema;
+
+use super::gateways::{new_key, said};
+use super::mqtt_devices::device_id;
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::{certificate_sha256, site_id};
+use crate::rest::routing::guard::audit_detail;
+
+/// The request body for registering an AWS thing.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = AwsThingPost)]
+pub(crate) struct PostBody {
+    /// The thing's name, which is its twin's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
+    id: String,
+    /// PEM text of the client's certificate. What is kept is the SHA-256 of its public key, so it may be renewed for the same key.
+    #[schema(max_length = 65536)]
+    certificate: String,
+    /// Whether the certificate may access all things of the site, including those made later; false by default.
+    all_things: Option<bool>,
+}
+
+/// A certificate that may touch a thing.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = AwsThing)]
+pub(crate) struct ThingBody {
+    /// The thing.
+    id: String,
+    /// The thing's site.
+    site: String,
+    /// SHA-256 of the certificate's public key, in hexadecimal.
+    certificate_sha256: String,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/aws-things", tag = "sites", operation_id = "addAwsThing",
+    summary = "Registers a thing, and lets the holder of a certificate read and change its shadow over AWS IoT's MQTT; may be made again",
+    description = "A certificate has one site, and stands for 256 things at most that are named one by one. A thing that is registered already \
+                   stays as it is. A certificate that has ended is refused with 422 (rule `certificate-expired`).",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The certificate may touch it", body = ThingBody),
+        (status = 404, description = "There is no such site"),
+        (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
+    ),
+)]
+pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "registering a thing (which may be made again)")?;
+    let site = site_id(&request)?;
+    let body = read_json(&request, payload, Accepts::Json).await?;
+    let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
+    let thing = device_id(&given)?;
+    let all_things = match given.get("allThings") {
+        None | Some(Value::Null) => false,
+        Some(Value::Bool(all)) => *all,
+        Some(_) => return Err(Problem::rule("not-a-boolean", "/allThings", "allThings is true or false")),
+    };
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let NewKey::Certificate(sha256) = key else {
+        let detail = "certificate is missing: AWS's clients sign in with nothing else";
+        return Err(Problem::rule("missing-member", "/certificate", detail));
+    };
+    let what = if all_things { "and all things of its site" } else { "of AWS's shadows" };
+    audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
+    rest.cluster.check_touch(&site, &sha256, &thing).await?;
+    register(&rest, &site, &thing).await?;
+    rest.cluster.let_touch(&site, &sha256, Touch::Thing(&thing)).await?;
+    if all_things {
+        rest.cluster.let_touch(&site, &sha256, Touch::AllThings).await?;
+    }
+    let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
+    json(StatusCode::OK, &ThingBody { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
+}
+
+async fn register(rest: &Rest, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), Problem> {
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))?;
+    rest.cluster.add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), Credentials::default()).await?;
+    Ok(())
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}/aws-certificates/{sha256}", tag = "sites", operation_id = "revokeAwsCertificate",
+    summary = "Lets the holder of a certificate touch no shadow any more",
+    params(
+        ("sha256" = String, Path, description = "SHA-256 of its public key, in hexadecimal", min_length = 64, max_length = 64,
+         pattern = "^[0-9a-f]{64}$"),
+    ),
+    responses(
+        (status = 204, description = "Revoked, also for connections that are open"),
+        (status = 404, description = "No such certificate stands for things of this site"),
+    ),
+)]
+pub(crate) async fn revoke(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "revoking a certificate (a repeat is 404)")?;
+    let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
+    if rest.cluster.revoke_aws_certificate(&site, &sha256).await? {
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    let detail = format!("no certificate with this SHA-256 stands for things of site {site}");
+    Err(Problem::new(StatusCode::NOT_FOUND, "certificate-not-found", detail))
+}

@@ -1,0 +1,250 @@
+//! `/api/v1/backup`: everything that a node holds, as a stream.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Bytes, Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use ring::rand::SecureRandom;
+use tokio::sync::mpsc::{self, Sender};
+use tokio_util::sync::CancellationToken;
+use twin_backup::{Frame, MEDIA_TYPE, Manifest, Writer};
+use twin_cluster::recovery::{Recovery, RecoveryError};
+use twin_cluster::secrets::without_secrets;
+use twin_core::time_text::rfc3339;
+use twin_storage::{
+    Backup, BackupChunk, BackupError, BackupRow, BackupSource, FORMAT_VERSION, StateKey, read_rows, write_rows,
+};
+use twin_transports::auth::hex;
+
+use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
+use crate::rest::Rest;
+use crate::rest::all_cells::back_up_all_cells;
+use crate::rest::connections::strangers::Stranger;
+use crate::rest::request::body::bodiless;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::routing::forward::wanted_part;
+use crate::rest::routing::guard::audit_detail;
+use crate::restore::{SALT_BYTES, SEAL_PURPOSE};
+
+/// The resources from which backups are made.
+pub(crate) struct Backups {
+    pub(crate) source: BackupSource,
+    /// The node's id.
+    pub(crate) node: String,
+    /// Seals backups where the state is sealed.
+    pub(crate) key: Option<StateKey>,
+    /// For their salts.
+    pub(crate) random: Arc<dyn SecureRandom + Send + Sync>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/backup", tag = "nodes", operation_id = "backup", summary = "A backup of the node, while it works",
+    description = "Everything that was acknowledged before the request is in it; each Raft group is as it was at one point in its order. \
+                   Writes go on. The stream has a checksum and an end mark: without them it is no backup, and `twind restore` refuses it. \
+                   It holds the CA's private key, by which others can pass for the node, and the keys of MQTT devices and of Azure policies, \
+                   unless `keys` is `false`. Of a node with a state key the CA's key is sealed under it, and of one with `--encrypt-state` all \
+                   of the backup.",
+    params(("keys" = Option<bool>, Query, description = "With the CA's certificate and key, without which gateways do not trust a restored node, and with the keys of MQTT devices and policies, without which these need new ones; true unless given")),
+    responses(
+        (status = 200, description = "The backup", body = Vec<u8>, content_type = "application/vnd.twinmesh.backup"),
+        (status = 409, description = "The CA's files are missing, damaged or not those of the CA in use: with them nothing could be restored"),
+        (status = 429, description = "Another backup is under way"),
+    ),
+)]
+pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["keys"])?;
+    keyless(&request, "a backup (each is a new one)")?;
+    let keys = match query.get("keys") {
+        None | Some("true") => true,
+        Some("false") => false,
+        Some(other) => {
+            let detail = format!("query parameter \"keys\" is true or false, not {other:?}");
+            return Err(Problem::bad_request("bad-parameter", detail));
+        }
+    };
+    audit_detail(&request, if keys { "with the CA's key" } else { "without keys" });
+    bodiless(payload, "a backup").await?;
+    rest.cluster.committed_before().await?;
+    let is_part = wanted_part(&request).is_some();
+    if rest.cluster.has_further_cells() && !is_part {
+        return back_up_all_cells(&request, &rest, keys).await;
+    }
+    let backup = match rest.cell.filter(|_| is_part) {
+        Some(cell) => rest.backups.source.begin_group(cell).await,
+        None => rest.backups.source.begin().await,
+    };
+    let backup = backup.map_err(refused)?;
+    let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
+    let data = rest.clone();
+    let lineage = rest.cluster.lineage();
+    let recovery = Checking::new(lineage, keys)?;
+    let begun = rest.runtime.spawn_blocking(move || {
+        // The files are those of the node that merges.
+        let (writer, head) = begin(&data, &backup, (keys, keys && !is_part))?;
+        let closing = data.closing.clone();
+        data.runtime.spawn_blocking(move || run(backup, writer, recovery, head, &to_client, &closing));
+        Ok::<_, Problem>(())
+    });
+    begun.await.map_err(|error| Problem::internal(format!("the backup did not begin: {error}")))??;
+    Ok(streamed(&request, chunks))
+}
+
+/// The answer that a backup is sent in.
+pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
+    request.conn_data::<Stranger>().inspect(|client| client.takes_backup());
+    let stream = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
+        let chunk = chunks.recv().await?;
+        Some((Ok::<_, Infallible>(chunk), chunks))
+    });
+    HttpResponse::Ok()
+        .content_type(MEDIA_TYPE)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        // Proxies of nginx's kind would gather it first.
+        .insert_header(("X-Accel-Buffering", "no"))
+        .streaming(stream)
+}
+
+pub(crate) fn refused(error: BackupError) -> Problem {
+    if matches!(error, BackupError::UnderWay) {
+        return Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", error.to_string()).retry_after(BACKUP_RETRY_AFTER);
+    }
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string()).retry_after(BACKUP_RETRY_AFTER)
+}
+
+/// Head of a backup, before its groups: `keys` is whether secrets are in it, and `files` whether those of the CA are. Blocks.
+pub(crate) fn begin(rest: &Rest, backup: &Backup, (keys, files): (bool, bool)) -> Result<(Writer, Vec<u8>), Problem> {
+    let (rows_estimate, bytes_estimate) = backup.estimate().map_err(refused)?;
+    let sealed = match &rest.backups.key {
+        Some(key) => {
+            let mut salt = [0; SALT_BYTES];
+            rest.backups.random.fill(&mut salt).map_err(|_| refused(BackupError::Entropy))?;
+            Some((salt, key.derived(&salt, SEAL_PURPOSE)))
+        }
+        None => None,
+    };
+    let ca = rest.certificates.known_ca().map_err(|error| Problem::internal(error.to_string()))?;
+    let manifest = Manifest {
+        node: rest.backups.node.clone(),
+        created_at: rfc3339(rest.clock.wall()),
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        storage_format: FORMAT_VERSION,
+        lineage: rest.cluster.lineage(),
+        keys,
+        ca,
+        rows_estimate,
+        bytes_estimate,
+        sealed: sealed.as_ref().map(|(salt, _)| hex(salt)),
+    };
+    let (mut writer, mut head) = Writer::begin(&manifest, sealed.as_ref().map(|(_, key)| key));
+    if files {
+        let files = rest.certificates.ca_files(sealed.is_some());
+        let files = files.map_err(|error| {
+            let detail = format!("the CA cannot be backed up: {error}; a backup without keys needs neither file");
+            Problem::new(StatusCode::CONFLICT, "bad-certificate", detail)
+        })?;
+        for (name, content) in files {
+            head.extend(writer.frame(&Frame::File { name: name.to_owned(), content: content.into_bytes() }));
+        }
+    }
+    Ok((writer, head))
+}
+
+/// Sends the backup as fast as it is taken. Blocks.
+fn run(
+    mut backup: Backup,
+    mut writer: Writer,
+    mut checking: Checking,
+    head: Vec<u8>,
+    to_client: &Sender<Bytes>,
+    closing: &CancellationToken,
+) {
+    let mut next = Bytes::from(head);
+    let mut sent_bytes = 0;
+    let why = loop {
+        sent_bytes += next.len() as u64;
+        if to_client.blocking_send(next).is_err() {
+            tracing::warn!(sent_bytes, "a backup was given up: its client has left");
+            return;
+        }
+        if closing.is_cancelled() {
+            break "the node is stopping".to_owned();
+        }
+        next = match backup.next_chunk() {
+            Ok(Some(chunk)) => match checking.pass(chunk) {
+                Ok(chunk) => writer.frame(&frame(chunk)).into(),
+                Err(why) => break why,
+            },
+            Ok(None) => {
+                // Before the end mark is sent, so that a client that has it may begin the next backup at once.
+                drop(backup);
+                let end = writer.end();
+                sent_bytes += end.len() as u64;
+                if to_client.blocking_send(end.into()).is_ok() {
+                    tracing::info!(sent_bytes, "a backup was taken");
+                }
+                return;
+            }
+            Err(error) => break error.to_string(),
+        };
+    };
+    tracing::error!(sent_bytes, %why, "a backup was given up");
+    // If nobody reads it, nobody needs it.
+    let _ = to_client.blocking_send(writer.failed(&why).into());
+}
+
+/// Checks and filters rows on their way into a backup.
+pub(crate) struct Checking {
+    recovery: Recovery,
+    /// Secrets stay in.
+    keys: bool,
+}
+
+impl Checking {
+    /// For rows of a lineage.
+    pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, Problem> {
+        let recovery = Recovery::new(lineage, Recovery::next_lineage(lineage));
+        Ok(Self { recovery: recovery.map_err(|error| Problem::internal(error.to_string()))?, keys })
+    }
+
+    /// Leaves secrets out where they are not wanted, and does with the rows what `twind restore` will do, so that a row which it would refuse
+    /// is found now, while an older backup may still be there, and not when the backup is needed.
+    pub(crate) fn pass(&mut self, chunk: BackupChunk) -> Result<BackupChunk, String> {
+        let BackupChunk::Rows { count, bytes } = chunk else { return Ok(chunk) };
+        let mut kept = Vec::new();
+        for row in read_rows(bytes.clone()).map_err(|error| error.to_string())? {
+            let unfit = |error: RecoveryError| {
+                let key = row.key.escape_ascii();
+                format!("with row {key} of {} it could not be restored: {error}", row.family)
+            };
+            let mut value = row.value.clone();
+            if let Some(whole) = value.take_if(|_| !self.keys) {
+                value = without_secrets(row.family, &row.key, whole).map_err(unfit)?;
+                if value.is_none() {
+                    continue;
+                }
+            }
+            if let Some(value) = value.clone() {
+                self.recovery.row(row.family, &row.key, value).map_err(unfit)?;
+            }
+            if !self.keys {
+                kept.push(BackupRow { value, ..row });
+            }
+        }
+        if self.keys {
+            return Ok(BackupChunk::Rows { count, bytes });
+        }
+        Ok(BackupChunk::Rows { count: kept.len() as u32, bytes: write_rows(&kept) })
+    }
+}
+
+pub(crate) fn frame(chunk: BackupChunk) -> Frame {
+    match chunk {
+        BackupChunk::Group(group) => Frame::Group(group.get()),
+        BackupChunk::Rows { count, bytes } => Frame::Rows { count, bytes: bytes.into() },
+        BackupChunk::End { group, covered } => Frame::GroupEnd { group: group.get(), covered: covered.into() },
+    }
+}

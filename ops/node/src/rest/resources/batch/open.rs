@@ -1,0 +1,81 @@
+//! The request's head, and what answers it: the same for every kind of batch.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Bytes, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use tokio::sync::mpsc;
+
+use super::feed::feed;
+use super::intake::Intake;
+use super::job::Job;
+use super::rounds::Rounds;
+use super::run::Batch;
+use super::tally::Tally;
+use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
+use crate::metrics::ItemCounts;
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, NDJSON, check_content_type};
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::routing::guard::audit_end;
+
+/// Begins a batch.
+pub(super) fn open(
+    request: &HttpRequest,
+    payload: Payload,
+    rest: &Rest,
+    job: impl Job,
+    counts: ItemCounts,
+) -> Result<HttpResponse, Problem> {
+    Query::read(request, &[])?;
+    keyless(request, "a batch (where items that change twins may have an idempotencyKey each)")?;
+    check_content_type(request, Accepts::Ndjson)?;
+    let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
+    let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
+        let detail = format!("{BATCHES_MAX} batches are under way, which is the limit; try again later");
+        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
+        return Err(problem.retry_after(BATCH_RETRY_AFTER));
+    };
+    let (to_batch, chunks) = mpsc::channel(BATCH_CHUNKS_MAX);
+    let (to_client, results) = mpsc::channel(BATCH_CHUNKS_MAX);
+    let (tally, ended) = Tally::new();
+    audit_end(request, ended);
+    actix_web::rt::spawn(feed(payload, to_batch));
+    if rest.is_for_all_cells {
+        let (to_rounds, queue) = mpsc::channel(BATCH_WINDOW_ITEMS_MAX);
+        rest.runtime.spawn(Intake::new(job, to_rounds).run(chunks, rest.closing.clone()));
+        let rounds = Rounds::new(rest, request, (counts, tally), to_client);
+        actix_web::rt::spawn(async move {
+            rounds.run(queue).await;
+            drop(permit);
+        });
+        return Ok(streamed(results));
+    }
+    let batch = Batch::new(job, rest, (counts, tally), chunks, to_client);
+    // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
+    let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.clone());
+    rest.runtime.spawn(async move {
+        let _open = pace.enter(&cluster);
+        batch.run().await;
+        drop(permit);
+    });
+    Ok(streamed(results))
+}
+
+/// An answer of lines, as they come.
+pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
+    let lines = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
+        let chunk = chunks.recv().await?;
+        Some((Ok::<_, Infallible>(chunk), chunks))
+    });
+    HttpResponse::Ok()
+        .content_type(NDJSON)
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        // Proxies of nginx's kind would hold lines back.
+        .insert_header(("X-Accel-Buffering", "no"))
+        .streaming(lines)
+}

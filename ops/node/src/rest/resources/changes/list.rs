@@ -1,0 +1,195 @@
+//! `PUT /api/v1/changes/{id}/twins`: a list of twins, each with values of its own.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::StreamExt as _;
+use serde::Serialize;
+use tokio::time::timeout;
+use twin_cluster::{ChangeList, ListFault, ListedTwin};
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::view::ChangeBody;
+use crate::limits::{BODY_TIMEOUT, CHANGE_FAULTS_SHOWN_MAX, CHANGE_LINE_BYTES_MAX, CHANGE_LINES_AT_ONCE};
+use crate::rest::Rest;
+use crate::rest::openapi::section_schema::SectionInput;
+use crate::rest::request::body::{Accepts, check_content_type, without_reserved};
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::change_id;
+use crate::rest::resources::batch::{BadItem, Line, Lines, begins_a_text, is_blank, not_ndjson, of_twin, parse};
+use crate::rest::routing::guard::audit_detail;
+
+/// A line of a list: one twin and its patches.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a line that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = ChangeListItem)]
+pub(crate) struct LineBody {
+    /// The twin's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9\-._%#*?!(),:;=@$'+]+$")]
+    id: String,
+    /// Merge patch of `desired`.
+    desired: Option<SectionInput>,
+    /// Merge patch of `tags`.
+    tags: Option<SectionInput>,
+}
+
+/// Outcome of a list.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeListed)]
+pub(crate) struct ListedBody {
+    change: ChangeBody,
+    /// Lines that will change no twin.
+    refused: u64,
+    /// The first hundred of them.
+    faults: Vec<FaultBody>,
+}
+
+/// A line that will change no twin.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ChangeListFault)]
+pub(crate) struct FaultBody {
+    /// From 1 on.
+    line: u64,
+    /// The twin that it names; null: none.
+    device_id: Option<String>,
+    /// `twin-not-found`, `listed-twice`, `text-for-number`, or the code of a problem.
+    code: &'static str,
+    /// For people.
+    detail: String,
+}
+
+/// Faults of a list, all counted and some kept.
+#[derive(Default)]
+struct Faults {
+    count: u64,
+    kept: Vec<FaultBody>,
+}
+
+impl Faults {
+    fn add(&mut self, line: u64, device_id: Option<String>, code: &'static str, detail: String) {
+        self.count += 1;
+        if self.kept.len() < CHANGE_FAULTS_SHOWN_MAX {
+            self.kept.push(FaultBody { line, device_id, code, detail });
+        }
+    }
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/changes/{id}/twins", tag = "changes", operation_id = "putChangeTwins",
+    summary = "Gives a change its list of twins, each with values of its own",
+    description = "For a change that was begun with `list` in place of `where`. The body is NDJSON, one twin a line. A list takes the place of one \
+                   that came before, and counts once all of it is there. Lines without a twin, twins that come twice and texts in the place of \
+                   numbers are named, and then the change waits: for another list, or for `resume`, which leaves these lines out. Without faults \
+                   it begins.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("begin" = Option<String>, Query, description = "`false`: the change waits for `resume` in any case", pattern = "^(true|false)?$"),
+    ),
+    request_body(content = LineBody, content_type = "application/x-ndjson", description = "One such object a line, of at most 64 KiB"),
+    responses(
+        (status = 200, description = "What is wrong with it", body = ListedBody), (status = 404, description = "There is no such change"),
+        (status = 409, description = "It takes no list, or has begun"),
+    ),
+)]
+pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let begins = Query::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
+    keyless(&request, "a list (another one takes its place)")?;
+    check_content_type(&request, Accepts::Ndjson)?;
+    let id = change_id(&request)?;
+    let mut list = rest.cluster.begin_change_list(&id).await?;
+    let (mut lines, mut part, mut faults) = (Lines::new(CHANGE_LINE_BYTES_MAX), Vec::new(), Faults::default());
+    let mut payload = payload.into_inner();
+    loop {
+        let chunk = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| {
+            let detail = format!(
+                "nothing more of the list came for {} s: send it again, from its first line",
+                BODY_TIMEOUT.as_secs()
+            );
+            Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+        })?;
+        let is_last = chunk.is_none();
+        if let Some(chunk) = chunk {
+            let broken = |error| Problem::bad_request("broken-body", format!("the body broke off: {error}"));
+            lines.push(chunk.map_err(broken)?);
+        }
+        while let Some((number, line)) = lines.next().or_else(|| if is_last { lines.last() } else { None }) {
+            take_line(number, line, &mut part, &mut faults)?;
+            if part.len() >= CHANGE_LINES_AT_ONCE {
+                add(&mut list, &mut part, &mut faults).await?;
+            }
+        }
+        if is_last {
+            break;
+        }
+    }
+    add(&mut list, &mut part, &mut faults).await?;
+    let change = list.end(begins && faults.count == 0).await?;
+    audit_detail(&request, format!("{} twins listed, {} lines refused", change.twins, faults.count));
+    json(StatusCode::OK, &ListedBody { change: ChangeBody::new(change), refused: faults.count, faults: faults.kept })
+}
+
+/// Reads a line into the part that is sent on next.
+fn take_line(number: u64, line: Line, part: &mut Vec<(u64, ListedTwin)>, faults: &mut Faults) -> Result<(), Problem> {
+    let bytes = match line {
+        Line::Whole(bytes) if is_blank(&bytes) => return Ok(()),
+        Line::Whole(bytes) => bytes,
+        Line::TooLong(length) => {
+            let detail = format!("the line has {length} bytes, the limit is {CHANGE_LINE_BYTES_MAX}");
+            faults.add(number, None, "too-large", detail);
+            return Ok(());
+        }
+    };
+    if number == 1 && begins_a_text(&bytes) {
+        return Err(not_ndjson());
+    }
+    match read_line(&bytes) {
+        Ok(listed) => part.push((number, listed)),
+        Err(BadItem { id, problem }) => {
+            let problem = problem.shortened();
+            faults.add(number, id.map(String::from), problem.code(), problem.detail().to_owned());
+        }
+    }
+    Ok(())
+}
+
+fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
+    let (twin, mut given) = of_twin(parse(bytes)?, &["id", "desired", "tags"], "a line")?;
+    let bad = |problem| BadItem { id: Some(twin.as_str().into()), problem };
+    let mut section = |member: &str| match given.remove(member) {
+        None | Some(Value::Null) => Ok(None),
+        Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
+        Some(_) => {
+            let detail = format!("{member} is a merge patch: a JSON object");
+            Err(bad(Problem::rule("not-an-object", format!("/{member}"), detail)))
+        }
+    };
+    let (tags, desired) = (section("tags")?, section("desired")?);
+    if tags.is_none() && desired.is_none() {
+        let detail = "the line sets nothing: it has `desired`, `tags` or both";
+        return Err(bad(Problem::rule("missing-member", "/desired", detail)));
+    }
+    Ok(ListedTwin { twin, tags, desired })
+}
+
+/// Gives a part of the list to the cluster.
+async fn add(list: &mut ChangeList, part: &mut Vec<(u64, ListedTwin)>, faults: &mut Faults) -> Result<(), Problem> {
+    let (numbers, twins): (Vec<_>, Vec<_>) = std::mem::take(part).into_iter().unzip();
+    let names: Vec<_> = twins.iter().map(|listed: &ListedTwin| listed.twin.clone()).collect();
+    for ((number, twin), outcome) in numbers.into_iter().zip(names).zip(list.add(twins).await?) {
+        let Err(fault) = outcome else { continue };
+        let code = match &fault {
+            ListFault::NoTwin => "twin-not-found",
+            ListFault::Twice => "listed-twice",
+            ListFault::TextForNumber(_) => "text-for-number",
+            ListFault::Refused(refusal) => refusal.code(),
+        };
+        faults.add(number, Some(twin.to_string()), code, fault.to_string());
+    }
+    Ok(())
+}

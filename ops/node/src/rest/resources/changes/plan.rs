@@ -1,0 +1,330 @@
+//! The body that begins a change.
+
+use twin_cluster::limits::CHANGE_SETTLE_DEFAULT;
+use twin_cluster::{ChangePlan, Rule, Targets, Wave};
+use twin_core::ids::{ChangeId, SiteId};
+use twin_core::path::Path;
+use twin_core::time_text::parse_time;
+use twin_core::value::{Members, Number, Value};
+use twin_query::Question;
+use utoipa::ToSchema;
+
+use super::duration;
+use super::method::{self, MethodBody};
+use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
+use crate::rest::openapi::section_schema::SectionInput;
+use crate::rest::request::body::{members, members_at, without_reserved};
+use crate::rest::request::problem::Problem;
+use crate::rest::resources::questions::not_understood;
+
+/// A change of many twins.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ChangeInput)]
+pub(crate) struct PlanBody {
+    /// For people, and for sending it again: the same change under the same id is begun once.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$", example = "prices-1223")]
+    id: String,
+    /// Condition of a question: docs/questions.md has the language. The twins for which it holds when the change begins are changed.
+    #[schema(min_length = 1, max_length = 8000, example = "tags.sku = '4711'")]
+    r#where: Option<String>,
+    /// In the place of `where`: the twins come by `PUT /api/v1/changes/{id}/twins`, each with values of its own.
+    list: Option<bool>,
+    /// Merge patch of `desired`.
+    desired: Option<SectionInput>,
+    /// Merge patch of `tags`.
+    tags: Option<SectionInput>,
+    /// In the place of `desired` and `tags`, and without `list` and `settle`: a method that is called of each device, at most once.
+    method: Option<MethodBody>,
+    /// Not before this time, by the node's clock.
+    #[schema(format = DateTime)]
+    start_at: Option<String>,
+    /// In this order; all twins at once unless given. The last is `{"percent": 100}`.
+    #[schema(max_items = 16)]
+    waves: Option<Vec<WaveBody>>,
+    /// When the next wave begins: once all devices have answered, or `settle` is over. Without it, it begins then in any case.
+    next: Option<NextBody>,
+    /// When the change stops, at any time.
+    halt: Option<HaltBody>,
+    /// Devices of a wave that must have answered before `next` and `halt` are decided, or all of a smaller wave; 1 unless given.
+    #[schema(minimum = 1, maximum = 10_000_000)]
+    at_least: Option<u64>,
+    /// How long the devices of a wave may take to answer, as ISO 8601 writes it; 30 minutes unless given, 30 days at most.
+    #[schema(example = "PT30M", max_length = 32, pattern = "^P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?$")]
+    settle: Option<String>,
+}
+
+/// Whole sites that are changed together: one of the two.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "as above")]
+#[serde(deny_unknown_fields)]
+#[schema(as = ChangeWave)]
+pub(crate) struct WaveBody {
+    /// These sites.
+    #[schema(min_items = 1, max_items = 1000)]
+    sites: Option<Vec<String>>,
+    /// As many sites more as bring the twins of all waves so far to this part of all.
+    #[schema(minimum = 0.01, maximum = 100)]
+    percent: Option<f64>,
+}
+
+/// Condition of the next wave.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "as above")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ChangeNext)]
+pub(crate) struct NextBody {
+    /// So many of the devices that answered must have applied it.
+    #[schema(minimum = 0.01, maximum = 100)]
+    applied_percent: f64,
+}
+
+/// Condition of a stop.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "as above")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ChangeHalt)]
+pub(crate) struct HaltBody {
+    /// More than so many of the devices that answered refuse it.
+    #[schema(minimum = 0, maximum = 100)]
+    rejected_percent: f64,
+}
+
+const MEMBERS: [&str; 12] =
+    ["id", "where", "list", "desired", "tags", "method", "startAt", "waves", "next", "halt", "atLeast", "settle"];
+
+/// Reads a body. A member that is null is not given.
+pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
+    let mut given = members(body, &MEMBERS, "a change")?;
+    given.retain(|_, value| *value != Value::Null);
+    let id = match given.remove("id") {
+        Some(Value::String(id)) => ChangeId::new(&id).map_err(|error| Problem::rule("id", "/id", error.to_string()))?,
+        _ => return Err(Problem::rule("missing-member", "/id", "a change has an id, such as \"prices-1223\"")),
+    };
+    let targets = targets(&mut given)?;
+    let (tags, desired) = (section(&mut given, "tags")?, section(&mut given, "desired")?);
+    let method = given.remove("method").map(method::read).transpose()?;
+    match (&targets, tags.is_none() && desired.is_none()) {
+        (Targets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
+        _ if method.is_some() => {
+            let detail = "a change that calls a method has `where`, and no `list`, `desired`, `tags` or `settle`";
+            return Err(Problem::rule("method", "/method", detail));
+        }
+        (Targets::List, false) => {
+            return Err(Problem::rule(
+                "list",
+                "/list",
+                "a list has the values of each twin: leave out `desired` and `tags`",
+            ));
+        }
+        (Targets::List, true) | (_, false) => {}
+        (_, true) => {
+            return Err(Problem::rule(
+                "missing-member",
+                "/desired",
+                "a change sets `desired`, `tags` or both, or calls a `method`",
+            ));
+        }
+    }
+    let start_at = match text(&mut given, "startAt", "a time such as \"2026-12-24T00:00:00+01:00\"")? {
+        None => None,
+        Some(at) => Some(parse_time(&at).ok_or_else(|| {
+            Problem::rule(
+                "time",
+                "/startAt",
+                format!("{at:?} is no time of RFC 3339, such as \"2026-12-24T00:00:00+01:00\""),
+            )
+        })?),
+    };
+    let waves = waves(given.remove("waves"))?;
+    let next_applied = percent_of(&mut given, "next", "appliedPercent", 1)?;
+    let halt_rejected = percent_of(&mut given, "halt", "rejectedPercent", 0)?;
+    let at_least = match given.remove("atLeast") {
+        None => 1,
+        Some(Value::Number(Number::Integer(count))) if (1..=10_000_000).contains(&count) => count.cast_unsigned(),
+        Some(_) => {
+            return Err(Problem::rule("bad-number", "/atLeast", "atLeast is a number of devices from 1 to 10000000"));
+        }
+    };
+    let settle_ms = match text(&mut given, "settle", "a length of time such as \"PT30M\"")? {
+        None if method.is_some() => 0,
+        None => CHANGE_SETTLE_DEFAULT.as_millis() as u64,
+        Some(settle) => {
+            let most = CHANGE_SETTLE_MAX.as_millis() as u64;
+            duration::parse(&settle).filter(|settle| *settle <= most).ok_or_else(|| {
+                let detail =
+                    format!("{settle:?} is no length of time of at most 30 days, such as \"PT30M\" or \"P1D\"");
+                Problem::rule("time", "/settle", detail)
+            })?
+        }
+    };
+    let rule = Rule { next_applied, halt_rejected, at_least, settle_ms };
+    Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None }))
+}
+
+fn targets(given: &mut Members) -> Result<Targets, Problem> {
+    let condition = text(given, "where", "the condition that a twin must fulfil, as a string")?;
+    match (condition, given.remove("list")) {
+        (Some(condition), None | Some(Value::Bool(false))) => {
+            if condition.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
+                let detail = format!("where has at most {CHANGE_WHERE_CHARACTERS_MAX} characters");
+                return Err(
+                    Problem::rule("string-length", "/where", detail).with_limit(CHANGE_WHERE_CHARACTERS_MAX as u64)
+                );
+            }
+            Question::parse_condition(&condition).map_err(|error| not_understood(&error).at("/where"))?;
+            Ok(Targets::Where(condition))
+        }
+        (None, Some(Value::Bool(true))) => Ok(Targets::List),
+        _ => {
+            let detail = "where says which twins are changed, such as \"tags.sku = '4711'\"; or list is true, and a list follows";
+            Err(Problem::rule("missing-member", "/where", detail))
+        }
+    }
+}
+
+fn text(given: &mut Members, member: &str, what: &str) -> Result<Option<String>, Problem> {
+    match given.remove(member) {
+        None => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.into())),
+        Some(_) => Err(Problem::rule("not-a-string", format!("/{member}"), format!("{member} is {what}"))),
+    }
+}
+
+fn section(given: &mut Members, member: &str) -> Result<Option<Value>, Problem> {
+    match given.remove(member) {
+        None => Ok(None),
+        Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
+        Some(_) => {
+            let detail = format!("{member} is a merge patch: a JSON object");
+            Err(Problem::rule("not-an-object", format!("/{member}"), detail))
+        }
+    }
+}
+
+fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
+    let wrong = |pointer: String, detail: &str| Problem::rule("waves", pointer, detail);
+    let shape = "a wave is {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
+    let waves = match given {
+        None => return Ok(Vec::new()),
+        Some(Value::Array(waves)) if (1..=CHANGE_WAVES_MAX).contains(&waves.len()) => waves,
+        Some(_) => {
+            let detail = format!("waves are a list of 1 to {CHANGE_WAVES_MAX}; {shape}");
+            return Err(wrong("/waves".into(), &detail).with_limit(CHANGE_WAVES_MAX as u64));
+        }
+    };
+    let mut read = Vec::with_capacity(waves.len());
+    for (at, wave) in waves.into_iter().enumerate() {
+        let place = Path::from_keys(["waves".to_owned(), at.to_string()]);
+        let mut wave = members_at(&place, wave, &["sites", "percent"], "a wave")?;
+        read.push(match (wave.remove("sites"), wave.remove("percent")) {
+            (None, Some(part)) => Wave::Percent(
+                percent(&part, 1)
+                    .ok_or_else(|| wrong(format!("{place}/percent"), "percent is a number above 0, up to 100"))?,
+            ),
+            (Some(Value::Array(sites)), None) if (1..=CHANGE_WAVE_SITES_MAX).contains(&sites.len()) => {
+                let site = |site: Value| match site {
+                    Value::String(site) => {
+                        SiteId::new(&site).map_err(|error| wrong(format!("{place}/sites"), &error.to_string()))
+                    }
+                    _ => Err(wrong(format!("{place}/sites"), "sites are ids of sites, as strings")),
+                };
+                Wave::Sites(sites.into_iter().map(site).collect::<Result<_, _>>()?)
+            }
+            _ => {
+                return Err(wrong(
+                    place.to_string(),
+                    &format!("{shape}; of sites it has 1 to {CHANGE_WAVE_SITES_MAX}"),
+                ));
+            }
+        });
+    }
+    if read.last() != Some(&Wave::Percent(10_000)) {
+        let detail =
+            "the last wave is {\"percent\": 100}: all twins that are left. For some sites alone say so in `where`";
+        return Err(wrong(format!("/waves/{}", read.len() - 1), detail));
+    }
+    Ok(read)
+}
+
+/// In hundredths.
+fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, Problem> {
+    let Some(value) = given.remove(member) else { return Ok(None) };
+    let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;
+    let part = of_rule.remove(inner).and_then(|part| percent(&part, least));
+    part.map(Some).ok_or_else(|| {
+        Problem::rule("bad-number", format!("/{member}/{inner}"), format!("{inner} is a number of at most 100"))
+    })
+}
+
+fn percent(value: &Value, least: u32) -> Option<u32> {
+    let number = match value {
+        Value::Number(Number::Integer(number)) => *number as f64,
+        Value::Number(Number::Float(number)) => *number,
+        _ => return None,
+    };
+    (f64::from(least) / 100.0..=100.0).contains(&number).then_some((number * 100.0).round() as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::json::parse;
+
+    fn plan(text: &str) -> Result<ChangePlan, String> {
+        read(parse(text.as_bytes(), "test").unwrap()).map(|(_, plan)| plan).map_err(|problem| {
+            let body = problem.response().into_body();
+            let bytes = actix_web::body::MessageBody::try_into_bytes(body).ok().unwrap();
+            serde_json::from_slice::<serde_json::Value>(&bytes).unwrap()["pointer"].as_str().unwrap_or("").to_owned()
+        })
+    }
+
+    #[test]
+    fn a_whole_plan_is_read() {
+        let read = plan(
+            r#"{"id": "prices-1223", "where": "tags.sku = '4711'", "desired": {"price": 2.49}, "startAt": "2026-12-24T00:00:00+01:00",
+                "waves": [{"sites": ["store-1"]}, {"percent": 12.5}, {"percent": 100}], "next": {"appliedPercent": 98},
+                "halt": {"rejectedPercent": 2}, "atLeast": 50, "settle": "PT30M"}"#,
+        )
+        .unwrap();
+        let store = SiteId::new("store-1").unwrap();
+        assert_eq!(read.waves, [Wave::Sites(vec![store]), Wave::Percent(1250), Wave::Percent(10_000)]);
+        let rule = Rule { next_applied: Some(9800), halt_rejected: Some(200), at_least: 50, settle_ms: 1_800_000 };
+        assert_eq!((read.rule, read.start_at.is_some()), (rule, true));
+    }
+
+    #[test]
+    fn what_is_wrong_is_named_by_its_place() {
+        for (more, pointer) in [
+            (r#""where": "tags.sku ~ 1""#, "/where"),
+            (r#""desired": 3"#, "/desired"),
+            (r#""startAt": "tomorrow""#, "/startAt"),
+            (r#""settle": "30 minutes""#, "/settle"),
+            (r#""settle": "P31D""#, "/settle"),
+            (r#""atLeast": 0"#, "/atLeast"),
+            (r#""next": {"appliedPercent": 101}"#, "/next/appliedPercent"),
+            (r#""next": {"applied": 1}"#, "/next/applied"),
+            (r#""waves": []"#, "/waves"),
+            (r#""waves": [{"percent": 10}]"#, "/waves/0"),
+            (r#""waves": [{"percent": 0}, {"percent": 100}]"#, "/waves/0/percent"),
+            (r#""waves": [{"sites": ["a b"]}, {"percent": 100}]"#, "/waves/0/sites"),
+            (r#""waves": [{"percent": 5, "sites": ["a"]}, {"percent": 100}]"#, "/waves/0"),
+            (r#""wave": 1"#, "/wave"),
+            (r#""method": {"name": "reboot"}"#, "/method"),
+            (r#""method": {"name": ""}"#, "/method/name"),
+            (r#""method": {"name": "reboot", "timeoutSeconds": 301}"#, "/method/timeoutSeconds"),
+        ] {
+            let name = more.split('"').nth(1).unwrap();
+            let mut members = vec![r#""id": "x""#.to_owned(), more.to_owned()];
+            for (other, member) in [("where", r#""where": "tags.a = 1""#), ("desired", r#""desired": {"a": 1}"#)] {
+                if other != name {
+                    members.push(member.to_owned());
+                }
+            }
+            assert_eq!(plan(&format!("{{{}}}", members.join(", "))).unwrap_err(), pointer, "{more}");
+        }
+        assert_eq!(plan("{}").unwrap_err(), "/id");
+        assert_eq!(plan(r#"{"id": "x", "where": "tags.a = 1"}"#).unwrap_err(), "/desired");
+    }
+}

@@ -1,0 +1,163 @@
+//! Handlers of `/api/v1/changes`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_cluster::{ChangeError, ChangeView};
+use twin_core::ids::ChangeId;
+
+use super::plan::{self, PlanBody};
+use super::view::{ChangeBody, ChangesBody};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, bodiless, read_json};
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::change_id;
+use crate::rest::routing::auth::admitted;
+use crate::rest::routing::guard::audit_detail;
+
+impl From<ChangeError> for Problem {
+    fn from(error: ChangeError) -> Self {
+        let conflict = |code| Self::new(StatusCode::CONFLICT, code, error.to_string());
+        match &error {
+            ChangeError::Refusal(refusal) => refusal.clone().into(),
+            ChangeError::NotFound(_) => Self::new(StatusCode::NOT_FOUND, "change-not-found", error.to_string()),
+            ChangeError::Exists(_) => conflict("change-exists"),
+            ChangeError::Begun(_) => conflict("change-begun"),
+            ChangeError::Over(_) | ChangeError::PutAway(_) => conflict("change-over"),
+            ChangeError::Irreversible(_) => conflict("change-irreversible"),
+            ChangeError::TooMany => conflict("too-many-changes"),
+            ChangeError::NodesTooOld(_) => conflict("nodes-too-old"),
+        }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Changes of many twins, the newest first",
+    responses((status = 200, description = "Those that have not ended, and the last hundred that have", body = ChangesBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let changes = rest.cluster.changes().await?.into_iter().map(ChangeBody::brief).collect();
+    json(StatusCode::OK, &ChangesBody { changes })
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes", tag = "changes", operation_id = "beginChange", summary = "Changes many twins",
+    description = "The answer comes at once, and the change goes on by itself, also where nodes are lost: it takes effect once for each twin. Sent \
+                   again it changes nothing, and the answer shows how far it is.",
+    request_body(content = PlanBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "It was begun before", body = ChangeBody),
+        (status = 201, description = "Begun", body = ChangeBody),
+        (status = 409, description = "There is another change of this id, or as many are under way as may be; or a \
+                                      node has a release that knows no changes"),
+    ),
+)]
+pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "a change (its id says that it is the same)")?;
+    let (id, plan) = plan::read(read_json(&request, payload, Accepts::Json).await?.value)?;
+    audit_detail(&request, format!("change {id}"));
+    let by = admitted(&rest, &request)?.name.to_string();
+    let (change, is_new) = rest.cluster.begin_change(&id, plan, &by).await?;
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/changes/{id}", tag = "changes", operation_id = "getChange", summary = "How far a change is",
+    description = "Counted from the twins as they are. Of a change of very many twins the counts may be some seconds old.",
+    params(
+        ("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$"),
+        ("by" = Option<String>, Query, description = "`site`: with the counts of each site", pattern = "^(site)?$"),
+    ),
+    responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "There is no such change")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["by"])?;
+    let by_site = match query.get("by") {
+        None => false,
+        Some("site") => true,
+        Some(other) => {
+            let detail = format!("query parameter \"by\" is `site`, not {other:?}");
+            return Err(Problem::bad_request("bad-parameter", detail));
+        }
+    };
+    let id = change_id(&request)?;
+    let change = rest.cluster.change(&id).await?;
+    let counts = rest.cluster.change_counts(&id).await?;
+    json(StatusCode::OK, &ChangeBody::new(change).counted(&counts, by_site))
+}
+
+/// Reads a request that has nothing but a change's id.
+async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, Problem> {
+    Query::read(request, &[])?;
+    keyless(request, "this (done twice it changes nothing)")?;
+    let id = change_id(request)?;
+    bodiless(payload, "this").await?;
+    Ok(id)
+}
+
+fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, Problem> {
+    json(StatusCode::OK, &ChangeBody::new(change?))
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/pause", tag = "changes", operation_id = "pauseChange", summary = "Has a change wait",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "Some hundred twins that are under way are still changed", body = ChangeBody),
+        (status = 404, description = "There is no such change"), (status = 409, description = "It is over"),
+    ),
+)]
+pub(crate) async fn pause(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.pause_change(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Has a change go on",
+    description = "Where its rule had stopped it, the rule no longer counts for the present wave.",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "It goes on", body = ChangeBody), (status = 404, description = "There is no such change"),
+        (status = 409, description = "It is over"),
+    ),
+)]
+pub(crate) async fn resume(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.resume_change(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/cancel", tag = "changes", operation_id = "cancelChange", summary = "Ends a change where it is",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "What it has changed stays so", body = ChangeBody), (status = 404, description = "There is no such change"),
+        (status = 409, description = "It has completed"),
+    ),
+)]
+pub(crate) async fn cancel(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let id = steered(&request, payload).await?;
+    shown(rest.cluster.cancel_change(&id).await)
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/changes/{id}/revert", tag = "changes", operation_id = "revertChange", summary = "Sets back what a change has set",
+    description = "A change itself, whose id ends in `-revert`. It sets back only what nobody else has changed since. The change that it reverts \
+                   ends.",
+    params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
+    responses(
+        (status = 200, description = "It was begun before", body = ChangeBody), (status = 201, description = "Begun", body = ChangeBody),
+        (status = 404, description = "There is no such change"),
+        (status = 409, description = "It calls a method, or ended so long ago that only its counts are left, or as many changes are under way as may be"),
+    ),
+)]
+pub(crate) async fn revert(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let id = steered(&request, payload).await?;
+    let by = admitted(&rest, &request)?.name.to_string();
+    let (change, is_new) = rest.cluster.revert_change(&id, &by).await?;
+    json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
+}

@@ -1,0 +1,279 @@
+//! Changes as REST shows them.
+
+use serde::Serialize;
+use twin_cluster::{ChangeCounts, ChangeState, ChangeView, Hold, Share, Tally, Targets, Wave};
+use twin_core::ids::SiteId;
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::duration;
+use super::method::MethodBody;
+use crate::rest::request::document::time;
+
+/// All changes that are remembered.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Changes)]
+pub(crate) struct ChangesBody {
+    /// The newest first.
+    pub(super) changes: Vec<ChangeBody>,
+}
+
+/// A change of many twins.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Change)]
+pub(crate) struct ChangeBody {
+    id: String,
+    state: StateBody,
+    /// Why it is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    why: Option<String>,
+    /// Admin token that asked for it.
+    by: String,
+    /// Condition that its twins fulfilled when it began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    r#where: Option<String>,
+    /// The change that it sets back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    reverts: Option<String>,
+    /// Merge patch of `desired`. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Object, required = false)]
+    desired: Option<Value>,
+    /// Merge patch of `tags`. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Object, required = false)]
+    tags: Option<Value>,
+    /// Method that is called of each device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    method: Option<MethodBody>,
+    #[schema(format = DateTime)]
+    made_at: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = DateTime, required = false)]
+    start_at: Option<String>,
+    /// When the first twins were changed; null: none was.
+    #[schema(format = DateTime)]
+    begun_at: Option<String>,
+    /// When it ended; null: it has not.
+    #[schema(format = DateTime)]
+    ended_at: Option<String>,
+    /// The present wave, from 1 on.
+    wave: u32,
+    waves: Vec<WaveBody>,
+    /// How long the devices of a wave may take to answer.
+    settle: String,
+    /// How many twins it is about, as far as they were found.
+    twins: u64,
+    /// How far they are. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    counts: Option<TallyBody>,
+    /// The counts for each site, with `by=site`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    sites: Option<Vec<SiteBody>>,
+    /// The first hundred twins whose devices have not applied it. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    late: Option<Vec<LateBody>>,
+}
+
+/// State of a change.
+#[derive(Clone, Copy, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = ChangeState)]
+pub(crate) enum StateBody {
+    /// The list is awaited.
+    Listing,
+    /// The change begins at a later time.
+    Scheduled,
+    /// Twins are being looked for.
+    Preparing,
+    /// Twins are being changed, or their devices have time to answer.
+    Running,
+    /// The change waits for the back office: `why` says why.
+    Paused,
+    /// All twins were changed, and their devices had time to answer.
+    Completed,
+    /// The change was ended before.
+    Cancelled,
+}
+
+impl From<ChangeState> for StateBody {
+    fn from(state: ChangeState) -> Self {
+        match state {
+            ChangeState::Listing => Self::Listing,
+            ChangeState::Scheduled => Self::Scheduled,
+            ChangeState::Preparing => Self::Preparing,
+            ChangeState::Running => Self::Running,
+            ChangeState::Paused => Self::Paused,
+            ChangeState::Completed => Self::Completed,
+            ChangeState::Cancelled => Self::Cancelled,
+        }
+    }
+}
+
+/// Whole sites that are changed together.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeWaveView)]
+pub(crate) struct WaveBody {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    sites: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    percent: Option<f64>,
+}
+
+/// Twins by how far they are. Each is in one of these, and `away` says more of some.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeCounts)]
+pub(crate) struct TallyBody {
+    /// Not changed yet.
+    waiting: u64,
+    /// Changed, and not yet with the device's gateway.
+    pending: u64,
+    /// With the gateway.
+    delivered: u64,
+    /// The device has it.
+    applied: u64,
+    /// The device refuses it, or the twin had no room for it.
+    rejected: u64,
+    /// Others changed all of it since.
+    superseded: u64,
+    /// Deleted, or at another site.
+    gone: u64,
+    /// Of the pending and the delivered: no gateway that is connected serves the device.
+    away: u64,
+    /// Where the change calls a method: the call reached no handler. Then `pending` is being called, `applied` answered with a status from 200 to
+    /// 299, and `rejected` with another one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    failed: Option<u64>,
+    /// Where the change calls a method: the device may have acted, and no answer is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    unknown: Option<u64>,
+}
+
+/// A site's share of a change.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeSite)]
+pub(crate) struct SiteBody {
+    site: String,
+    /// Wave that it is in, from 1 on.
+    wave: u32,
+    twins: u64,
+    counts: TallyBody,
+}
+
+/// A twin whose device has not applied a change.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = LateTwin)]
+pub(crate) struct LateBody {
+    device_id: String,
+    site: String,
+    /// Gateway that serves the device; null: none does, or the change calls a method.
+    gateway: Option<String>,
+    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
+    state: String,
+    /// Why it was rejected, has failed or is unknown.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[schema(required = false)]
+    reason: String,
+}
+
+impl TallyBody {
+    /// `calls`: the change calls a method.
+    fn new(tally: &Tally, calls: bool) -> Self {
+        let Tally { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
+        let (failed, unknown) = (calls.then_some(tally.failed), calls.then_some(tally.unknown));
+        Self { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown }
+    }
+}
+
+impl ChangeBody {
+    /// Without counts.
+    pub(super) fn new(change: ChangeView) -> Self {
+        let (condition, reverts) = match change.plan.targets {
+            Targets::Where(condition) => (Some(condition), None),
+            Targets::Revert(other) => (None, Some(other.to_string())),
+            Targets::List => (None, None),
+        };
+        let why = change.hold.map(|hold| match hold {
+            Hold::Asked => "somebody paused it".to_owned(),
+            Hold::Rule(why) => why,
+            Hold::Restored => {
+                "the cluster was restored from a backup: look what its devices have, and resume or cancel it".to_owned()
+            }
+        });
+        let wave = |wave| match wave {
+            Wave::Sites(sites) => {
+                WaveBody { sites: Some(sites.iter().map(SiteId::to_string).collect()), percent: None }
+            }
+            Wave::Percent(part) => WaveBody { sites: None, percent: Some(f64::from(part) / 100.0) },
+        };
+        Self {
+            id: change.id.to_string(),
+            state: change.state.into(),
+            why,
+            by: change.by,
+            r#where: condition,
+            reverts,
+            desired: change.plan.desired,
+            tags: change.plan.tags,
+            method: change.plan.method.map(Into::into),
+            made_at: time(change.made_at),
+            start_at: change.plan.start_at.map(rfc3339),
+            begun_at: change.begun_at.map(rfc3339),
+            ended_at: change.ended_at.map(rfc3339),
+            wave: change.wave + 1,
+            waves: change.plan.waves.into_iter().map(wave).collect(),
+            settle: duration::write(change.plan.rule.settle_ms),
+            twins: change.twins,
+            counts: None,
+            sites: None,
+            late: None,
+        }
+    }
+
+    /// As the list of all changes has it.
+    pub(super) fn brief(change: ChangeView) -> Self {
+        let mut brief = Self { desired: None, tags: None, ..Self::new(change) };
+        if let Some(method) = &mut brief.method {
+            method.payload = None;
+        }
+        brief
+    }
+
+    /// With counts.
+    pub(super) fn counted(self, counts: &ChangeCounts, by_site: bool) -> Self {
+        let late = counts.late.iter().map(|late| LateBody {
+            device_id: late.twin.to_string(),
+            site: late.site.to_string(),
+            gateway: late.gateway.clone(),
+            state: late.state.clone(),
+            reason: late.reason.clone(),
+        });
+        let calls = self.method.is_some();
+        let site = |(site, share, tally): &(SiteId, Share, Tally)| SiteBody {
+            site: site.to_string(),
+            wave: share.wave + 1,
+            twins: share.twins,
+            counts: TallyBody::new(tally, calls),
+        };
+        Self {
+            counts: Some(TallyBody::new(&counts.total, calls)),
+            sites: by_site.then(|| counts.sites.iter().map(site).collect()),
+            late: Some(late.collect()),
+            ..self
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The console, a page for people: files of `ops/node/console`, which are in the program and served as they are written.
+//!
+//! **Invariant:** the page holds an admin token, so it runs this node's own scripts only, loads nothing from elsewhere, and stands in no other
+//! site's frame.
+
+use std::sync::LazyLock;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::{HttpRequest, HttpResponse};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{Context, SHA256};
+
+use crate::rest::request::problem::Problem;
+
+/// Content policy of the page. Texts become elements only through the DOM, never through a parser.
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
+                              form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// A file: its name, media type and content.
+type File = (&'static str, &'static str, &'static str);
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+macro_rules! files {
+    ($($name:literal: $media_type:expr;)*) => {
+        [$(($name, $media_type, include_str!(concat!("../../../console/", $name))),)*]
+    };
+}
+
+const FILES: &[File] = &files! {
+    "index.html": "text/html; charset=utf-8";
+    "style.css": "text/css; charset=utf-8";
+    "ask.js": SCRIPT;
+    "backup.js": SCRIPT;
+    "cells.js": SCRIPT;
+    "change.js": SCRIPT;
+    "changes.js": SCRIPT;
+    "cluster.js": SCRIPT;
+    "device.js": SCRIPT;
+    "frame.js": SCRIPT;
+    "history.js": SCRIPT;
+    "node.js": SCRIPT;
+    "parts.js": SCRIPT;
+    "price-list.js": SCRIPT;
+    "price-table.js": SCRIPT;
+    "progress.js": SCRIPT;
+    "rules.js": SCRIPT;
+    "search.js": SCRIPT;
+    "sign-in.js": SCRIPT;
+    "store-picture.js": SCRIPT;
+    "store.js": SCRIPT;
+    "stores.js": SCRIPT;
+    "trouble.js": SCRIPT;
+};
+
+/// The ETag of all files together: scripts of two releases never meet in a page.
+static ETAG: LazyLock<String> = LazyLock::new(|| {
+    let mut digest = Context::new(&SHA256);
+    for (.., content) in FILES {
+        digest.update(content.as_bytes());
+    }
+    format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.finish().as_ref()[..12]))
+});
+
+/// The page itself.
+pub(crate) async fn page(request: HttpRequest) -> Result<HttpResponse, Problem> {
+    file(&request, "index.html")
+}
+
+/// A file of the page.
+pub(crate) async fn asset(request: HttpRequest) -> Result<HttpResponse, Problem> {
+    file(&request, request.path().trim_start_matches("/console/"))
+}
+
+fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, Problem> {
+    let Some((_, media_type, content)) = FILES.iter().find(|(known, ..)| *known == name) else {
+        return Err(Problem::new(
+            StatusCode::NOT_FOUND,
+            "route-not-found",
+            format!("the console has no file {name:?}"),
+        ));
+    };
+    let is_known = request.headers().get(header::IF_NONE_MATCH).is_some_and(|known| known == ETAG.as_str());
+    let mut response = HttpResponse::build(if is_known { StatusCode::NOT_MODIFIED } else { StatusCode::OK });
+    response
+        .insert_header((header::ETAG, ETAG.as_str()))
+        .insert_header((header::CACHE_CONTROL, "no-cache"))
+        .insert_header((header::CONTENT_SECURITY_POLICY, CONTENT_POLICY))
+        .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+        .insert_header((header::REFERRER_POLICY, "no-referrer"))
+        .insert_header(("cross-origin-opener-policy", "same-origin"))
+        .insert_header(("cross-origin-resource-policy", "same-origin"));
+    Ok(if is_known { response.finish() } else { response.content_type(*media_type).body(*content) })
+}

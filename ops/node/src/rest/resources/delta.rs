@@ -1,0 +1,62 @@
+//! `/api/v1/twins/{id}/delta`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_core::command::{Answer, Command};
+use twin_core::numbers::Version;
+use utoipa::ToSchema;
+
+use crate::limits::REQUEST_BYTES;
+use crate::rest::Rest;
+use crate::rest::request::document::json;
+use crate::rest::request::ops_json::{OpBody, bodies};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::twin_id;
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+
+/// How desired differs from what a client at version `from` knows.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Delta)]
+pub(crate) struct DeltaBody<'a> {
+    /// The version that the caller already has.
+    from: u64,
+    /// The version after applying `ops`.
+    to: u64,
+    /// `ops` replaces everything: what was known is of no use.
+    snapshot: bool,
+    ops: Vec<OpBody<'a>>,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins/{id}/delta", tag = "twins", operation_id = "getDelta",
+    summary = "The changes of desired since a version, merged; or a snapshot",
+    params(
+        ("since" = u64, Query, description = "`$version` of desired that the caller knows; 0: nothing", minimum = 0),
+        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+    ),
+    responses((status = 200, description = "The delta", body = DeltaBody<'_>), (status = 404, description = "There is no such twin")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["since", CONSISTENCY])?;
+    let copy = NodeCopy::asked(&query, &rest)?;
+    let twin = twin_id(&request)?;
+    let Some(since) = query.number("since", 0..=i64::MAX as u64)? else {
+        let detail = "query parameter \"since\" is missing: the `$version` of desired that you know, or 0";
+        return Err(Problem::bad_request("missing-parameter", detail));
+    };
+    let read = Command::ReadDelta { since: Version::new(since) };
+    let answer = match &copy {
+        Some(copy) => Box::pin(copy.read(&twin, read)).await?,
+        None => rest.cluster.call(&twin, read, REQUEST_BYTES).await?,
+    };
+    let delta = match answer {
+        Answer::Delta(delta) => delta,
+        other => return Err(Problem::internal(format!("the twin answered {other:?} where a delta was due"))),
+    };
+    let (from, to, ops) = (delta.from.get(), delta.to.get(), bodies(&delta.ops));
+    let answer = json(StatusCode::OK, &DeltaBody { from, to, snapshot: delta.snapshot, ops })?;
+    Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
+}

@@ -1,0 +1,68 @@
+//! Reads a change of a site's list that is too large for one JSON body: NDJSON, each line a part of it.
+
+use actix_web::http::StatusCode;
+use actix_web::web::Payload;
+use futures_util::StreamExt as _;
+use tokio::time::timeout;
+use twin_cluster::limits::SITE_DEVICES_MAX;
+use twin_core::json;
+
+use super::batch::{Line, Lines, is_blank};
+use super::devices::ListChange;
+use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, DEVICES_BODY_BYTES_MAX};
+use crate::rest::request::body::malformed;
+use crate::rest::request::problem::Problem;
+
+/// Reads all lines into one change.
+///
+/// With `refusal`, and after a bad line, the rest is read and not kept: a client that is still sending would never see the answer.
+pub(crate) async fn read(payload: Payload, refusal: Option<Problem>) -> Result<ListChange, Problem> {
+    let mut change = refusal.map_or_else(|| Ok(ListChange::default()), Err);
+    let (mut payload, mut lines, mut bytes) = (payload.into_inner(), Lines::new(BODY_BYTES_MAX), 0);
+    while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| stalled())? {
+        let chunk =
+            chunk.map_err(|error| Problem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+        bytes += chunk.len();
+        if bytes > DEVICES_BODY_BYTES_MAX {
+            return Err(too_large(
+                format!("the body has more than {DEVICES_BODY_BYTES_MAX} bytes"),
+                DEVICES_BODY_BYTES_MAX,
+            ));
+        }
+        lines.push(chunk);
+        while let Some(line) = lines.next() {
+            change = change.and_then(|change| with_line(change, line));
+        }
+    }
+    lines.last().into_iter().try_fold(change?, with_line)
+}
+
+fn with_line(mut change: ListChange, (number, line): (u64, Line)) -> Result<ListChange, Problem> {
+    let bytes = match line {
+        Line::Whole(bytes) if is_blank(&bytes) => return Ok(change),
+        Line::Whole(bytes) => bytes,
+        Line::TooLong(length) => {
+            let detail = format!("line {number} has {length} bytes, the limit is {BODY_BYTES_MAX}");
+            return Err(too_large(detail, BODY_BYTES_MAX));
+        }
+    };
+    let part = json::parse(&bytes, "the line").map_err(|error| malformed(&error)).and_then(ListChange::read);
+    // Pointers lead into the body as if it were an array of its lines.
+    let part = part.map_err(|problem| problem.below(&format!("/{}", number - 1)))?;
+    change.add.extend(part.add);
+    change.remove.extend(part.remove);
+    if change.add.len().max(change.remove.len()) > SITE_DEVICES_MAX {
+        let detail = format!("a change adds at most {SITE_DEVICES_MAX} ids, and removes as many; nothing was changed");
+        return Err(too_large(detail, SITE_DEVICES_MAX));
+    }
+    Ok(change)
+}
+
+fn too_large(detail: String, limit: usize) -> Problem {
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(limit as u64)
+}
+
+fn stalled() -> Problem {
+    let detail = format!("nothing more of the body came for {} s; nothing was changed", BODY_TIMEOUT.as_secs());
+    Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+}

@@ -1,0 +1,380 @@
+//! `/api/v1/events` and `/api/v1/twins/{id}/events`: server-sent events of what was committed.
+
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use actix_web::http::{Method, StatusCode, header};
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use twin_cluster::FIRST_CELL;
+use twin_cluster::event_ring::{Event, EventId, GatewayChange, Observed, Reset};
+use twin_core::command::Command;
+use twin_core::event::{Outbound, OutboundKind};
+use twin_core::op::Op;
+use twin_core::payload::Payload;
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::events_filter::Filter;
+use super::events_stream::stream;
+use super::site_bodies::link;
+use super::twins::document_of;
+use crate::limits::EVENTS_GONE_AFTER;
+use crate::rest::Rest;
+use crate::rest::all_cells::{self, EVENTS, EXISTENCE};
+use crate::rest::request::ops_json::{OpBody, bodies};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::twin_id;
+use crate::rest::routing::forward::wanted_part;
+
+/// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
+pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
+
+/// An event of a stream, as a client of server-sent events reads it.
+#[derive(ToSchema)]
+#[schema(as = StreamedEvent)]
+#[expect(dead_code, reason = "says what `write_event` and its like write")]
+pub(crate) struct StreamedEvent<'a> {
+    /// The kind of event.
+    event: &'a str,
+    /// The value to send as Last-Event-ID. `lagged` has none of its own.
+    id: Option<&'a str>,
+    /// An `Event`; of a `gateway` a `GatewayChange`; of a `reset` an object with `reason` and `eventsFollow`, of `lagged` one
+    /// with `missed`.
+    #[schema(content_media_type = "application/json")]
+    data: &'a str,
+}
+
+/// The `data` of an event; its kind stands in `event`.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Event)]
+pub(crate) struct EventBody<'a> {
+    device_id: &'a str,
+    site: &'a str,
+    /// The twin's incarnation, which rises each time the id is created anew.
+    incarnation: u64,
+    /// When, by the node's clock.
+    #[schema(format = DateTime)]
+    at: String,
+    #[serde(flatten)]
+    what: What<'a>,
+}
+
+/// The `data` of a `gateway`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = GatewayChange)]
+pub(crate) struct GatewayBody<'a> {
+    gateway: &'a str,
+    site: &'a str,
+    /// When, by the node's clock.
+    #[schema(format = DateTime)]
+    at: String,
+    /// `direct`, `tcp`, `via` another gateway, or null: it is gone.
+    link: Option<String>,
+}
+
+/// A payload in an event.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum PayloadBody<'a> {
+    Value(&'a Value),
+    /// As the device wrote it.
+    Text(&'a RawValue),
+}
+
+impl<'a> From<&'a Payload> for PayloadBody<'a> {
+    fn from(payload: &'a Payload) -> Self {
+        match payload {
+            Payload::Empty => Self::Value(&Value::Null),
+            Payload::Value(value) => Self::Value(value),
+            // It was read as JSON before.
+            Payload::Text(text) => serde_json::from_str(text.as_str()).map_or(Self::Value(&Value::Null), Self::Text),
+        }
+    }
+}
+
+#[derive(Default, Serialize, ToSchema)]
+struct What<'a> {
+    /// `reported`, `desired`, `tags`: the section's new version. `delivered`, `applied`: up to which version of desired.
+    /// `rejected`: the version that set the property.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    /// `reported`, `desired`, `tags`: the changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ops: Option<Vec<OpBody<'a>>>,
+    /// `rejected`: which property of desired, as a JSON pointer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
+    /// `rejected`: why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'a str>,
+    /// `attached`, `detached`, `alarm`: the gateway's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gateway: Option<&'a str>,
+    /// `attached`: the number of the attachment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attachment: Option<u64>,
+    /// `event`, `alarm`: the name that the device gave it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<&'a str>,
+    /// `event`, `alarm`: its payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    payload: Option<PayloadBody<'a>>,
+    /// `alarm`: its number, rising by one with each alarm of the twin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    number: Option<u64>,
+    /// `alarm`: `info`, `warning`, `major` or `critical`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    severity: Option<&'static str>,
+    /// `alarm`: when it was raised, by the gateway's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    raised_at: Option<String>,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/events", tag = "events", operation_id = "observe",
+    summary = "Everything that happens to twins, after its commit, as server-sent events",
+    description = "Kinds: created, deleted, reported, desired, tags, delivered, applied, rejected, attached, detached, event, alarm; \
+                   gateway, where one comes, goes or changes its way (not with `prefix`, `path` or `where`); \
+                   lagged, with `missed`, where the observer was too slow and should read again what it follows; and reset, with \
+                   `reason` (`restarted`, `too-old`, `unknown`), where not all that came after Last-Event-ID can be told and the \
+                   observer must read anew. Each event has an id. An observer that comes back with the last one in Last-Event-ID hears \
+                   everything after it, if it comes within half a minute and the same node is active. Otherwise it gets a reset, and \
+                   behind it each `event` and `alarm` that it missed: all of them where `eventsFollow` is true, and those that are \
+                   still kept where it is false. One may come twice. With `path` \
+                   only created, deleted and what concerns that place is told, each event whole. With several cells the stream has the events \
+                   of all: in order for each cell and for each site, under ids that name a position in each cell.",
+    params(
+        ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("prefix" = Option<String>, Query, description = "Only twins whose id begins so", max_length = 128),
+        ("where" = Option<String>, Query, description = "Only twins for which this condition holds when the event is sent, as behind `WHERE` of `POST /api/v1/query`; of `deviceId`, `site`, `gateway` and `tags` alone", max_length = 8192),
+        ("path" = Option<String>, Query, description = "Only what concerns this place of the twin, as a JSON pointer: `/desired/price`, `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the observer heard"),
+    ),
+    responses(
+        (status = 200, description = "A stream that does not end, of such events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+        (status = 404, description = "There is no such site"),
+    ),
+)]
+pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let filter = Filter::of_those(&Query::read(&request, &["site", "prefix", "path", "where"])?, &rest.cluster)?;
+    if rest.is_for_all_cells {
+        let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
+        return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
+    }
+    if let Some(site) = filter.site.as_ref().filter(|_| !is_part(&request)) {
+        rest.cluster.site(site).await?;
+    }
+    let Some(place) = take_place(&request, &rest)? else { return Ok(head().finish()) };
+    let observation = rest.cluster.observe(last_event(&request)).await;
+    Ok(stream(&rest, &request, place, observation, filter))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins/{id}/events", tag = "events", operation_id = "observeTwin",
+    summary = "What happens to one twin, after its commit, as server-sent events",
+    params(
+        ("path" = Option<String>, Query, description = "Only what concerns this place of the twin, as a JSON pointer", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+        ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the observer heard"),
+    ),
+    responses(
+        (status = 200, description = "A stream that does not end, of such events", body = StreamedEvent<'_>, content_type = "text/event-stream"),
+        (status = 404, description = "There is no such twin"),
+    ),
+)]
+pub(crate) async fn of_twin(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["path"])?;
+    let twin = twin_id(&request)?;
+    let mut filter = Filter::of_twin(Some(twin.clone()), &query)?;
+    // The id may have been another site's before, and may be again.
+    filter.site = rest.cluster.site_limit().cloned();
+    if rest.is_for_all_cells {
+        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
+    }
+    let Some(place) = take_place(&request, &rest)? else {
+        document_of(&rest, &twin, Command::Read, 0).await?;
+        return Ok(head().finish());
+    };
+    // Observing begins before the twin is looked for: whatever is committed after that look is seen.
+    let observation = rest.cluster.observe(last_event(&request)).await;
+    if !is_part(&request) {
+        document_of(&rest, &twin, Command::Read, 0).await?;
+    }
+    Ok(stream(&rest, &request, place, observation, filter))
+}
+
+/// Does a node ask that merges the events of all cells?
+pub(crate) fn is_part(request: &HttpRequest) -> bool {
+    wanted_part(request) == Some(EVENTS)
+}
+
+pub(crate) fn head() -> HttpResponseBuilder {
+    let mut response = HttpResponse::Ok();
+    response
+        .content_type("text/event-stream")
+        .insert_header((header::CACHE_CONTROL, "no-cache"))
+        // Proxies of nginx's kind would hold events back.
+        .insert_header(("X-Accel-Buffering", "no"));
+    response
+}
+
+/// A place among the observers. `None`: who asks for the head observes nothing.
+fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphorePermit>, Problem> {
+    if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
+        return Ok(None);
+    }
+    place_among(&rest.observers, rest.observers_max).map(Some)
+}
+
+/// Takes one of these places of observers.
+///
+/// # Errors
+/// 429: none is free.
+pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, Problem> {
+    let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
+        let detail =
+            format!("{observers_max} observers are connected, which is the limit; close one, or try again later");
+        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(observers_max as u64);
+        return Err(problem.retry_after(EVENTS_GONE_AFTER));
+    };
+    Ok(permit)
+}
+
+/// The last event that the observer received before it was cut off. An invalid id leads to a reset rather than a refusal: browsers send
+/// back whatever they got last, from wherever, and would never stop.
+fn last_event(request: &HttpRequest) -> Option<Result<EventId, Reset>> {
+    let value = request.headers().get("Last-Event-ID").filter(|value| !value.is_empty())?;
+    Some(value.to_str().map_err(|_| Reset::Unknown).and_then(str::parse))
+}
+
+pub(crate) fn write_event(chunk: &mut String, Observed { id, event }: &Observed) {
+    let (kind, data) = match event {
+        Event::Twin(event) => twin_data(event),
+        Event::Gateway(change) => ("gateway", gateway_data(change)),
+        Event::Arrival(arrival) => {
+            let _ = write!(chunk, "id: {id}\n{ARRIVAL}{} {}\n\n", arrival.from.get(), arrival.after);
+            return;
+        }
+    };
+    // Compact JSON has no line breaks, which would end the data.
+    match data {
+        Ok(data) => _ = write!(chunk, "id: {id}\nevent: {kind}\ndata: {data}\n\n"),
+        Err(error) => tracing::error!(%error, kind, "an event cannot be written as JSON"),
+    }
+}
+
+fn gateway_data(change: &GatewayChange) -> serde_json::Result<String> {
+    serde_json::to_string(&GatewayBody {
+        gateway: change.gateway.name.as_str(),
+        site: change.gateway.site.as_str(),
+        at: rfc3339(change.at),
+        link: change.way.as_ref().map(link),
+    })
+}
+
+fn twin_data(event: &Outbound) -> (&'static str, serde_json::Result<String>) {
+    let reported = match &event.kind {
+        OutboundKind::Reported { ops, .. } => ops.unpack(),
+        _ => Vec::new(),
+    };
+    let (kind, what) = describe(&event.kind, &reported);
+    let body = EventBody {
+        device_id: event.twin.as_str(),
+        site: event.site.as_str(),
+        incarnation: event.incarnation.get(),
+        at: rfc3339(event.at),
+        what,
+    };
+    (kind, serde_json::to_string(&body))
+}
+
+/// `reported`: the operations of a report.
+fn describe<'a>(kind: &'a OutboundKind, reported: &'a [Op]) -> (&'static str, What<'a>) {
+    let section = |version: &twin_core::numbers::Version, ops: &'a [Op]| What {
+        version: Some(version.get()),
+        ops: Some(bodies(ops)),
+        ..What::default()
+    };
+    let upto = |version: &twin_core::numbers::Version| What { version: Some(version.get()), ..What::default() };
+    match kind {
+        OutboundKind::Created => ("created", What::default()),
+        OutboundKind::Deleted { .. } => ("deleted", What::default()),
+        OutboundKind::Reported { version, .. } => ("reported", section(version, reported)),
+        OutboundKind::Desired { version, ops, .. } => ("desired", section(version, ops)),
+        OutboundKind::Tags { version, ops } => ("tags", section(version, ops)),
+        OutboundKind::Delivered { version } => ("delivered", upto(version)),
+        OutboundKind::Applied { version } => ("applied", upto(version)),
+        OutboundKind::Rejected { path, version, reason } => {
+            ("rejected", What { path: Some(path.to_string()), reason: Some(reason), ..upto(version) })
+        }
+        OutboundKind::Attached { gateway, attachment, .. } => (
+            "attached",
+            What { gateway: Some(gateway.name.as_str()), attachment: Some(attachment.get()), ..What::default() },
+        ),
+        OutboundKind::Detached { gateway } => {
+            ("detached", What { gateway: Some(gateway.name.as_str()), ..What::default() })
+        }
+        OutboundKind::Alarm { alarm: taken } => (
+            "alarm",
+            What {
+                name: Some(&taken.alarm.name),
+                payload: Some(PayloadBody::Value(&taken.alarm.payload)),
+                number: Some(taken.number.get()),
+                severity: Some(taken.alarm.severity.name()),
+                gateway: Some(taken.gateway.name.as_str()),
+                raised_at: Some(rfc3339(taken.alarm.raised_at)),
+                ..What::default()
+            },
+        ),
+        OutboundKind::Event { name, payload } => {
+            ("event", What { name: Some(name), payload: Some(payload.into()), ..What::default() })
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use twin_core::ids::{SiteId, TwinId};
+    use twin_core::numbers::{Incarnation, Version, WallTime};
+    use twin_core::path::Path;
+    use twin_core::report::PackedReport;
+
+    #[test]
+    fn the_payload_of_an_event_is_written_as_the_device_wrote_it() {
+        for text in [r#"{"b":1.10,"a":1,"a":12345678901234567890}"#, "1e2"] {
+            let text = twin_core::json::JsonText::parse(text.as_bytes(), "test").unwrap();
+            let kind = OutboundKind::Event { name: "telemetry".into(), payload: Payload::Text(text.clone()) };
+            let what = serde_json::to_string(&describe(&kind, &[]).1).unwrap();
+            assert_eq!(what, format!(r#"{{"name":"telemetry","payload":{}}}"#, text.as_str()));
+        }
+    }
+
+    #[test]
+    fn an_event_is_one_block_of_kind_and_compact_json() {
+        let ops = [Op::Set { path: Path::from_pointer("/a").unwrap(), value: "x\ny".into() }];
+        let event = Outbound {
+            twin: TwinId::new("t").unwrap(),
+            site: SiteId::default_site(),
+            incarnation: Incarnation::new(1),
+            at: WallTime::new(0),
+            kind: OutboundKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) },
+            no: None,
+        };
+        let mut chunk = String::new();
+        let id = EventId { start: 26, number: 7, kept: None };
+        write_event(&mut chunk, &Observed { id, event: Event::Twin(event) });
+        assert_eq!(
+            chunk,
+            "id: 000000000000001a-7\nevent: reported\ndata: {\"deviceId\":\"t\",\"site\":\"default\",\"incarnation\":1,\
+             \"at\":\"1970-01-01T00:00:00.000Z\",\"version\":2,\"ops\":[{\"op\":\"set\",\"path\":\"/a\",\"value\":\"x\\ny\"}]}\n\n"
+        );
+    }
+}

@@ -1,0 +1,255 @@
+//! Filters the events for an observer.
+
+use twin_cluster::Cluster;
+use twin_cluster::event_ring::Event;
+use twin_core::event::{Outbound, OutboundKind};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::limits::TWIN_ID_BYTES_MAX;
+use twin_core::op::Op;
+use twin_core::path::Path;
+use twin_core::report::PackedReport;
+use twin_core::section::SectionKind;
+use twin_query::{Field, Question};
+
+use super::questions::not_understood;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::parse_site;
+
+/// The observer's criteria; one that it did not give passes everything.
+#[derive(Debug, Default)]
+pub(crate) struct Filter {
+    pub(crate) site: Option<SiteId>,
+    pub(crate) twin: Option<TwinId>,
+    prefix: Option<String>,
+    place: Option<Place>,
+    /// Must hold for the twin. [`Self::passes`] does not look at it, as that reads the twin.
+    condition: Option<Condition>,
+}
+
+/// A condition for twins, and the cluster that has them.
+struct Condition {
+    question: Question,
+    cluster: Cluster,
+}
+
+impl std::fmt::Debug for Condition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.question.fmt(f)
+    }
+}
+
+/// A place in the twin's document.
+#[derive(Debug)]
+struct Place {
+    section: Section,
+    path: Path,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Section {
+    Tags,
+    Desired,
+    Reported,
+}
+
+impl Filter {
+    /// From the query of all twins' events.
+    pub(crate) fn of_all(query: &Query) -> Result<Self, Problem> {
+        let prefix = query.get("prefix").map(str::to_owned);
+        if prefix.as_ref().is_some_and(|prefix| prefix.len() > TWIN_ID_BYTES_MAX) {
+            let detail = format!(
+                "a twin id has at most {TWIN_ID_BYTES_MAX} characters, so that no twin begins with this prefix"
+            );
+            return Err(Problem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
+        }
+        Ok(Self { site: query.get("site").map(parse_site).transpose()?, prefix, ..Self::of_twin(None, query)? })
+    }
+
+    /// Builds the filter from the query, limited to twins for which its condition holds.
+    pub(crate) fn of_those(query: &Query, cluster: &Cluster) -> Result<Self, Problem> {
+        let question = query.get("where").map(Question::parse_condition).transpose();
+        let question = question.map_err(|error| not_understood(&error))?;
+        let is_told = |field: &Field| {
+            matches!(field, Field::DeviceId | Field::Site | Field::Gateway | Field::Section(SectionKind::Tags, _))
+        };
+        if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_told)) {
+            let detail =
+                "events are asked for by deviceId, site, gateway and tags; with `path` you hear of one property";
+            return Err(Problem::bad_request("bad-question", detail));
+        }
+        let condition = question.map(|question| Condition { question, cluster: cluster.clone() });
+        Ok(Self { condition, ..Self::of_all(query)? })
+    }
+
+    /// From the query of one twin's events.
+    pub(crate) fn of_twin(twin: Option<TwinId>, query: &Query) -> Result<Self, Problem> {
+        let place = query.get("path").map(Place::read).transpose()?;
+        Ok(Self { twin, place, ..Self::default() })
+    }
+
+    pub(crate) fn passes(&self, event: &Event) -> bool {
+        match event {
+            Event::Twin(event) => self.passes_twin(event),
+            // Who asks for twins by name or for a place in them asks for no gateways.
+            Event::Gateway(change) => {
+                self.site.as_ref().is_none_or(|site| *site == change.gateway.site)
+                    && self.twin.is_none()
+                    && self.prefix.is_none()
+                    && self.place.is_none()
+                    && self.condition.is_none()
+            }
+            Event::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
+        }
+    }
+
+    /// Is there a condition to be looked at with [`Self::concerns`]?
+    pub(crate) fn has_condition(&self) -> bool {
+        self.condition.is_some()
+    }
+
+    /// Does the condition hold for this twin now? Blocks.
+    pub(crate) fn concerns(&self, twin: &TwinId, site: &SiteId) -> bool {
+        let holds = |condition: &Condition| condition.cluster.may_concern(&condition.question, twin, site);
+        self.condition.as_ref().is_none_or(holds)
+    }
+
+    fn passes_twin(&self, event: &Outbound) -> bool {
+        self.names(&event.twin, &event.site) && self.place.as_ref().is_none_or(|place| place.concerns(&event.kind))
+    }
+
+    /// Do events and alarms of this twin pass, whatever is in them? They concern no place in it. Blocks where there is a condition.
+    pub(crate) fn passes_what_happened_to(&self, twin: &TwinId, site: &SiteId) -> bool {
+        self.place.is_none() && self.names(twin, site) && self.concerns(twin, site)
+    }
+
+    fn names(&self, twin: &TwinId, site: &SiteId) -> bool {
+        self.site.as_ref().is_none_or(|wanted| wanted == site)
+            && self.twin.as_ref().is_none_or(|wanted| wanted == twin)
+            && self.prefix.as_ref().is_none_or(|prefix| twin.as_str().starts_with(prefix))
+    }
+}
+
+impl Place {
+    fn read(pointer: &str) -> Result<Self, Problem> {
+        let wrong = |why: String| {
+            let detail =
+                format!("query parameter \"path\": {why}; it is a JSON pointer such as /desired/price or /reported");
+            Problem::bad_request("bad-pointer", detail)
+        };
+        let whole = Path::from_pointer(pointer).map_err(|error| wrong(error.to_string()))?;
+        let Some((section, keys)) = whole.keys().split_first() else {
+            return Err(wrong("it points at the whole twin".to_owned()));
+        };
+        let section = match &**section {
+            "tags" => Section::Tags,
+            "desired" => Section::Desired,
+            "reported" => Section::Reported,
+            other => return Err(wrong(format!("a twin has no {other:?} that changes"))),
+        };
+        Ok(Self { section, path: Path::from_keys(keys.iter().cloned()) })
+    }
+
+    /// May the event change what stands at the place, or how far it has come? An event is passed on whole: it is a version.
+    fn concerns(&self, kind: &OutboundKind) -> bool {
+        let touches = |path: &Path| path.covers(&self.path) || self.path.covers(path);
+        let changes = |section, ops: &[Op]| self.section == section && ops.iter().any(|op| touches(op.path()));
+        let reports = |ops: &PackedReport| self.section == Section::Reported && ops.paths().any(touches);
+        match kind {
+            // Everything begins and ends with the twin.
+            OutboundKind::Created | OutboundKind::Deleted { .. } => true,
+            OutboundKind::Reported { ops, .. } => reports(ops),
+            OutboundKind::Desired { ops, .. } => changes(Section::Desired, ops),
+            OutboundKind::Tags { ops, .. } => changes(Section::Tags, ops),
+            OutboundKind::Delivered { .. } | OutboundKind::Applied { .. } => self.section == Section::Desired,
+            OutboundKind::Rejected { path, .. } => self.section == Section::Desired && touches(path),
+            OutboundKind::Attached { .. }
+            | OutboundKind::Detached { .. }
+            | OutboundKind::Alarm { .. }
+            | OutboundKind::Event { .. } => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::test::TestRequest;
+    use twin_cluster::event_ring::GatewayChange;
+    use twin_core::ids::{GatewayId, GatewayName};
+    use twin_core::numbers::{Incarnation, Version, WallTime};
+
+    fn filter(query: &str) -> Result<Filter, &'static str> {
+        let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
+        let query = Query::read(&request, &["site", "prefix", "path"]).unwrap();
+        Filter::of_all(&query).map_err(|problem| problem.code())
+    }
+
+    fn event(twin: &str, kind: OutboundKind) -> Outbound {
+        let (twin, site) = (TwinId::new(twin).unwrap(), SiteId::new("s").unwrap());
+        Outbound { twin, site, incarnation: Incarnation::new(1), at: WallTime::new(1), kind, no: None }
+    }
+
+    fn reported(pointer: &str) -> OutboundKind {
+        let ops = [Op::Set { path: Path::from_pointer(pointer).unwrap(), value: 1.into() }];
+        OutboundKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) }
+    }
+
+    fn passes(query: &str, twin: &str, kind: OutboundKind) -> bool {
+        filter(query).unwrap().passes(&Event::Twin(event(twin, kind)))
+    }
+
+    #[test]
+    fn gateways_are_told_of_where_no_twins_are_asked_for() {
+        let gateway = GatewayId { site: SiteId::new("s").unwrap(), name: GatewayName::new("g").unwrap() };
+        let came = Event::Gateway(GatewayChange { gateway, at: WallTime::new(1), way: None });
+        let passes = |query| filter(query).unwrap().passes(&came);
+        assert!(passes("") && passes("site=s"));
+        assert!(!passes("site=t") && !passes("prefix=g") && !passes("path=/reported"));
+    }
+
+    #[test]
+    fn site_and_prefix_must_both_hold() {
+        assert!(passes("", "label-7", OutboundKind::Created));
+        assert!(passes("site=s&prefix=label-", "label-7", OutboundKind::Created));
+        assert!(!passes("site=t&prefix=label-", "label-7", OutboundKind::Created));
+        assert!(!passes("site=s&prefix=label-8", "label-7", OutboundKind::Created));
+        assert!(!passes("prefix=label-77", "label-7", OutboundKind::Created));
+    }
+
+    #[test]
+    fn a_place_hears_of_what_changes_it_from_above_and_below() {
+        for (path, touched) in
+            [("/reported/a/b", true), ("/reported/a", true), ("/reported", true), ("/reported/a/b/c", true)]
+        {
+            assert_eq!(passes(&format!("path={path}"), "t", reported("/a/b")), touched, "{path}");
+        }
+        for path in ["/reported/a/c", "/reported/ab", "/desired/a/b", "/tags"] {
+            assert!(!passes(&format!("path={path}"), "t", reported("/a/b")), "{path}");
+        }
+        let rejected = |pointer| OutboundKind::Rejected {
+            path: Path::from_pointer(pointer).unwrap(),
+            version: Version::new(1),
+            reason: String::new(),
+        };
+        assert!(passes("path=/desired/p", "t", rejected("/p")) && !passes("path=/desired/p", "t", rejected("/q")));
+        let applied = || OutboundKind::Applied { version: Version::new(1) };
+        assert!(passes("path=/desired/p", "t", applied()) && !passes("path=/reported/p", "t", applied()));
+        assert!(passes("path=/tags/x", "t", OutboundKind::Deleted { gateway: None }));
+        let button = OutboundKind::Event { name: "button".into(), payload: "pressed".into() };
+        assert!(!passes("path=/reported", "t", button));
+        let (twin, site) = (TwinId::new("t").unwrap(), SiteId::new("s").unwrap());
+        let happened = |query| filter(query).unwrap().passes_what_happened_to(&twin, &site);
+        assert!(
+            happened("site=s&prefix=t") && !happened("path=/reported") && !happened("site=t") && !happened("prefix=u")
+        );
+    }
+
+    #[test]
+    fn a_place_that_is_none_is_refused() {
+        for path in ["reported", "/nothing", "/", "/desired/~2"] {
+            assert_eq!(filter(&format!("path={path}")).unwrap_err(), "bad-pointer", "{path}");
+        }
+        assert_eq!(filter(&format!("prefix={}", "x".repeat(129))).unwrap_err(), "bad-id");
+    }
+}

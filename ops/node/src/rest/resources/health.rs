@@ -1,0 +1,118 @@
+//! `/healthz` and `/readyz`, for supervisors of the process. Open, as they say nothing else.
+
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use twin_cluster::AddressConflict;
+use twin_storage::{Budgets, StorageFailure};
+use utoipa::ToSchema;
+
+use crate::limits::READY_TIMEOUT;
+use crate::rest::Rest;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+
+/// When to ask again whether the node is ready.
+const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// How the node is.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Health)]
+pub(crate) struct HealthBody {
+    /// `alive` or `ready`.
+    status: &'static str,
+    /// Two clusters take one address for their own; missing: nothing shows that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address_conflict: Option<ConflictBody>,
+}
+
+/// Two clusters that take one address for their own.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AddressConflict)]
+pub(crate) struct ConflictBody {
+    /// Members whose address another cluster's node has. Empty: this node is the one that another cluster takes for its own.
+    nodes: Vec<String>,
+    /// Observation.
+    detail: String,
+    /// Advice.
+    remedy: String,
+}
+
+impl From<AddressConflict> for ConflictBody {
+    fn from(conflict: AddressConflict) -> Self {
+        let (detail, remedy) = (conflict.to_string(), conflict.remedy());
+        let nodes = match conflict {
+            AddressConflict::InPlaceOf(nodes) => nodes,
+            AddressConflict::Callers { .. } => Vec::new(),
+        };
+        Self { nodes, detail, remedy }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/healthz", tag = "health", operation_id = "health", summary = "Does the process answer?",
+    responses((status = 200, description = "Yes", body = HealthBody)), security(()),
+)]
+pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    alive()
+}
+
+pub(crate) fn alive() -> Result<HttpResponse, Problem> {
+    json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None })
+}
+
+#[utoipa::path(
+    get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Would a request be answered now, here or by the active node?",
+    responses((status = 200, description = "Yes", body = HealthBody), (status = 503, description = "No; `disk-full`: the disk has no room, and reads go on; `storage-failed`: it stops; `address-conflict`: nodes of another cluster take it, which is empty, for a member")), security(()),
+)]
+pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
+        return Err(failed);
+    }
+    if let Some(time) = rest.cluster.standstill().filter(|_| rest.cluster.is_ready()) {
+        let why = format!(
+            "this node is active and has committed nothing for {} s, and no other one has taken over",
+            time.as_secs()
+        );
+        return Err(not_ready(&rest.budgets, &why));
+    }
+    // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.
+    let cluster = rest.cluster.clone();
+    let answers = timeout(READY_TIMEOUT, rest.runtime.spawn(async move { cluster.answers().await })).await;
+    let answers = matches!(answers, Ok(Ok(true))) && !rest.closing.is_cancelled();
+    let conflict = rest.cluster.address_conflict();
+    if let Some(AddressConflict::Callers { is_empty: true, .. }) = &conflict {
+        let detail = conflict.map(|conflict| format!("{conflict}: {}", conflict.remedy())).unwrap_or_default();
+        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
+        return Err(problem.retry_after(READY_RETRY_AFTER));
+    }
+    // A standby sends on what its own disk has no room for.
+    if answers && (!rest.cluster.is_ready() || rest.budgets.disk_pressure().is_none()) {
+        return json(StatusCode::OK, &HealthBody { status: "ready", address_conflict: conflict.map(Into::into) });
+    }
+    Err(not_ready(&rest.budgets, "the node is starting or stopping, or there is no active node"))
+}
+
+/// The problem that describes a permanent storage failure, if there was one.
+pub(crate) fn storage_failed(failure: &watch::Receiver<Option<StorageFailure>>, status: StatusCode) -> Option<Problem> {
+    let detail = failure.borrow().as_ref()?.to_string();
+    Some(Problem::new(status, "storage-failed", detail))
+}
+
+/// Why no write would commit now: the disk, if that is why, or else what is said.
+pub(crate) fn not_ready(budgets: &Budgets, or_else: &str) -> Problem {
+    let (code, detail, after) = match budgets.disk_pressure() {
+        Some(pressure) => ("disk-full", pressure.to_string(), pressure.retry_after()),
+        None => ("not-ready", or_else.to_owned(), READY_RETRY_AFTER),
+    };
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, detail).retry_after(after)
+}

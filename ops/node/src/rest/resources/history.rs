@@ -1,0 +1,143 @@
+//! `/api/v1/twins/{id}/history`, and the authors that it names.
+
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::tokens::Admin;
+use twin_core::history::{Author, HistoryEntry, SectionDiff};
+use twin_core::time_text::rfc3339;
+use twin_core::value::Value;
+use twin_transports::auth::hex;
+use utoipa::ToSchema;
+
+use crate::rest::Rest;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::twin_id;
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+
+/// The latest changes of a twin's `tags` and `desired`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = History)]
+pub(crate) struct HistoryBody<'a> {
+    /// Oldest first, at most 32, and fewer where they take more than 4 KiB as stored.
+    #[schema(max_items = 32)]
+    history: Vec<EntryBody<'a>>,
+}
+
+/// One change of `tags`, `desired` or both.
+#[derive(Serialize, ToSchema)]
+#[schema(as = HistoryEntry)]
+pub(crate) struct EntryBody<'a> {
+    /// Version of the whole twin after the change. Reports raise it as well.
+    version: u64,
+    /// Time of the change, by the active node's clock.
+    at: String,
+    by: AuthorBody<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    tags: Option<DiffBody<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    desired: Option<DiffBody<'a>>,
+}
+
+/// Author of a change: a token, a policy, or a client of AWS's device shadows.
+#[derive(Serialize, ToSchema)]
+#[schema(as = HistoryAuthor)]
+struct AuthorBody<'a> {
+    /// Name of the admin token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<&'a str>,
+    /// For a token of the console, name of the admin token that it was derived from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parent: Option<&'a str>,
+    /// Name of the policy that signed a request of Azure's service REST.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    policy: Option<&'a str>,
+    /// Id of the change of many twins that the token or policy began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<&'a str>,
+    /// MQTT client id of a client of AWS's device shadows, as the client chose it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client: Option<&'a str>,
+    /// SHA-256 of the public key of that client's certificate, in hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    certificate: Option<String>,
+}
+
+/// The effective change of one section.
+#[derive(Serialize, ToSchema)]
+#[schema(as = HistoryDiff)]
+struct DiffBody<'a> {
+    /// Version of the section after the change; each change raises it by one.
+    version: u64,
+    /// RFC 7396 merge patch that leads from the old section to the new one.
+    #[schema(value_type = Object)]
+    patch: &'a Value,
+    /// Merge patch that leads back: the old values, with null where there was none.
+    #[schema(value_type = Object)]
+    before: &'a Value,
+    /// Present and true where the change was too large to be kept whole: both patches lack some top-level properties.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    shortened: bool,
+    /// Names of those properties, as many as fit in 256 bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    omitted: Option<&'a [Box<str>]>,
+}
+
+impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
+    fn from(HistoryEntry { version, at, by, tags, desired }: &'a HistoryEntry) -> Self {
+        let diff = |diff: &'a SectionDiff| DiffBody {
+            version: diff.version.get(),
+            patch: &diff.patch,
+            before: &diff.before,
+            shortened: diff.omitted.is_some(),
+            omitted: diff.omitted.as_deref(),
+        };
+        let by = AuthorBody {
+            token: by.token.as_deref(),
+            parent: by.parent.as_deref(),
+            policy: by.policy.as_deref(),
+            change: by.change.as_deref(),
+            client: by.client.as_deref(),
+            certificate: by.certificate.as_deref().map(hex),
+        };
+        Self {
+            version: *version,
+            at: rfc3339(*at),
+            by,
+            tags: tags.as_ref().map(diff),
+            desired: desired.as_ref().map(diff),
+        }
+    }
+}
+
+/// The author of the changes that a request makes.
+pub(crate) fn author(request: &HttpRequest, rest: &Rest) -> Arc<Author> {
+    let author = request.extensions().get::<Admin>().map(|admin| rest.cluster.author(admin.name.as_str()));
+    Arc::new(author.unwrap_or_default())
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins/{id}/history", tag = "twins", operation_id = "getHistory",
+    summary = "The latest changes of the twin's tags and desired, and who made them, oldest first",
+    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "There is no such twin")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+    let twin = twin_id(&request)?;
+    let entries = match &copy {
+        Some(_) => rest.cluster.history_of_copy(&twin).await?,
+        None => rest.cluster.history(&twin).await?,
+    };
+    let answer = json(StatusCode::OK, &HistoryBody { history: entries.iter().map(EntryBody::from).collect() })?;
+    Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
+}

@@ -1,0 +1,149 @@
+//! `/api/v1/twins/{id}/methods/{name}`: a call that goes down to the device, at most once.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use tokio_util::sync::CancellationToken;
+use twin_cluster::{KeyedAnswer, MethodCall};
+use twin_core::ids::TwinId;
+use twin_core::json::{parse, to_compact};
+use twin_core::payload::Payload as SentPayload;
+use twin_core::value::{Number, Value};
+use utoipa::ToSchema;
+
+use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, malformed, members, read_text};
+use crate::rest::request::call_body::split;
+use crate::rest::request::document::json;
+use crate::rest::request::once::{keyed, tell_outcome};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::{method_name, twin_id};
+
+/// A method call.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = MethodCall)]
+pub(crate) struct CallBody {
+    /// Given to the device's handler as it is written; if absent null, and an empty message over MQTT.
+    #[schema(value_type = Option<serde_json::Value>)]
+    payload: (),
+    /// How long to wait for the device's answer; 30 unless given.
+    #[schema(minimum = 1, maximum = 300)]
+    timeout_seconds: Option<f64>,
+}
+
+/// A device's answer.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = MethodAnswer)]
+pub(crate) struct AnswerBody<'a> {
+    /// The device's own status, mostly HTTP-like.
+    status: i32,
+    /// Answer of the device, as it wrote it.
+    #[schema(value_type = Option<serde_json::Value>)]
+    payload: &'a RawValue,
+    /// True where a repeat is told that the device answered, but its payload was larger than what is kept for repeats.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    payload_cut: bool,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/twins/{id}/methods/{name}", tag = "twins", operation_id = "callMethod",
+    summary = "Calls a method of the device and waits for its answer",
+    params(("name" = String, Path, description = "The method's name", min_length = 1, max_length = 128, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")),
+    request_body(content = CallBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "The device answered", body = AnswerBody<'_>),
+        (status = 404, description = "There is no such twin, or its gateway has no such method"),
+        (status = 409, description = "The device is not connected; nothing was sent"),
+        (status = 504, description = "The device did not answer in time, or the link was lost: whether it acted is unknown"),
+    ),
+)]
+pub(crate) async fn call(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let (twin, method) = (twin_id(&request)?, method_name(&request)?);
+    let body = read_text(&request, payload, Accepts::Json).await?;
+    let value = parse(&body, "the body").map_err(|error| malformed(&error))?;
+    let mut given = members(value, &["payload", "timeoutSeconds"], "a method call")?;
+    let range = METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX;
+    let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", range)?.unwrap_or(METHOD_TIMEOUT_DEFAULT);
+    let (_, payload) = split(&body)?;
+    call_device(&request, &rest, &twin, MethodCall { method, payload, timeout, sent: CancellationToken::new() }).await
+}
+
+/// Carries out a call, once if the request has an idempotency key; the answer is the device's.
+pub(crate) async fn call_device(
+    request: &HttpRequest,
+    rest: &Rest,
+    twin: &TwinId,
+    call: MethodCall,
+) -> Result<HttpResponse, Problem> {
+    // How long the caller waits is no part of what is asked.
+    let asked = call.payload.to_value().map_or_else(|_| call.payload.to_text(), |value| to_compact(&value));
+    let once = keyed(request, "call 1", &[&call.method, &asked])?;
+    let Some(once) = once else {
+        let answer = rest.cluster.call_method(twin, call).await?;
+        let payload = raw(&answer.payload)?;
+        let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: false };
+        return json(StatusCode::OK, &body);
+    };
+    let KeyedAnswer { call, replayed, answer } = rest.cluster.call_method_once(twin, call, once).await?;
+    let payload = raw(&answer.payload)?;
+    let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: answer.is_cut };
+    let mut response = json(StatusCode::OK, &body)?;
+    tell_outcome(&mut response, &format!("call={call}"), replayed);
+    Ok(response)
+}
+
+/// A payload as it stands in an answer.
+pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, Problem> {
+    RawValue::from_string(payload.to_text()).map_err(|error| Problem::internal(error.to_string()))
+}
+
+/// A time that is given in seconds, as the member `name` of a body.
+pub(crate) fn seconds(
+    given: Option<Value>,
+    name: &str,
+    range: RangeInclusive<Duration>,
+) -> Result<Option<Duration>, Problem> {
+    let seconds = match given {
+        None | Some(Value::Null) => return Ok(None),
+        Some(Value::Number(Number::Integer(seconds))) => seconds as f64,
+        Some(Value::Number(Number::Float(seconds))) => seconds,
+        Some(_) => {
+            let detail = format!("{name} is a number of seconds");
+            return Err(Problem::rule("not-a-number", format!("/{name}"), detail));
+        }
+    };
+    let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
+    if !(min..=max).contains(&seconds) {
+        let detail = format!("{name} is from {min} to {max}, not {seconds}");
+        return Err(Problem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
+    }
+    Ok(Some(Duration::from_secs_f64(seconds)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_bounded_on_both_sides() {
+        let timeout = |given| seconds(given, "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);
+        assert_eq!(timeout(None).unwrap(), None);
+        assert_eq!(timeout(Some(1.into())).unwrap(), Some(Duration::from_secs(1)));
+        assert_eq!(timeout(Some(2.5.into())).unwrap(), Some(Duration::from_millis(2500)));
+        for bad in [Value::from(0), 301.into(), (-1).into(), 0.5.into(), "30".into(), true.into()] {
+            assert!(timeout(Some(bad.clone())).is_err(), "{bad:?}");
+        }
+    }
+}

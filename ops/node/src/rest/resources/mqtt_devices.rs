@@ -1,0 +1,140 @@
+//! `/api/v1/sites/{id}/mqtt-devices`: registering devices that speak MQTT to the node itself.
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::NewKey;
+use twin_core::credentials::{Credentials, Proof};
+use twin_core::ids::{GatewayName, TwinId};
+use twin_core::value::{Members, Value};
+use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
+use twin_transports::auth::GatewayKey;
+use utoipa::ToSchema;
+
+use super::gateways::{new_key, said};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::request::document::json;
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::site_id;
+use crate::rest::routing::authentication;
+use crate::rest::routing::guard::audit_detail;
+
+/// The request body for registering an MQTT device.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = MqttDevicePost)]
+pub(crate) struct PostBody {
+    /// The device's id.
+    #[schema(min_length = 1, max_length = 128, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._%#*?!(),:;=@$'+-]+$")]
+    id: String,
+    /// PEM text of a certificate. With it the device signs in with that and no password, and no longer with an older one; what is kept is the
+    /// SHA-256 of its public key, so it may be renewed for the same key.
+    #[schema(max_length = 65536)]
+    certificate: Option<String>,
+    /// The device signs in with the key that is made here, in place of the certificate or the keys that it had.
+    #[serde(rename = "derivedKey")]
+    derived_key: Option<bool>,
+    /// `disabled`: its connection ends, and it is not let in, whatever it signs in with, until it is `enabled` again. Absent: as it is.
+    #[schema(pattern = "^(enabled|disabled)$")]
+    status: Option<String>,
+}
+
+/// The credentials that a device signs in with.
+#[derive(Serialize, ToSchema)]
+#[schema(as = MqttDevice)]
+pub(crate) struct DeviceBody {
+    /// The device's id, which is also its user name.
+    id: String,
+    /// The device's site.
+    site: String,
+    /// The device's key, in base64: the `SharedAccessKey` of an Azure device, the password of any other. Absent if the device signs in with
+    /// a certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    /// SHA-256 of the certificate's public key, in hexadecimal, where one was registered.
+    #[serde(rename = "certificateSha256", skip_serializing_if = "Option::is_none")]
+    certificate_sha256: Option<String>,
+    /// `enabled` or `disabled`.
+    status: &'static str,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/sites/{id}/mqtt-devices", tag = "sites", operation_id = "addMqttDevice",
+    summary = "Registers a device that speaks MQTT to the node, and shows its key; may be made again",
+    description = "A device that is registered already stays as it is, but for what the request gives it: a certificate takes the place of all \
+                   keys, and of an older certificate. The key that is made here is always the same, also where the device was deleted and is \
+                   registered again. A certificate that has ended is refused with 422 (rule `certificate-expired`).",
+    request_body(content = PostBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "Its key, or that its certificate is registered", body = DeviceBody),
+        (status = 404, description = "There is no such site"),
+        (status = 409, description = "The device belongs to another site, or the site is being deleted"),
+    ),
+)]
+pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    keyless(&request, "registering an MQTT device (which may be made again)")?;
+    let site = site_id(&request)?;
+    let body = read_json(&request, payload, Accepts::Json).await?;
+    let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;
+    let device = device_id(&given)?;
+    let key = new_key(given.get("certificate"), rest.clock.wall())?;
+    let is_disabled = authentication::is_disabled(&given)?;
+    let asked =
+        is_disabled.map_or_else(String::new, |is_disabled| format!(", {}", authentication::status(is_disabled)));
+    audit_detail(&request, format!("MQTT device {device}{}{asked}", said(key)));
+    let proof = match (key, given.get("derivedKey")) {
+        (NewKey::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
+            Some(Proof::Certificate(sha256))
+        }
+        (NewKey::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
+        (NewKey::Secret, Some(Value::Bool(true))) => Some(Proof::DerivedKey),
+        (_, Some(_)) => {
+            let detail = "derivedKey is true or false, and not true together with a certificate";
+            return Err(Problem::rule("bad-derived-key", "/derivedKey", detail));
+        }
+    };
+    let in_place_of = |present: Credentials| Credentials {
+        proof: proof.clone().unwrap_or(present.proof),
+        is_disabled: is_disabled.unwrap_or(present.is_disabled),
+    };
+    // It may have had a twin before.
+    let new = in_place_of(rest.cluster.device_credentials(&device)?);
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))?;
+    let added = rest.cluster.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
+    let present = rest.cluster.device_credentials(&device)?;
+    let asked = in_place_of(present.clone());
+    if asked != present {
+        rest.cluster.set_device_credentials(&device, asked.clone()).await?;
+    }
+    let certificate_sha256 = match &asked.proof {
+        Proof::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),
+        _ => None,
+    };
+    let body = DeviceBody {
+        key: MasterKey::new(&added.master_key).keys_of(&device, &asked.proof).first().map(DeviceKey::to_base64),
+        id: device.to_string(),
+        site: site.to_string(),
+        certificate_sha256,
+        status: authentication::status(asked.is_disabled),
+    };
+    let mut answer = json(StatusCode::OK, &body)?;
+    answer.headers_mut().insert(header::CACHE_CONTROL, header::HeaderValue::from_static("no-store"));
+    Ok(answer)
+}
+
+/// The id in a body.
+pub(crate) fn device_id(given: &Members) -> Result<TwinId, Problem> {
+    match given.get("id") {
+        Some(Value::String(id)) => {
+            TwinId::new(id).map_err(|error| Problem::bad_request("bad-id", error.to_string()).at("/id"))
+        }
+        Some(_) => Err(Problem::rule("not-a-string", "/id", "id is a string")),
+        None => Err(Problem::rule("missing-member", "/id", "id is missing: the device's id")),
+    }
+}

@@ -1,0 +1,272 @@
+//! `POST /api/v1/query`, and what else asks of many twins at once: `GET /api/v1/twins?where=` and Azure's own route.
+
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CACHE_CONTROL, HeaderValue};
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::time::Instant;
+use tokio::time::sleep_until;
+use twin_cluster::{Answer, AnswerRow, Ask, AskError, PartialAnswer};
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use twin_core::view::TwinView;
+use twin_query::{Collection, Question, QuestionError};
+use utoipa::ToSchema;
+
+use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
+use crate::rest::Rest;
+use crate::rest::all_cells::{Asking, CONDITION, ask_all_cells, write_part};
+use crate::rest::azure::ask_device_jobs;
+use crate::rest::connections::strangers::Stranger;
+use crate::rest::request::body::{Accepts, JSON, members, read_json};
+use crate::rest::request::document::{ConnectionState, render, render_view};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::routing::forward::wanted_part;
+
+/// A question.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = QueryInput)]
+pub(crate) struct QueryBody {
+    /// `SELECT … FROM devices …`: docs/questions.md has the language.
+    #[schema(
+        min_length = 1,
+        max_length = 8192,
+        example = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site"
+    )]
+    query: String,
+    /// Most rows of the page; 1000 unless given. Groups, and what has an order, come whole.
+    #[schema(minimum = 1, maximum = 1000)]
+    limit: Option<u64>,
+    /// `next` of the page before.
+    #[schema(max_length = 512)]
+    cursor: Option<String>,
+}
+
+/// An answer, or a page of it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = QueryAnswer)]
+#[allow(dead_code, reason = "documents what is written by hand")]
+pub(crate) struct AnswerBody {
+    /// Names of what was selected, in the order of the question; absent for `SELECT *`.
+    #[schema(required = false)]
+    columns: Vec<String>,
+    /// For `SELECT *` twins as `GET /api/v1/twins/{id}` shows them, and else what was selected, by name. What is missing is left out.
+    #[schema(value_type = Vec<Object>)]
+    items: (),
+    /// Cursor of the next page, which may be empty; null: this was the last.
+    next: Option<String>,
+}
+
+#[utoipa::path(
+    post, path = "/api/v1/query", tag = "twins", operation_id = "query",
+    summary = "Asks the fleet a question, and gives one answer",
+    description = "The language is a subset of Azure IoT Hub's. The answer shows what was committed when the request came, or later; each twin \
+                   is of one moment. It is never cut: past 10,000 groups or 16 MiB it is an error.",
+    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    request_body(content = QueryBody, content_type = "application/json"),
+    responses((status = 200, description = "The answer, or a page of it", body = AnswerBody)),
+)]
+pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+    let mut given =
+        members(read_json(&request, payload, Accepts::Json).await?.value, &["query", "limit", "cursor"], "a question")?;
+    let Some(Value::String(text)) = given.remove("query") else {
+        let detail = "query is the question, as a string: SELECT … FROM devices …";
+        return Err(Problem::rule("missing-member", "/query", detail));
+    };
+    let question = match wanted_part(&request) {
+        Some(CONDITION) => Question::parse_condition(&text),
+        _ => Question::parse(&text),
+    };
+    let question = question.map_err(|error| not_understood(&error).at("/query"))?;
+    let limit = match given.remove("limit") {
+        None | Some(Value::Null) => PAGE_LIMIT_MAX,
+        Some(Value::Number(Number::Integer(limit))) if (1..=PAGE_LIMIT_MAX.cast_signed()).contains(&limit) => {
+            limit.cast_unsigned()
+        }
+        Some(_) => {
+            let detail = format!("limit is a whole number from 1 to {PAGE_LIMIT_MAX}");
+            return Err(Problem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
+        }
+    };
+    let after = match given.remove("cursor") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(cursor)) => Some(String::from(cursor)),
+        Some(_) => {
+            return Err(Problem::rule("not-a-string", "/cursor", "cursor is `next` of the page before, as a string"));
+        }
+    };
+    let question = Arc::new(question);
+    let ask = Ask { question: question.clone(), site: None, after, are_versions_short: false, limit: limit as usize };
+    if wanted_part(&request).is_some() {
+        let part = part_of_answer(&request, &rest, copy.as_ref(), ask).await?;
+        return write_part(part, |row| render_row(&rest, copy.as_ref(), row));
+    }
+    let columns: Vec<&str> = question.columns().collect();
+    let mut body = vec![b'{'];
+    if !columns.is_empty() {
+        body.extend_from_slice(b"\"columns\":");
+        body.extend(render(&columns)?);
+        body.push(b',');
+    }
+    let no_store = |body| {
+        let mut response = HttpResponse::Ok().content_type(JSON).body(body);
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        response
+    };
+    if rest.is_for_all_cells && question.collection() != Collection::Jobs {
+        let answer = ask_all_cells(&request, &rest, Asking::question(&text, copy.is_some()), &ask).await?;
+        answer.write_page("items", &mut body)?;
+        return Ok(answer.staleness.tell(no_store(body)));
+    }
+    let answer = ask_fleet(&request, &rest, copy.as_ref(), ask).await?;
+    write_page(&rest, copy.as_ref(), "items", &answer, &mut body)?;
+    let response = no_store(body);
+    Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
+}
+
+/// A text that is no question, or one that is not served.
+pub(crate) fn not_understood(error: &QuestionError) -> Problem {
+    let problem = Problem::bad_request("bad-question", error.to_string());
+    match error.limit {
+        Some(limit) => problem.with_limit(limit as u64),
+        None => problem,
+    }
+}
+
+/// The answer to a question: of this node's copy, or of what holds now.
+pub(crate) async fn ask_fleet(
+    request: &HttpRequest,
+    rest: &Rest,
+    copy: Option<&NodeCopy<'_>>,
+    ask: Ask,
+) -> Result<Answer, Problem> {
+    check_cursor(&ask)?;
+    match ask.question.collection() {
+        Collection::Devices => {}
+        Collection::Jobs => return ask_device_jobs(rest, &ask).await,
+        // Devices have no modules.
+        Collection::Modules => return Ok(Answer { rows: Vec::new(), next: None }),
+    }
+    let asked = async {
+        match copy {
+            Some(_) => rest.cluster.ask_copy(ask).await,
+            None => rest.cluster.ask(ask).await,
+        }
+    };
+    while_waited_for(request, asked).await
+}
+
+/// This cell's part of the answer that all cells give.
+pub(crate) async fn part_of_answer(
+    request: &HttpRequest,
+    rest: &Rest,
+    copy: Option<&NodeCopy<'_>>,
+    ask: Ask,
+) -> Result<PartialAnswer, Problem> {
+    check_cursor(&ask)?;
+    while_waited_for(request, rest.cluster.ask_part(ask, copy.is_some())).await
+}
+
+pub(crate) fn check_cursor(ask: &Ask) -> Result<(), Problem> {
+    if ask.after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
+        let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
+        return Err(Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
+    }
+    Ok(())
+}
+
+/// An answer, unless the client goes before it is there.
+async fn while_waited_for<A>(
+    request: &HttpRequest,
+    asked: impl Future<Output = Result<A, AskError>>,
+) -> Result<A, Problem> {
+    let answered = tokio::select! {
+        answered = asked => answered,
+        () = has_gone(request) => {
+            return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection"));
+        }
+    };
+    answered.map_err(unanswered)
+}
+
+/// The reason why there is no answer.
+pub(crate) fn unanswered(error: AskError) -> Problem {
+    match error {
+        // All else was checked before.
+        AskError::Refusal(Refusal::Invalid { message }) => Problem::bad_request("bad-cursor", message),
+        AskError::Refusal(refusal) => refusal.into(),
+        AskError::Answer(error) => {
+            let problem = Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", error.to_string());
+            match error.limit() {
+                Some(limit) => problem.with_limit(limit as u64),
+                None => problem,
+            }
+        }
+    }
+}
+
+/// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
+async fn has_gone(request: &HttpRequest) {
+    match request.conn_data::<Stranger>() {
+        Some(stranger) => stranger.left().await,
+        None => std::future::pending().await,
+    }
+    sleep_until(Instant::now() + UNHEARD_MAX).await;
+}
+
+/// Appends `"items": […], "next": …}`, with another name for the items where that is so.
+pub(crate) fn write_page(
+    rest: &Rest,
+    copy: Option<&NodeCopy<'_>>,
+    name: &str,
+    answer: &Answer,
+    body: &mut Vec<u8>,
+) -> Result<(), Problem> {
+    body.extend_from_slice(format!("\"{name}\":[").as_bytes());
+    for (at, row) in answer.rows.iter().enumerate() {
+        if at > 0 {
+            body.push(b',');
+        }
+        body.extend(render_row(rest, copy, row)?);
+    }
+    body.extend_from_slice(b"],\"next\":");
+    body.extend(render(&answer.next)?);
+    body.push(b'}');
+    Ok(())
+}
+
+/// A row as JSON.
+fn render_row(rest: &Rest, copy: Option<&NodeCopy<'_>>, row: &AnswerRow) -> Result<Vec<u8>, Problem> {
+    match row {
+        AnswerRow::Twin { id, view, last_activity, .. } => {
+            let knows_sessions = copy.is_none_or(NodeCopy::is_of_active);
+            write_twin(rest, knows_sessions, id, view, *last_activity)
+        }
+        AnswerRow::Fields(members) => Ok(render(members)?),
+    }
+}
+
+/// A twin as `GET /api/v1/twins/{id}` shows it.
+pub(crate) fn write_twin(
+    rest: &Rest,
+    knows_sessions: bool,
+    id: &TwinId,
+    view: &TwinView,
+    last_activity: WallTime,
+) -> Result<Vec<u8>, Problem> {
+    let view = view.open()?;
+    let connection = |gateway: &_| {
+        if knows_sessions { rest.cluster.is_connected_through(gateway, id).into() } else { ConnectionState::Unknown }
+    };
+    Ok(render_view(id, &view, &view.steering_etag(), last_activity, connection)?)
+}

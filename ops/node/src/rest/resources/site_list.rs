@@ -1,0 +1,105 @@
+//! `GET /api/v1/sites`: a page of sites, or all of them.
+//!
+//! **Invariant:** an answer with all sites holds one part of them in memory, however many there are and however slowly it is read.
+
+use std::io;
+
+use actix_web::http::{StatusCode, header};
+use actix_web::web::{Bytes, Data};
+use actix_web::{HttpRequest, HttpResponse};
+use futures_util::stream::{self, Stream};
+use twin_cluster::SitePage;
+use twin_core::ids::SiteId;
+
+use super::site_bodies::{SiteBody, SitesBody};
+use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, SITES_PART};
+use crate::rest::Rest;
+use crate::rest::all_cells::list_sites;
+use crate::rest::request::body::JSON;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy, site_of_copy};
+
+#[utoipa::path(
+    get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Sites with their gateways, by id",
+    description = "All sites, or with `limit` or `cursor` a page of them. A page has fewer sites than `limit` where they have many gateways: \
+                   only `next` says whether more come.",
+    params(
+        ("limit" = Option<u64>, Query, description = "Most sites of the page; 100 if only `cursor` is given", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+    ),
+    responses((status = 200, description = "The sites", body = SitesBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["limit", "cursor", CONSISTENCY])?;
+    let copy = NodeCopy::asked(&query, &rest)?;
+    let after = query.get("cursor").map(cursor).transpose()?;
+    let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.or(after.as_ref().map(|_| PAGE_LIMIT_DEFAULT));
+    if rest.is_for_all_cells {
+        let after = after.as_ref().map(SiteId::as_str);
+        return list_sites(&request, &rest, (limit.map(|limit| limit as usize), after), copy.is_some()).await;
+    }
+    let sites_max = limit.map_or(SITES_PART, |limit| limit as usize);
+    let page = match &copy {
+        Some(_) => rest.cluster.sites_of_copy(after, sites_max).await?,
+        None => rest.cluster.sites(after, sites_max).await?,
+    };
+    let answer = if limit.is_some() || page.next.is_none() {
+        let next = page.next.as_ref().map(ToString::to_string);
+        json(StatusCode::OK, &SitesBody { sites: bodies(&rest, copy.is_some(), page).collect(), next })?
+    } else {
+        let parts = parts(rest.clone(), copy.is_some(), page);
+        HttpResponse::Ok().content_type(JSON).insert_header((header::CACHE_CONTROL, "no-store")).streaming(parts)
+    };
+    Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
+}
+
+fn cursor(text: &str) -> Result<SiteId, Problem> {
+    SiteId::new(text).map_err(|_| {
+        let detail = format!("{text:?} is not a cursor of this listing: take it from `next` of the page before");
+        Problem::bad_request("bad-cursor", detail).shortened()
+    })
+}
+
+fn bodies(rest: &Rest, is_copy: bool, page: SitePage) -> impl Iterator<Item = SiteBody> {
+    page.sites.into_iter().map(move |site| if is_copy { site_of_copy(rest, site) } else { site.into() })
+}
+
+/// The next part of an answer with all sites.
+enum Next {
+    /// The beginning, with these sites.
+    First(SitePage),
+    /// The sites behind this one.
+    Behind(SiteId),
+    Nothing,
+}
+
+/// The body of an answer with all sites. An error breaks the connection off, so that nobody takes a part for all.
+fn parts(rest: Data<Rest>, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(Next::First(first), move |next| {
+        let rest = rest.clone();
+        async move {
+            let (mut out, page) = match next {
+                Next::First(page) => (br#"{"sites":["#.to_vec(), page),
+                Next::Behind(site) => {
+                    (Vec::new(), rest.cluster.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
+                }
+                Next::Nothing => return Ok(None),
+            };
+            let next = page.next.clone();
+            for site in bodies(&rest, is_copy, page) {
+                if !out.ends_with(b"[") {
+                    out.push(b',');
+                }
+                serde_json::to_writer(&mut out, &site)?;
+            }
+            let next = next.map_or(Next::Nothing, Next::Behind);
+            if matches!(next, Next::Nothing) {
+                out.extend_from_slice(br#"],"next":null}"#);
+            }
+            Ok(Some((out.into(), next)))
+        }
+    })
+}

@@ -1,0 +1,155 @@
+//! The cell of a site: `place` of `PUT /api/v1/sites/{id}`, and `GET /api/v1/sites/{id}/place`, which explains it.
+
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{CellDistance, Explanation, PlaceRule, PlacedBy, SiteView};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::path::Path;
+use twin_core::value::Value;
+use utoipa::ToSchema;
+
+use super::site_bodies::PlaceBody;
+use crate::rest::Rest;
+use crate::rest::request::body::members_at;
+use crate::rest::request::document::{json, time};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::site_id;
+
+/// The place that an operator asks for.
+pub(crate) struct PlaceAsked {
+    /// The name of a cell; `None`: the site's present one.
+    pub(crate) cell: Option<String>,
+    pub(crate) by: PlacedBy,
+    reason: String,
+}
+
+/// Reads the member `place`.
+pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlaceAsked>, Problem> {
+    let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
+    let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "a place")?;
+    let text = |member: &str, what: &str| match given.get(member) {
+        None | Some(Value::Null) => Ok(None),
+        Some(Value::String(text)) => Ok(Some(text.to_string())),
+        Some(_) => Err(Problem::rule("not-a-string", format!("/place/{member}"), format!("a place has {what}"))),
+    };
+    let (cell, reason) = (text("cell", "the name of a cell")?, text("reason", "a reason in words")?);
+    let by = match given.get("auto") {
+        None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
+        Some(Value::Bool(true)) => PlacedBy::Default,
+        Some(_) => return Err(Problem::rule("not-a-boolean", "/place/auto", "auto is true or false")),
+    };
+    match (&cell, &reason, by) {
+        (None, Some(_), PlacedBy::Pinned) => {
+            Err(Problem::rule("no-cell", "/place/cell", "a reason goes with the cell that it is for"))
+        }
+        (None, None, PlacedBy::Pinned) => Ok(None),
+        _ => Ok(Some(PlaceAsked { cell, by, reason: reason.unwrap_or_default() })),
+    }
+}
+
+/// Begins to move a site that is in another cell than asked for, or has it stay in this one, and shows that in `site`.
+pub(crate) async fn put_in_place(
+    rest: &Rest,
+    site: &mut SiteView,
+    cell: Option<CellId>,
+    asked: PlaceAsked,
+) -> Result<(), Problem> {
+    let Some(place) = &mut site.place else { return Ok(()) };
+    let (here, cell) = (rest.cluster.id(), cell.unwrap_or(rest.cluster.id()));
+    let stays = cell == here && place.moving.is_none();
+    let is_so_already = place.by == PlacedBy::Pinned && asked.by == PlacedBy::Pinned && asked.reason.is_empty();
+    if stays && (is_so_already || site.id == SiteId::default_site()) {
+        return Ok(());
+    }
+    rest.cluster.move_site_by(asked.by, &site.id, cell, asked.reason.clone()).await?;
+    if !stays {
+        place.moving = Some(rest.cluster.name_of_cell(cell)?);
+    }
+    (place.by, place.reason) = (asked.by, Some(asked.reason).filter(|reason| !reason.is_empty()));
+    Ok(())
+}
+
+/// The reasons for a site's place.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = PlaceExplanation)]
+pub(crate) struct ExplanationBody {
+    /// Null: the cluster has one cell.
+    place: Option<PlaceBody>,
+    /// The part of the rule that decides now: `one-cell`, `pinned`, `unmeasured`, `nearest`, `waiting`, `held` or `moving`; more may come.
+    #[schema(example = "nearest")]
+    rule: &'static str,
+    /// The decision in a sentence.
+    detail: String,
+    /// The gateway that measured; null: none has, and only the way to the present leader is known.
+    measured_by: Option<String>,
+    /// Time of that measurement.
+    #[schema(format = DateTime)]
+    measured_at: Option<String>,
+    /// The site's distance to each cell.
+    cells: Vec<DistanceBody>,
+}
+
+/// Round trips between a site and a cell, in milliseconds. Null: not measured.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = CellDistance)]
+pub(crate) struct DistanceBody {
+    /// Name of the cell.
+    name: String,
+    /// The node that led it.
+    leader: Option<String>,
+    /// From the site to that node.
+    to_leader_ms: Option<f64>,
+    /// From that node to the nearest other voter.
+    to_voter_ms: Option<f64>,
+    /// Both together: the network's part of an acknowledgement.
+    total_ms: Option<f64>,
+}
+
+impl From<CellDistance> for DistanceBody {
+    fn from(CellDistance { cell, leader, to_leader, to_voter }: CellDistance) -> Self {
+        let ms = |time: Option<Duration>| time.map(|time| time.as_micros() as f64 / 1000.0);
+        let total_ms = ms(to_leader.zip(to_voter).map(|(first, second)| first + second));
+        Self { name: cell, leader, to_leader_ms: ms(to_leader), to_voter_ms: ms(to_voter), total_ms }
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "explainPlace",
+    summary = "Why the site is in its cell: its distance to each cell, and the rule that decides",
+    responses((status = 200, description = "The reasons", body = ExplanationBody), (status = 404, description = "There is no such site")),
+)]
+pub(crate) async fn explain(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let Explanation { place, rule, detail, measured, distances } =
+        rest.cluster.explain_site(&site_id(&request)?).await?;
+    let rule = match rule {
+        PlaceRule::OneCell => "one-cell",
+        PlaceRule::Pinned => "pinned",
+        PlaceRule::Unmeasured => "unmeasured",
+        PlaceRule::Nearest => "nearest",
+        PlaceRule::Waiting => "waiting",
+        PlaceRule::Held => "held",
+        PlaceRule::Moving => "moving",
+    };
+    let (measured_by, measured_at) = measured.map(|(gateway, at)| (gateway.to_string(), time(at))).unzip();
+    let cells = distances.into_iter().map(Into::into).collect();
+    json(
+        StatusCode::OK,
+        &ExplanationBody {
+            place: place.map(Into::into),
+            rule,
+            detail,
+            measured_by,
+            measured_at: measured_at.flatten(),
+            cells,
+        },
+    )
+}

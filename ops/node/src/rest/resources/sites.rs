@@ -1,0 +1,255 @@
+//! `/api/v1/sites/{id}`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use tokio::time::{Instant, sleep_until};
+use twin_cluster::{ConflictPolicy, Enrolment, FIRST_CELL, Removal, SiteChange, SiteMade};
+use twin_core::ids::{GatewayName, SiteId};
+use twin_core::numbers::CellId;
+use twin_core::path::Path;
+use twin_core::value::{Members, Value};
+use utoipa::ToSchema;
+
+use super::site_bodies::{PutBody, SiteBody};
+use super::site_place::{place, put_in_place};
+use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
+use crate::rest::Rest;
+use crate::rest::request::body::{Accepts, members, members_at, read_json};
+use crate::rest::request::conditional::unconditional;
+use crate::rest::request::document::json;
+use crate::rest::request::once::{keyed, keyless, tell_outcome};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::site_id;
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::routing::guard::audit_detail;
+use crate::rest::routing::of_cell::cell_named;
+
+#[utoipa::path(
+    get, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "getSite",
+    summary = "The site: its gateways, their status, backlog and when they were last seen",
+    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "There is no such site")),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let id = site_id(&request)?;
+    if let Some(copy) = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)? {
+        return Ok(copy.tell(json(StatusCode::OK, &copy.site(rest.cluster.site_of_copy(&id)?))?));
+    }
+    json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "putSite",
+    summary = "Creates the site, or changes it",
+    request_body(content = PutBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "Changed", body = SiteBody),
+        (status = 201, description = "Created", body = SiteBody),
+        (status = 404, description = "The site has no gateway of the proxy's name"),
+        (status = 409, description = "It is being deleted"),
+        (status = 429, description = "It is on its way to another cell"),
+    ),
+)]
+pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let id = site_id(&request)?;
+    unconditional(&request, "a site")?;
+    let body = read_json(&request, payload, Accepts::Json).await?;
+    let given = members(body.value, &["title", "enrolment", "credentialConflict", "uplink", "place"], "a site")?;
+    let title = given.get("title").map(title).transpose()?;
+    let place = place(given.get("place"))?;
+    let uplink = match given.get("uplink") {
+        None | Some(Value::Null) => Members::new(),
+        Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "an uplink")?,
+    };
+    let enrolment = one_of(
+        given.get("enrolment"),
+        ("not-an-enrolment", "enrolment"),
+        &[("registered", Enrolment::Registered), ("open", Enrolment::Open), ("list", Enrolment::List)],
+    )?;
+    let conflict = one_of(
+        given.get("credentialConflict"),
+        ("not-a-policy", "credentialConflict"),
+        &[("replace", ConflictPolicy::Replace), ("deny-new", ConflictPolicy::DenyNew)],
+    )?;
+    let one_uplink = one_of(uplink.get("mode"), ("not-a-mode", "uplink/mode"), &[("each", false), ("one", true)])?;
+    let pinned = uplink.get("proxy").map(proxy).transpose()?;
+    let mut asked = vec![format!("enrolment {enrolment:?}, credential conflict {conflict:?}")];
+    if !uplink.is_empty() {
+        asked.push(format!("one uplink {one_uplink:?}, proxy {pinned:?}"));
+    }
+    asked.extend(title.iter().map(|title| format!("title {title}")));
+    asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
+    let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
+    let once = keyed(&request, "site 1", &asked)?;
+    audit_detail(&request, asked_in_words(&given));
+    let asked_cell =
+        place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
+    is_placed(&rest, &id, asked_cell).await?;
+    // While a site is on its way it takes no change but this one.
+    let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
+    let SiteMade { created, replayed } = if only_moves {
+        SiteMade { created: false, replayed: false }
+    } else {
+        let change = SiteChange { enrolment, conflict, one_uplink, pinned, title };
+        rest.cluster.put_site_once(&id, change, once.clone()).await?
+    };
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    let mut site = rest.cluster.site(&id).await?;
+    if let Some(place) = place {
+        // A repeat of the request that made the site does not move it back.
+        let cell = asked_cell.filter(|_| !created);
+        put_in_place(&rest, &mut site, cell, place).await?;
+    }
+    let mut response = json(status, &SiteBody::from(site))?;
+    if once.is_some() {
+        tell_outcome(&mut response, &format!("created={}", if created { "?1" } else { "?0" }), replayed);
+    }
+    Ok(response)
+}
+
+/// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
+async fn is_placed(rest: &Rest, site: &SiteId, asked: Option<CellId>) -> Result<(), Problem> {
+    let here = rest.cluster.id();
+    if here == FIRST_CELL || rest.cluster.cell_of_site(site)?.is_some() {
+        return Ok(());
+    }
+    let asked = asked.unwrap_or(here);
+    rest.cluster.place_site(site, asked).await?;
+    // This node's copy of the registry hears of it a moment later.
+    let begun = rest.clock.monotonic();
+    let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
+    while rest.cluster.cell_of_site(site)? != Some(asked) {
+        if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
+            let detail = format!("node {} has not heard yet that the site may be made", rest.cluster.this_node().name);
+            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+            return Err(problem.retry_after(FORWARD_RETRY_AFTER));
+        }
+        looks.tick().await;
+    }
+    Ok(())
+}
+
+/// Title that a site or a gateway is to have for people.
+pub(crate) fn title(given: &Value) -> Result<String, Problem> {
+    let refused = |detail: String| Problem::rule("title", "/title", detail);
+    let title = match given {
+        Value::Null => return Ok(String::new()),
+        Value::String(title) => title.trim(),
+        _ => return Err(refused("a title is a string, or null".to_owned())),
+    };
+    if title.chars().count() > TITLE_CHARS_MAX || title.chars().any(char::is_control) {
+        let detail = format!("a title has at most {TITLE_CHARS_MAX} characters on one line");
+        return Err(refused(detail).with_limit(TITLE_CHARS_MAX as u64));
+    }
+    Ok(title.to_owned())
+}
+
+/// Describes a requested change of a site, for the audit log.
+fn asked_in_words(given: &Members) -> String {
+    let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
+    let asked = [
+        ("title", given.get("title")),
+        ("enrolment", given.get("enrolment")),
+        ("credential conflict", given.get("credentialConflict")),
+        ("uplink", uplink("mode")),
+        ("proxy", uplink("proxy")),
+        ("cell", given.get("place").and_then(Value::as_object).and_then(|place| place.get("cell"))),
+    ];
+    let mut asked = asked
+        .into_iter()
+        .filter_map(|(called, value)| match value? {
+            Value::Null => Some(format!("{called} any")).filter(|_| called == "proxy"),
+            value => Some(format!("{called} {}", value.as_str()?)),
+        })
+        .collect::<Vec<_>>();
+    let is_auto =
+        given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
+    asked.extend(is_auto.then(|| "left to the rule of nearness".to_owned()));
+    if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
+}
+
+/// The response while a site, or the twins of a gateway, are being deleted.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Removal)]
+pub(crate) struct RemovalBody<'a> {
+    /// The site's id, or the gateway's name.
+    id: &'a str,
+    /// Always true.
+    deleting: bool,
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/sites/{id}", tag = "sites", operation_id = "deleteSite",
+    summary = "Deletes the site; with `cascade`, all that hangs on it as well",
+    description = "With `cascade=true` the site is marked first, which nothing takes back: no new twin or gateway comes into it any more. \
+                   Then its gateways are revoked, its twins deleted, and the site goes last. That goes on whether anybody waits or \
+                   not, also across restarts and with another active node; where it takes longer than 20 s the answer is 202, and asking again goes on waiting. \
+                   While it lasts, twins that are not deleted yet can be read.",
+    params(("cascade" = Option<bool>, Query, description = "Also delete its twins and gateways; without it, a site that has any is refused")),
+    responses(
+        (status = 202, description = "It is being deleted; ask again to wait for the end", body = RemovalBody<'_>),
+        (status = 204, description = "It is gone, and all that hung on it"),
+        (status = 404, description = "There is no such site"),
+        (status = 409, description = "It has twins or gateways (`site-not-empty`), or always exists (`site-needed`)"),
+    ),
+)]
+pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["cascade"])?;
+    let id = site_id(&request)?;
+    unconditional(&request, "a site")?;
+    // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
+    keyless(&request, "deleting a site (a repeat is 404 once it is gone)")?;
+    let cascade = query.flag("cascade")?.unwrap_or(false);
+    let removal = rest.cluster.remove_site(&id, cascade).await?;
+    removed(&rest, removal, id.as_str()).await
+}
+
+/// Waits for the end of a deletion, but not for long, and not for the next leader, which goes on with it.
+pub(crate) async fn removed(rest: &Rest, removal: Removal, id: &str) -> Result<HttpResponse, Problem> {
+    let is_gone = tokio::select! {
+        done = removal.done() => done.is_ok(),
+        () = sleep_until(Instant::now() + REMOVAL_WAIT) => false,
+        () = rest.closing.cancelled() => false,
+    };
+    if is_gone {
+        return Ok(HttpResponse::NoContent().finish());
+    }
+    json(StatusCode::ACCEPTED, &RemovalBody { id, deleting: true })
+}
+
+/// A gateway that is to hold the uplink, or any.
+fn proxy(value: &Value) -> Result<Option<GatewayName>, Problem> {
+    let refused = |detail: String| Problem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
+    match value {
+        Value::Null => Ok(None),
+        value => {
+            let name = value.as_str().ok_or_else(|| refused("the proxy is a gateway's name, or null".into()))?;
+            GatewayName::new(name).map(Some).map_err(|error| refused(error.to_string()))
+        }
+    }
+}
+
+/// The meaning of a word, if one is given.
+fn one_of<T: Copy>(
+    given: Option<&Value>,
+    (rule, name): (&str, &str),
+    words: &[(&str, T)],
+) -> Result<Option<T>, Problem> {
+    let value = match given {
+        None | Some(Value::Null) => return Ok(None),
+        Some(value) => value,
+    };
+    if let Some((_, meaning)) = words.iter().find(|(word, _)| value.as_str() == Some(word)) {
+        return Ok(Some(*meaning));
+    }
+    let mut found = twin_core::json::to_compact(value);
+    if found.chars().count() > 40 {
+        found = format!("{}...", found.chars().take(40).collect::<String>());
+    }
+    let known: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
+    Err(Problem::rule(rule, format!("/{name}"), format!("{name} is {}, not {found}", known.join(" or "))))
+}

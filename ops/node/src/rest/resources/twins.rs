@@ -1,0 +1,285 @@
+//! `/api/v1/twins` and `/api/v1/twins/{id}`.
+
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::{Ask, TwinQuery};
+use twin_core::command::{Answer, ChangeKind, Command, SectionChange};
+use twin_core::document::TwinDocument;
+use twin_core::ids::TwinId;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_core::view::Audience;
+use twin_query::Question;
+use utoipa::ToSchema;
+
+use super::questions::{ask_fleet, not_understood, write_page};
+use super::steer::{Steering, steer};
+use super::written_elsewhere::{OfTwin, as_patch, in_our_form, of_twin, tell_ignored};
+use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
+use crate::rest::Rest;
+use crate::rest::all_cells::{Asking, ask_all_cells, list_twins};
+use crate::rest::openapi::section_schema::SectionInput;
+use crate::rest::request::body::{Accepts, JSON, JsonBody, members, read_json, without_reserved};
+use crate::rest::request::conditional::precondition;
+use crate::rest::request::document::{TwinBody, answer_bytes, answer_read, json, render_view};
+use crate::rest::request::once::keyless;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::{parse_site, twin_id};
+use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::routing::site_tokens::{site_of_put, without_other_site};
+
+/// The request body for creating or replacing a twin.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = TwinPut)]
+pub(crate) struct PutBody {
+    /// The site that the device belongs to; if a new twin names none, that of the token or `default`.
+    #[schema(min_length = 1, max_length = 64, pattern = r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$")]
+    site: Option<String>,
+    /// Absent: empty.
+    #[schema(value_type = Option<SectionInput>)]
+    tags: (),
+    /// Absent: empty.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+}
+
+/// The request body of PATCH: an RFC 7396 merge patch of the steering part.
+#[derive(ToSchema)]
+#[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
+#[serde(deny_unknown_fields)]
+#[schema(as = TwinPatch)]
+pub(crate) struct PatchBody {
+    /// Merged into tags; null empties them.
+    #[schema(value_type = Option<SectionInput>)]
+    tags: (),
+    /// Merged into desired; null empties it.
+    #[schema(value_type = Option<SectionInput>)]
+    desired: (),
+}
+
+/// A page of twins.
+#[derive(Serialize, ToSchema)]
+#[schema(as = TwinPage)]
+pub(crate) struct PageBody<'a> {
+    twins: Vec<TwinBody<'a>>,
+    /// Cursor of the next page; null: this was the last.
+    next: Option<String>,
+}
+
+/// Gives the command to the twin's grain; the answer is a document.
+pub(crate) async fn document_of(
+    rest: &Rest,
+    twin: &TwinId,
+    command: Command,
+    body_bytes: usize,
+) -> Result<(Box<TwinDocument>, bool), Problem> {
+    match rest.cluster.call(twin, command, REQUEST_BYTES + body_bytes).await? {
+        Answer::Document { document, created } => Ok((document, created)),
+        other => Err(Problem::internal(format!("the twin answered {other:?} where a document was due"))),
+    }
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins", tag = "twins", operation_id = "listTwins",
+    summary = "Twins, by site and id, in pages",
+    params(
+        ("site" = Option<String>, Query, description = "Only twins of this site", max_length = 64, pattern = "^[A-Za-z0-9._-]*$"),
+        ("where" = Option<String>, Query, description = "Only twins for which this condition holds, in the order of their ids. As behind `WHERE` of `POST /api/v1/query`", max_length = 8192, example = "tags.kind = 'label' AND properties.reported.battery < 20"),
+        ("limit" = Option<u64>, Query, description = "Most twins of the page; 100 unless given", minimum = 1, maximum = 1000),
+        ("cursor" = Option<String>, Query, description = "`next` of the page before", max_length = 512),
+        ("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$"),
+    ),
+    responses((status = 200, description = "A page", body = PageBody<'_>), (status = 404, description = "There is no such site")),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let query = Query::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY])?;
+    let copy = NodeCopy::asked(&query, &rest)?;
+    let site = query.get("site").map(parse_site).transpose()?;
+    let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.unwrap_or(PAGE_LIMIT_DEFAULT);
+    let after = query.get("cursor").map(str::to_owned);
+    if let Some(condition) = query.get("where") {
+        let question = Question::parse_condition(condition).map_err(|error| not_understood(&error))?;
+        let ask = Ask { question: Arc::new(question), site, after, are_versions_short: false, limit: limit as usize };
+        if rest.is_for_all_cells {
+            let asking = Asking::condition(condition, copy.is_some());
+            let answer = Box::pin(ask_all_cells(&request, &rest, asking, &ask)).await?;
+            let mut page = vec![b'{'];
+            answer.write_page("twins", &mut page)?;
+            return Ok(answer.staleness.tell(HttpResponse::Ok().content_type(JSON).body(page)));
+        }
+        // Boxed, so that a usual page does not carry the room that this needs.
+        let answer = Box::pin(ask_fleet(&request, &rest, copy.as_ref(), ask)).await?;
+        let mut page = vec![b'{'];
+        write_page(&rest, copy.as_ref(), "twins", &answer, &mut page)?;
+        let answer = HttpResponse::Ok().content_type(JSON).body(page);
+        return Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer });
+    }
+    if after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
+        let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
+        return Err(Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
+    }
+    if rest.is_for_all_cells {
+        return Box::pin(list_twins(&request, &rest, (limit, after.as_deref()), copy.is_some())).await;
+    }
+    let wanted = TwinQuery { site, after, limit: limit as usize };
+    let page = match &copy {
+        Some(copy) => copy.twins(wanted).await,
+        None => rest.cluster.list_twins(wanted).await,
+    };
+    let page = page.map_err(|refusal| {
+        match refusal {
+            // All else was checked before.
+            Refusal::Invalid { message } => Problem::bad_request("bad-cursor", message),
+            other => other.into(),
+        }
+    })?;
+    let Some(copy) = copy else {
+        let twins = page.twins.iter().map(|twin| TwinBody::new(twin, rest.cluster.is_connected(twin))).collect();
+        return json(StatusCode::OK, &PageBody { twins, next: page.next });
+    };
+    let twins = page.twins.iter().map(|twin| copy.body(twin)).collect();
+    json(StatusCode::OK, &PageBody { twins, next: page.next }).map(|answer| copy.tell(answer))
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "getTwin",
+    summary = "The whole twin, as committed",
+    params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
+    responses(
+        (status = 200, description = "The twin", body = TwinBody<'_>),
+        (status = 304, description = "As the caller has it (`If-None-Match`)"),
+        (status = 404, description = "There is no such twin"),
+        (status = 412, description = "`If-Match` does not hold"),
+    ),
+)]
+pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+    let twin = twin_id(&request)?;
+    if let Some(copy) = copy {
+        // Boxed, so that usual reads do not carry the room that this needs.
+        let document = Box::pin(copy.twin(&twin)).await?;
+        return answer_read(&request, &document, &copy.body(&document)).map(|answer| copy.tell(answer));
+    }
+    let command = Command::View { audience: Audience::BackOffice };
+    let (view, last_activity) = match rest.cluster.call(&twin, command, REQUEST_BYTES).await? {
+        Answer::View { view, last_activity } => (view, last_activity),
+        other => return Err(Problem::internal(format!("the twin answered {other:?} where a view was due"))),
+    };
+    let view = view.open()?;
+    let steering = view.steering_etag();
+    let is_connected = |gateway: &_| rest.cluster.is_connected_through(gateway, &twin);
+    let bytes = render_view(&twin, &view, &steering, last_activity, is_connected)?;
+    answer_bytes(&request, &steering, bytes)
+}
+
+/// The site that is wrong stands in the body.
+pub(crate) fn at_site(problem: Problem) -> Problem {
+    if matches!(problem.code(), "site-not-found" | "site-deleting" | "other-site") {
+        problem.at("/site")
+    } else {
+        problem
+    }
+}
+
+#[utoipa::path(
+    put, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "putTwin",
+    summary = "Registers a twin, or replaces its tags and desired; absent sections become empty",
+    request_body(content = PutBody, content_type = "application/json"),
+    responses(
+        (status = 200, description = "Replaced", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
+        (status = 201, description = "Registered", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
+        (status = 404, description = "There is no such site"),
+        (status = 409, description = "The twin belongs to another site, or the site is being deleted"),
+        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+    ),
+)]
+pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let body = read_json(&request, payload, Accepts::Json).await?;
+    put_with(request, body, &rest).await
+}
+
+/// A PUT with this body.
+pub(crate) async fn put_with(request: HttpRequest, body: JsonBody, rest: &Rest) -> Result<HttpResponse, Problem> {
+    let how = Steering::read(&request)?;
+    let twin = twin_id(&request)?;
+    let precondition = precondition(&request)?;
+    let written = in_our_form(without_reserved(body.value));
+    let OfTwin { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
+    let mut given = members(value, &["site", "tags", "desired"], "a twin that is PUT")?;
+    let site = match given.remove("site") {
+        None | Some(Value::Null) => None,
+        Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
+        Some(_) => return Err(Problem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
+    };
+    let mut section = |name: &str| match given.remove(name) {
+        None | Some(Value::Null) => Value::empty_object(),
+        Some(value) => value,
+    };
+    let (tags, desired) = (section("tags"), section("desired"));
+    let command = Command::Put { site: site_of_put(rest, site)?, tags, desired, precondition };
+    let answer = steer(rest, &twin, command, body.bytes, how).await;
+    let answer = answer.map_err(|problem| at_site(without_other_site(rest, problem)))?;
+    Ok(tell_ignored(answer, &ignored))
+}
+
+#[utoipa::path(
+    patch, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "patchTwin",
+    summary = "Changes tags and desired by an RFC 7396 merge patch",
+    request_body(content((PatchBody = "application/json"), (PatchBody = "application/merge-patch+json"))),
+    responses(
+        (status = 200, description = "The new twin", body = TwinBody<'_>, headers(("Twinmesh-Ignored" = String, description = "Members of a document of another form that were not taken over"))),
+        (status = 404, description = "There is no such twin"),
+        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+    ),
+)]
+pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    let body = read_json(&request, payload, Accepts::MergePatch).await?;
+    patch_with(request, body, &rest).await
+}
+
+/// A PATCH with this body.
+pub(crate) async fn patch_with(request: HttpRequest, body: JsonBody, rest: &Rest) -> Result<HttpResponse, Problem> {
+    let how = Steering::read(&request)?;
+    let twin = twin_id(&request)?;
+    let precondition = precondition(&request)?;
+    let written = as_patch(without_reserved(body.value));
+    let OfTwin { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
+    let mut given = members(value, &["tags", "desired"], "a patch of a twin")?;
+    let mut change = |name: &str| {
+        given.remove(name).map(|value| SectionChange {
+            at: Path::root(),
+            // A merge patch removes by null; a section that is removed is empty.
+            kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(value) },
+        })
+    };
+    let (tags, desired) = (change("tags"), change("desired"));
+    let command = Command::Steer { tags, desired, precondition };
+    Ok(tell_ignored(steer(rest, &twin, command, body.bytes, how).await?, &ignored))
+}
+
+#[utoipa::path(
+    delete, path = "/api/v1/twins/{id}", tag = "twins", operation_id = "deleteTwin",
+    summary = "Deletes the twin; the id may be registered again and never gets old state",
+    responses(
+        (status = 204, description = "Deleted"),
+        (status = 404, description = "There is no such twin"),
+        (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
+    ),
+)]
+pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    // It would have to be remembered by what it deletes, and its repeat could delete a later life.
+    keyless(&request, "deleting a twin (whose etag in If-Match binds it to this life)")?;
+    let twin = twin_id(&request)?;
+    let precondition = precondition(&request)?;
+    rest.cluster.call(&twin, Command::Delete { precondition }, REQUEST_BYTES).await?;
+    Ok(HttpResponse::NoContent().finish())
+}

@@ -1,0 +1,417 @@
+//! `?wait=delivered|applied&timeout=`: a change is answered once it has come that far.
+//!
+//! A request that waits follows the twin: it is woken by what is committed for this one twin, and then reads it. Reports of other devices
+//! cost what they always do.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix_web::http::StatusCode;
+use actix_web::http::header::{self, HeaderName, HeaderValue};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use twin_cluster::followers::Follower;
+use twin_cluster::membership::Member;
+use twin_core::command::{Answer, Command};
+use twin_core::document::TwinDocument;
+use twin_core::ids::TwinId;
+use twin_core::numbers::{Incarnation, Version};
+use twin_core::refusal::Refusal;
+use twin_core::value::{Number, Value};
+use utoipa::Modify;
+use utoipa::openapi::path::{ParameterBuilder, ParameterIn};
+use utoipa::openapi::schema::{ObjectBuilder, SchemaType, Type};
+use utoipa::openapi::{RefOr, Required};
+
+use super::steer::{AGAIN, steered};
+use crate::limits::{
+    ELECTION_RETRY_AFTER, LEAD_PATIENCE, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,
+    WAIT_SECONDS_MAX,
+};
+use crate::rest::Rest;
+use crate::rest::request::document::{answer_write, answer_written};
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+use crate::rest::request::segments::percent_encode;
+use crate::rest::routing::forward::{lead_lost, look};
+
+/// The header with the outcome of waiting for the device.
+const WAIT_OUTCOME: HeaderName = HeaderName::from_static("wait-outcome");
+
+/// How far a change is to come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    Delivered,
+    Applied,
+}
+
+/// The goal and timeout of the wait that the caller asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Wait {
+    goal: Goal,
+    timeout: Duration,
+}
+
+/// How far it came.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reached {
+    /// Not as far as was asked for.
+    Pending,
+    Delivered,
+    Applied,
+    /// The device refused some of it.
+    Rejected,
+    /// Other values were desired before it came that far.
+    Superseded,
+}
+
+impl Reached {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Delivered => "delivered",
+            Self::Applied => "applied",
+            Self::Rejected => "rejected",
+            Self::Superseded => "superseded",
+        }
+    }
+
+    /// Of the answer to a change that has `done` where nothing is waited for.
+    fn status(self, done: StatusCode) -> StatusCode {
+        if self == Self::Pending { StatusCode::ACCEPTED } else { done }
+    }
+
+    /// Says it on an answer.
+    fn on(self, mut answer: HttpResponse) -> HttpResponse {
+        answer.headers_mut().insert(WAIT_OUTCOME, HeaderValue::from_static(self.name()));
+        answer
+    }
+}
+
+impl Wait {
+    /// From a request's query.
+    pub(crate) fn read(query: &Query) -> Result<Option<Self>, Problem> {
+        let seconds = query.number("timeout", 1..=WAIT_SECONDS_MAX)?;
+        let timeout = seconds.map_or(WAIT_DEFAULT, Duration::from_secs);
+        let goal = match (query.get("wait"), seconds) {
+            (Some("delivered"), _) => Goal::Delivered,
+            (Some("applied"), _) => Goal::Applied,
+            (Some(other), _) => {
+                let detail = format!("query parameter \"wait\" is `delivered` or `applied`, not {other:?}");
+                return Err(Problem::bad_request("bad-parameter", detail));
+            }
+            (None, None) => return Ok(None),
+            (None, Some(_)) => {
+                let detail = "query parameter \"timeout\" says how long to wait, but \"wait\" does not say for what";
+                return Err(Problem::bad_request("missing-parameter", detail));
+            }
+        };
+        Ok(Some(Self { goal, timeout }))
+    }
+
+    /// Takes a place among those that wait, before the change is made.
+    pub(crate) fn begin(self, rest: &Rest, request: HttpRequest, twin: &TwinId) -> Result<Waiting, Problem> {
+        Ok(Waiting { wait: self, request, twin: twin.clone(), follower: follow(rest, twin)? })
+    }
+}
+
+/// Follows a twin, if there is room for one more request that waits.
+pub(crate) fn follow(rest: &Rest, twin: &TwinId) -> Result<Follower, Problem> {
+    rest.cluster.follow(twin).ok_or_else(|| {
+        let limit = twin_cluster::limits::FOLLOWERS_MAX;
+        let detail = format!("{limit} requests wait for their devices, which is the limit; nothing was changed");
+        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(limit as u64);
+        problem.retry_after(WAIT_RETRY_AFTER)
+    })
+}
+
+/// A place among those that wait.
+pub(crate) struct Waiting {
+    wait: Wait,
+    request: HttpRequest,
+    twin: TwinId,
+    follower: Follower,
+}
+
+impl Waiting {
+    /// The answer to the change, from its own document on: `done` once it has come as far as was asked. At the timeout, and when the node
+    /// stops, with the twin as last read. Where another node takes the lead, at once with the twin as that one has it.
+    pub(crate) async fn answer(
+        mut self,
+        rest: &Rest,
+        done: StatusCode,
+        mut document: Box<TwinDocument>,
+        version: Version,
+    ) -> Result<HttpResponse, Problem> {
+        let had_some = !states_at(&document.convergence, version).is_empty();
+        let made = Made { version, incarnation: document.incarnation, had_some };
+        let leader = tokio::select! {
+            reached = self.until(rest, &mut document, &made) => {
+                return shown(rest, reached?, done, &document);
+            }
+            leader = lead_lost(&rest.cluster) => leader,
+        };
+        if let Some(leader) = leader
+            && let Some(answer) = self.ask(rest, &leader, done, &made).await?
+        {
+            return Ok(answer);
+        }
+        // What became of it can be read again, once a node leads.
+        let mut answer = shown(rest, Reached::Pending, done, &document)?;
+        answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(ELECTION_RETRY_AFTER.as_secs()));
+        Ok(answer)
+    }
+
+    /// Follows the twin here, and reads it again and again.
+    async fn until(&mut self, rest: &Rest, document: &mut Box<TwinDocument>, made: &Made) -> Result<Reached, Problem> {
+        let deadline = Instant::now() + self.wait.timeout;
+        loop {
+            let reached = reached(document, made, self.wait.goal);
+            if reached != Reached::Pending {
+                return Ok(reached);
+            }
+            tokio::select! {
+                stirred = timeout_at(deadline, self.follower.stirred()) => if stirred.is_err() {
+                    return Ok(Reached::Pending);
+                },
+                () = rest.closing.cancelled() => return Ok(Reached::Pending),
+            }
+            match self.read(rest, deadline).await {
+                Some(Ok(now)) if now.incarnation == made.incarnation => *document = now,
+                Some(Ok(_) | Err(Refusal::NotFound { .. })) => return Err(self.deleted()),
+                // The change is committed whatever a reading says: at the deadline the answer is what was last known.
+                Some(Err(_)) | None => return Ok(Reached::Pending),
+            }
+        }
+    }
+
+    fn deleted(&self) -> Problem {
+        let detail = format!("the change was made, but twin {} was deleted while it was waited for", self.twin);
+        Problem::new(StatusCode::GONE, "twin-deleted", detail)
+    }
+
+    /// The answer by what the new leader says of the twin. `None`: it says nothing, or not in time.
+    async fn ask(
+        &self,
+        rest: &Rest,
+        leader: &Member,
+        done: StatusCode,
+        made: &Made,
+    ) -> Result<Option<HttpResponse>, Problem> {
+        let target = format!("/api/v1/twins/{}", percent_encode(self.twin.as_str()));
+        let asked = async {
+            loop {
+                match look(rest, &self.request, leader, &target).await {
+                    // It is just taking over.
+                    Ok((StatusCode::SERVICE_UNAVAILABLE, _)) => sleep_until(Instant::now() + WAIT_READ_RETRY).await,
+                    answer => return answer.ok(),
+                }
+            }
+        };
+        let answer = tokio::select! {
+            answer = timeout(LEAD_PATIENCE, asked) => answer.ok().flatten(),
+            () = rest.closing.cancelled() => None,
+        };
+        let twin = match answer {
+            Some((StatusCode::OK, twin)) => twin,
+            Some((StatusCode::NOT_FOUND, _)) => return Err(self.deleted()),
+            _ => return Ok(None),
+        };
+        let Ok(seen) = serde_json::from_slice::<SeenTwin>(&twin) else { return Ok(None) };
+        if seen.incarnation != made.incarnation.get() {
+            return Err(self.deleted());
+        }
+        let reached = seen.reached(made, self.wait.goal);
+        Ok(Some(reached.on(answer_written(reached.status(done), &seen.etag, twin))))
+    }
+
+    /// Reads the twin; again where the node has no room or no leader at the moment. `None`: not before the deadline.
+    async fn read(&self, rest: &Rest, deadline: Instant) -> Option<Result<Box<TwinDocument>, Refusal>> {
+        loop {
+            let read = rest.cluster.call(&self.twin, Command::Read, REQUEST_BYTES);
+            match timeout_at(deadline, read).await.ok()? {
+                Ok(Answer::Document { document, .. }) => return Some(Ok(document)),
+                Ok(other) => {
+                    let message = format!("the twin answered {other:?} where a document was due");
+                    return Some(Err(Refusal::Invalid { message }));
+                }
+                Err(refusal) if refusal.retry_after().is_some() => {
+                    let again = Instant::now() + WAIT_READ_RETRY;
+                    if again >= deadline {
+                        return None;
+                    }
+                    sleep_until(again).await;
+                }
+                Err(refusal) => return Some(Err(refusal)),
+            }
+        }
+    }
+}
+
+/// The answer with the twin as this node read it last.
+fn shown(rest: &Rest, reached: Reached, done: StatusCode, document: &TwinDocument) -> Result<HttpResponse, Problem> {
+    Ok(reached.on(answer_write(reached.status(done), document, rest.cluster.is_connected(document))?))
+}
+
+/// The change that is waited for.
+struct Made {
+    /// Of desired.
+    version: Version,
+    /// The twin's life.
+    incarnation: Incarnation,
+    /// The change set at least one property.
+    had_some: bool,
+}
+
+/// The fields that are read from a twin as another node returns it.
+#[derive(Deserialize)]
+struct SeenTwin {
+    etag: String,
+    incarnation: u64,
+    convergence: BTreeMap<String, SeenProperty>,
+}
+
+#[derive(Deserialize)]
+struct SeenProperty {
+    state: String,
+    version: u64,
+}
+
+impl SeenTwin {
+    fn reached(&self, made: &Made, goal: Goal) -> Reached {
+        let of_change = self.convergence.values().filter(|property| property.version == made.version.get());
+        let states: Vec<&str> = of_change.map(|property| &*property.state).collect();
+        // How far a version came by which nothing stands is not shown.
+        of_states(&states, made, goal, (false, false))
+    }
+}
+
+/// How far a change has come.
+fn reached(document: &TwinDocument, made: &Made, goal: Goal) -> Reached {
+    let whole = (document.delivered >= made.version, document.acked >= made.version);
+    of_states(&states_at(&document.convergence, made.version), made, goal, whole)
+}
+
+/// By the states of its own properties where some stand, or by whether its version as a whole is delivered and acknowledged.
+fn of_states(states: &[&str], made: &Made, goal: Goal, (is_delivered, is_acked): (bool, bool)) -> Reached {
+    let all = |among: &[&str]| !states.is_empty() && states.iter().all(|state| among.contains(state));
+    if states.contains(&"rejected") {
+        Reached::Rejected
+    } else if is_acked || all(&["applied"]) {
+        Reached::Applied
+    } else if made.had_some && states.is_empty() {
+        Reached::Superseded
+    } else if goal == Goal::Delivered && (is_delivered || all(&["applied", "delivered"])) {
+        Reached::Delivered
+    } else {
+        Reached::Pending
+    }
+}
+
+/// States of the properties that this version set.
+fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
+    let wanted = i64::try_from(version.get()).unwrap_or(i64::MAX);
+    let properties = convergence.as_object().into_iter().flat_map(|properties| properties.values());
+    properties
+        .filter_map(Value::as_object)
+        .filter(|property| matches!(property.get("version"), Some(Value::Number(Number::Integer(at))) if *at == wanted))
+        .filter_map(|property| property.get("state").and_then(Value::as_str))
+        .collect()
+}
+
+/// Adds waiting to the OpenAPI description.
+pub(crate) struct Waits;
+
+impl Modify for Waits {
+    fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
+        steered(openapi).for_each(describe);
+    }
+}
+
+fn describe(operation: &mut utoipa::openapi::path::Operation) {
+    let text = "Answer only once the version of desired that the change made was delivered to the device's gateway, or applied by the \
+                device; or once the device rejected it or other values superseded it. The header `Wait-Outcome` says which: \
+                `delivered`, `applied`, `rejected`, `superseded`; or `pending` with status 202 at the timeout, and where another node takes the lead \
+                meanwhile";
+    let goals = ObjectBuilder::new()
+        .schema_type(SchemaType::Type(Type::String))
+        .enum_values(Some(["delivered", "applied"]))
+        .build();
+    let seconds = ObjectBuilder::new()
+        .schema_type(SchemaType::Type(Type::Integer))
+        .minimum(Some(1))
+        .maximum(Some(WAIT_SECONDS_MAX as usize))
+        .build();
+    let parameters = operation.parameters.get_or_insert_default();
+    let again = "What is desired to be as it is already counts as a change, and the device is sent it again. A twin that is PUT so must exist";
+    let flag = ObjectBuilder::new().schema_type(SchemaType::Type(Type::Boolean)).build();
+    for (name, text, schema) in [
+        ("wait", text, goals),
+        ("timeout", "With `wait`: for how many seconds at most; 30 unless given", seconds),
+        (AGAIN, again, flag),
+    ] {
+        let parameter = ParameterBuilder::new()
+            .name(name)
+            .parameter_in(ParameterIn::Query)
+            .required(Required::False)
+            .description(Some(text))
+            .schema(Some(schema))
+            .build();
+        parameters.push(RefOr::T(parameter));
+    }
+    let responses = &mut operation.responses.responses;
+    if let Some(RefOr::T(done)) = responses.get("200") {
+        let mut pending = done.clone();
+        "The change is committed, but had not come as far as `wait` asked at the timeout, or when another node took the lead; `convergence` \
+         says how far. With `Retry-After` it is the twin as the change left it, since no node leads: read it again then"
+            .clone_into(&mut pending.description);
+        responses.insert("202".to_owned(), RefOr::T(pending));
+    }
+    let gone = utoipa::openapi::ResponseBuilder::new()
+        .description("The change was committed, but the twin was deleted while it was waited for");
+    responses.insert("410".to_owned(), RefOr::T(gone.build()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use actix_web::test::TestRequest;
+    use serde_json::json;
+
+    fn read(query: &str) -> Result<Option<Wait>, &'static str> {
+        let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
+        let query = Query::read(&request, &["wait", "timeout"]).map_err(|problem| problem.code())?;
+        Wait::read(&query).map_err(|problem| problem.code())
+    }
+
+    #[test]
+    fn what_another_node_shows_of_a_twin_says_how_far_its_change_has_come() {
+        let made = Made { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
+        let seen = |states: &[(&str, u64)]| {
+            let property = |(at, (state, version)): (usize, &(&str, u64))| {
+                (format!("/{at}"), json!({"state": state, "version": version, "reason": null}))
+            };
+            let convergence: serde_json::Map<_, _> = states.iter().enumerate().map(property).collect();
+            let twin = json!({"deviceId": "t", "etag": "1-1-1", "incarnation": 1, "convergence": convergence});
+            let twin: SeenTwin = serde_json::from_value(twin).unwrap();
+            [Goal::Delivered, Goal::Applied].map(|goal| twin.reached(&made, goal).name())
+        };
+        assert_eq!(seen(&[("pending", 3), ("applied", 2)]), ["pending", "pending"]);
+        assert_eq!(seen(&[("delivered", 3), ("applied", 3)]), ["delivered", "pending"]);
+        assert_eq!(seen(&[("applied", 3), ("pending", 4)]), ["applied", "applied"]);
+        assert_eq!(seen(&[("applied", 3), ("rejected", 3)]), ["rejected", "rejected"]);
+        assert_eq!(seen(&[("pending", 4)]), ["superseded", "superseded"]);
+    }
+
+    #[test]
+    fn a_wait_names_its_goal_and_is_bounded() {
+        assert_eq!(read(""), Ok(None));
+        assert_eq!(read("wait=applied"), Ok(Some(Wait { goal: Goal::Applied, timeout: WAIT_DEFAULT })));
+        let delivered = Wait { goal: Goal::Delivered, timeout: Duration::from_secs(120) };
+        assert_eq!(read("wait=delivered&timeout=120"), Ok(Some(delivered)));
+        for bad in ["wait=reported", "wait=applied&timeout=121", "wait=applied&timeout=0", "timeout=3"] {
+            assert!(read(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The bearer token that everything under `/api/v1` needs.
+
+use actix_web::HttpRequest;
+use actix_web::dev::ServiceRequest;
+use actix_web::http::header::HeaderMap;
+use actix_web::http::{StatusCode, header};
+use twin_cluster::tokens::{Admin, NotAdmitted};
+
+use super::forward::Active;
+use crate::audit::Event;
+use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
+use crate::rest::Rest;
+use crate::rest::connections::strangers::Stranger;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::stale;
+
+/// A request's source address without the port, by which its security events are grouped.
+pub(crate) fn source(request: &ServiceRequest) -> String {
+    request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
+}
+
+/// Authenticates a request's token. This precedes any look at what is requested: a stranger learns nothing, not even which routes exist.
+///
+/// There is no lock-out after failures: tokens have 256 random bits, a wrong one costs one hash and one row looked for, and clients that
+/// are behind the same proxy as an attacker would be locked out with him.
+///
+/// **Invariant:** a token is refused only by what there was when the request came. This node may have lost the lead without knowing it, and
+/// the token may have been made under the next one.
+pub(crate) async fn admit(rest: &Rest, request: &ServiceRequest) -> Result<Admin, Problem> {
+    let token = shown(request.headers())?;
+    let admitted = match rest.cluster.admit(token) {
+        // Boxed, so that nobody else carries the room that this needs.
+        Err(NotAdmitted::Unknown) => Box::pin(look_for(rest, token)).await?,
+        admitted => admitted,
+    };
+    let admin = admitted.map_err(|not| refuse(rest, request, not))?;
+    request.conn_data::<Stranger>().inspect(|stranger| stranger.known());
+    Ok(admin)
+}
+
+/// Looks for a token that this node does not know. If it is active, it proves its lead. If not, it waits until its copy has the token, or all
+/// that there was when the request came.
+///
+/// # Errors
+/// 503: the copy may lack it.
+async fn look_for(rest: &Rest, token: &str) -> Result<Result<Admin, NotAdmitted>, Problem> {
+    if rest.nodes.active() == Active::Here {
+        return Ok(rest.cluster.admit_proven(token).await);
+    }
+    let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
+    loop {
+        let waited = rest.clock.monotonic().saturating_sub(came);
+        let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
+        let admitted = rest.cluster.admit(token);
+        if is_whole || !matches!(admitted, Err(NotAdmitted::Unknown)) {
+            return Ok(admitted);
+        }
+        if waited > COPY_PATIENCE {
+            return Err(stale::unknown());
+        }
+        looks.tick().await;
+    }
+}
+
+/// The admin whose token a request shows that [`admit`] let in.
+///
+/// # Errors
+/// 401: it ended since.
+pub(crate) fn admitted(rest: &Rest, request: &HttpRequest) -> Result<Admin, Problem> {
+    rest.cluster.admit(shown(request.headers())?).map_err(|_| refused("this token has just ended"))
+}
+
+fn refused(detail: &str) -> Problem {
+    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+}
+
+/// The token that a request shows.
+pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, Problem> {
+    let mut given = headers.get_all(header::AUTHORIZATION);
+    let (Some(value), None) = (given.next(), given.next()) else {
+        return Err(refused(
+            "send an admin token once, as `Authorization: Bearer <token>`; the first one is in admin.token of the data directory",
+        ));
+    };
+    let (scheme, token) = value.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return Err(refused("the Authorization header is not of the form `Bearer <token>`"));
+    }
+    Ok(token.trim())
+}
+
+/// Why a token is not taken, for the audit log as well.
+fn refuse(rest: &Rest, request: &ServiceRequest, not: NotAdmitted) -> Problem {
+    match not {
+        NotAdmitted::Unknown => {
+            let from = source(request);
+            rest.watch.seen(Event::TokenRefused, from.clone(), |record| {
+                record.from = Some(from);
+                record.target = Some(format!("{} {}", request.method(), request.path()));
+            });
+            refused("this is no token of this cluster, or no longer")
+        }
+        NotAdmitted::Expired { name } => {
+            let from = source(request);
+            rest.watch.seen(Event::TokenExpired, from.clone(), |record| {
+                record.who = Some(name.to_string());
+                record.from = Some(from);
+            });
+            let detail = format!("the token {name} has ended; ask an operator for a new one");
+            Problem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
+        }
+        NotAdmitted::Unavailable(refusal) => refusal.into(),
+    }
+}

@@ -1,0 +1,221 @@
+//! The standby's side: what becomes of a request that the active node has to answer.
+
+use actix_web::HttpMessage as _;
+use actix_web::HttpResponse;
+use actix_web::dev::{Payload, ServiceRequest};
+use actix_web::http::header::ContentLength;
+use actix_web::http::{Method, StatusCode};
+use actix_web::web::Bytes;
+use tokio::time::{Instant, sleep_until};
+use twin_backup::MEDIA_TYPE;
+use twin_cluster::membership::Member;
+
+use super::bodies::RequestBody;
+use super::connect::connect;
+use super::heads::{CELL_HEADER, answer_of, request_of};
+use super::nodes::Active;
+use super::serve::FromStandby;
+use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER};
+use crate::rest::Rest;
+use crate::rest::connections::strangers::Stranger;
+use crate::rest::request::body::read_bytes;
+use crate::rest::request::once::KEY;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::segments::node_name;
+use crate::rest::routing::routes::API;
+
+/// Why there is no answer of the active node.
+enum Failure {
+    /// The node received nothing of the request.
+    Unreached(String),
+    /// The node may have received the request.
+    Lost(String),
+    /// The client's own request broke off.
+    Broken(String),
+}
+
+/// The part of a request that can be forwarded more than once.
+enum Content {
+    /// Nothing, as it reads: what a GET may carry is looked at by nobody, here or there.
+    Nothing,
+    /// The body of a change with an idempotency key, by which the active node knows it again.
+    Kept(Bytes),
+    /// A question, which changes nothing.
+    Asked(Bytes),
+}
+
+/// The paths of queries, in the admin REST and in Azure's.
+const QUESTIONS: [&str; 2] = ["/api/v1/query", "/devices/query"];
+
+impl Content {
+    /// `None`: it may be sent on once, and its body stays with it.
+    async fn of(request: &mut ServiceRequest) -> Result<Option<Self>, Problem> {
+        if matches!(*request.method(), Method::GET | Method::HEAD) {
+            return Ok(Some(Self::Nothing));
+        }
+        let asks = QUESTIONS.contains(&request.path());
+        if !asks && !request.headers().contains_key(KEY) {
+            return Ok(None);
+        }
+        let length = request.get_header::<ContentLength>().map(|length| *length);
+        let payload = request.take_payload();
+        if matches!(payload, Payload::None) || length.is_some_and(|length| length <= FORWARD_KEPT_BYTES_MAX) {
+            let body = read_bytes(request, payload).await?.into();
+            return Ok(Some(if asks { Self::Asked(body) } else { Self::Kept(body) }));
+        }
+        request.set_payload(payload);
+        Ok(None)
+    }
+
+    fn payload(&self) -> Payload {
+        match self {
+            Self::Kept(body) | Self::Asked(body) if !body.is_empty() => Payload::from(body.clone()),
+            Self::Nothing | Self::Kept(_) | Self::Asked(_) => Payload::None,
+        }
+    }
+}
+
+/// The active node's answer to a request. `None`: this node is the active one, and the request is as it was.
+pub(crate) async fn forward(rest: &Rest, request: &mut ServiceRequest) -> Option<HttpResponse> {
+    let node = match rest.nodes.active() {
+        Active::Here => return None,
+        Active::There(node) => node,
+        Active::Nowhere { retry_after } => {
+            let detail =
+                "no node is active at the moment: the others are choosing one, or too few of them reach each other";
+            return Some(HttpResponse::from_error(no_active_node(detail).retry_after(retry_after)));
+        }
+    };
+    if request.conn_data::<FromStandby>().is_some() {
+        let detail = "the request was sent on to a node that is not active any more; nothing was changed";
+        return Some(HttpResponse::from_error(no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
+    }
+    let content = match Content::of(request).await {
+        Ok(content) => content,
+        Err(problem) => return Some(HttpResponse::from_error(problem)),
+    };
+    let payload = content.as_ref().map_or_else(|| request.take_payload(), Content::payload);
+    let problem = match send(rest, &node, request, payload).await {
+        Ok(answer) => return Some(answer),
+        Err(Failure::Broken(error)) => Problem::bad_request("broken-body", format!("the body broke off: {error}")),
+        Err(Failure::Unreached(error)) => {
+            tracing::debug!(node = node.name, %error, "the active node was not reached");
+            let detail = "the active node cannot be reached from this one; nothing was changed";
+            no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)
+        }
+        Err(Failure::Lost(error)) => {
+            tracing::debug!(node = node.name, %error, "the active node was lost before it answered");
+            match content {
+                Some(content) => return repeat(rest, request, &content).await,
+                None => lost(false),
+            }
+        }
+    };
+    Some(HttpResponse::from_error(problem))
+}
+
+/// Sends a request again whose answer was lost, once, as soon as there is an active node that takes it. `None`: that is this one.
+async fn repeat(rest: &Rest, request: &mut ServiceRequest, content: &Content) -> Option<HttpResponse> {
+    let reads = !matches!(content, Content::Kept(_));
+    let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
+    while Instant::now() < deadline {
+        match rest.nodes.active() {
+            Active::Here => {
+                if !matches!(content, Content::Nothing) {
+                    request.set_payload(content.payload());
+                }
+                return None;
+            }
+            Active::Nowhere { .. } => {}
+            Active::There(node) => match send(rest, &node, request, content.payload()).await {
+                // It says that nothing was changed, which is true of this time only.
+                Ok(answer) if !reads && is_for_now(answer.status()) => {}
+                Ok(answer) => return Some(answer),
+                Err(Failure::Unreached(_)) => {}
+                Err(Failure::Lost(_) | Failure::Broken(_)) => break,
+            },
+        }
+        sleep_until(Instant::now() + FORWARD_REPEAT_INTERVAL).await;
+    }
+    Some(HttpResponse::from_error(lost(reads)))
+}
+
+/// Is it the answer of a node that has no room, or does not lead yet?
+fn is_for_now(status: StatusCode) -> bool {
+    matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+}
+
+/// The answer of the node that the path names, to a client whose token holds. `None`: it is this one, or nobody; the request is as it was.
+pub(crate) async fn forward_to_named(rest: &Rest, request: &mut ServiceRequest) -> Option<HttpResponse> {
+    let name = node_name(request.request()).ok()?;
+    if request.conn_data::<FromStandby>().is_some() || name == rest.cluster.this_node().name {
+        return None;
+    }
+    // Names are unique but for a node that is being replaced, which is the older one.
+    let node = rest.nodes.all().into_iter().rfind(|node| node.name == name)?;
+    let payload = request.take_payload();
+    let problem = match send(rest, &node, request, payload).await {
+        Ok(answer) => return Some(answer),
+        Err(Failure::Broken(error)) => Problem::bad_request("broken-body", format!("the body broke off: {error}")),
+        Err(Failure::Unreached(error)) => {
+            let detail = format!("node {name} does not answer, and nothing was changed: {error}");
+            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail);
+            problem.retry_after(FORWARD_RETRY_AFTER)
+        }
+        Err(Failure::Lost(error)) => {
+            let detail = format!("node {name} was lost before it answered, so the outcome is unknown: {error}");
+            Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+        }
+    };
+    Some(problem.response())
+}
+
+/// Names no node: it may answer a client whose token was not checked.
+fn no_active_node(detail: &str) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
+}
+
+fn lost(reads: bool) -> Problem {
+    if reads {
+        let detail = "the active node was lost before it answered; ask again";
+        return no_active_node(detail).retry_after(FORWARD_RETRY_AFTER);
+    }
+    let detail = "the active node was lost after the request was sent on to it: whether it took effect is unknown. With the \
+                  Idempotency-Key that it had it can be sent again; without one, read first";
+    Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+}
+
+/// Does it ask for a backup or an export, by the path that clients write?
+fn is_download(request: &ServiceRequest) -> bool {
+    matches!(request.path().strip_prefix(API), Some("/backup" | "/exports"))
+}
+
+/// Sends the request over a stream of its own.
+async fn send(rest: &Rest, node: &Member, request: &ServiceRequest, payload: Payload) -> Result<HttpResponse, Failure> {
+    rest.metrics.forwarding.sent.inc();
+    let connected = connect(rest, node, request.peer_addr(), is_download(request)).await;
+    let (mut to, connection) = connected.map_err(Failure::Unreached)?;
+    let body = RequestBody::new(request.headers(), payload);
+    let mut sent = request_of(request, body).map_err(|error| Failure::Broken(error.to_string()))?;
+    if let Some(cell) = rest.cell {
+        sent.headers_mut().insert(CELL_HEADER, cell.get().into());
+    }
+    let answer = to.send_request(sent).await.map_err(|error| match error {
+        error if error.is_canceled() => Failure::Unreached(error.to_string()),
+        error if error.is_user() => Failure::Broken(error.to_string()),
+        error => {
+            rest.metrics.forwarding.lost.inc();
+            Failure::Lost(error.to_string())
+        }
+    })?;
+    if answer.status().is_success()
+        && let Some(client) = request.conn_data::<Stranger>()
+    {
+        // Only a token leads there.
+        client.known();
+        if answer.headers().get("content-type").is_some_and(|kind| kind == MEDIA_TYPE) {
+            client.takes_backup();
+        }
+    }
+    Ok(answer_of(answer, connection, &rest.closing))
+}

@@ -1,0 +1,11 @@
+//! The way of a request to its handler: the table of routes, who may use each, and the cell and the node that answer.
+
+pub(crate) mod auth;
+pub(crate) mod authentication;
+pub(crate) mod dispatch;
+pub(crate) mod forward;
+pub(crate) mod guard;
+pub(crate) mod of_cell;
+pub(crate) mod request_log;
+pub(crate) mod routes;
+pub(crate) mod site_tokens;

@@ -1,0 +1,242 @@
+//! The table of routes, each with the scope that it needs. [`dispatch`](super::dispatch) finds a request's in it.
+
+use actix_web::Route;
+use actix_web::http::Method;
+use actix_web::web;
+use twin_cluster::tokens::Scope;
+
+use crate::rest::openapi::description;
+use crate::rest::request::stale::CONSISTENCY;
+use crate::rest::resources::alarms;
+use crate::rest::resources::audit;
+use crate::rest::resources::aws_things;
+use crate::rest::resources::backup;
+use crate::rest::resources::batch;
+use crate::rest::resources::cells;
+use crate::rest::resources::certificates;
+use crate::rest::resources::changes::{list as change_list, routes as changes};
+use crate::rest::resources::console;
+use crate::rest::resources::console_codes;
+use crate::rest::resources::delta;
+use crate::rest::resources::device_keys;
+use crate::rest::resources::devices;
+use crate::rest::resources::events;
+use crate::rest::resources::exports;
+use crate::rest::resources::gateways;
+use crate::rest::resources::health;
+use crate::rest::resources::history;
+use crate::rest::resources::methods;
+use crate::rest::resources::metrics;
+use crate::rest::resources::mqtt_devices;
+use crate::rest::resources::nodes;
+use crate::rest::resources::questions;
+use crate::rest::resources::sections;
+use crate::rest::resources::site_list;
+use crate::rest::resources::site_summary;
+use crate::rest::resources::sites;
+use crate::rest::resources::tokens;
+use crate::rest::resources::twins;
+
+/// A path and its routes.
+pub(crate) struct Endpoint {
+    pub(crate) path: &'static str,
+    pub(crate) routes: Vec<(Method, Route)>,
+    pub(crate) reads: Scope,
+    pub(crate) changes: Scope,
+    /// The endpoint concerns the node that is asked, and is never forwarded to the active one.
+    pub(crate) is_local: bool,
+    /// The endpoint concerns the node that its path names, and is forwarded to that node.
+    pub(crate) names_node: bool,
+    /// Only the active node answers it, though it needs no token.
+    pub(crate) is_of_active: bool,
+    /// A request that only reads is answered by the node that is asked, whichever is active, where it has this query parameter.
+    pub(crate) here_with: Option<&'static str>,
+}
+
+impl Endpoint {
+    /// **Invariant:** what nobody thought about needs the most: unless said otherwise, whatever is no GET needs scope `operate`.
+    pub(crate) fn at(path: &'static str) -> Self {
+        let (reads, changes) = (Scope::Read, Scope::Operate);
+        Self {
+            path,
+            routes: Vec::new(),
+            reads,
+            changes,
+            is_local: false,
+            names_node: false,
+            is_of_active: false,
+            here_with: None,
+        }
+    }
+
+    /// Lets methods other than GET require only this scope.
+    pub(crate) fn changed_by(mut self, scope: Scope) -> Self {
+        self.changes = scope;
+        self
+    }
+
+    /// A GET needs this scope, too.
+    fn read_by(mut self, scope: Scope) -> Self {
+        self.reads = scope;
+        self
+    }
+
+    /// About the node that is asked.
+    fn of_this_node(mut self) -> Self {
+        self.is_local = true;
+        self
+    }
+
+    /// About the node that the path names.
+    fn of_named_node(mut self) -> Self {
+        self.names_node = true;
+        self
+    }
+
+    /// Open, and about what only the active node knows.
+    fn of_active_node(mut self) -> Self {
+        self.is_of_active = true;
+        self
+    }
+
+    /// Can be read from any node's copy.
+    fn with_copy(mut self) -> Self {
+        self.here_with = Some(CONSISTENCY);
+        self
+    }
+
+    /// Can be asked of each node, through any.
+    fn of_each_node(mut self) -> Self {
+        self.here_with = Some(audit::NODE);
+        self
+    }
+
+    /// The scope that a method needs here.
+    pub(crate) fn scope(&self, method: &Method) -> Scope {
+        if matches!(*method, Method::GET | Method::HEAD) { self.reads } else { self.changes }
+    }
+
+    pub(crate) fn on(mut self, method: Method, route: Route) -> Self {
+        self.routes.push((method, route));
+        self
+    }
+}
+
+/// Routes that need no token.
+pub(crate) fn open() -> Vec<Endpoint> {
+    vec![
+        Endpoint::at("/").on(Method::GET, web::to(console::page)),
+        Endpoint::at("/console/token").on(Method::POST, web::to(console_codes::exchange)).of_active_node(),
+        Endpoint::at("/console/{file:.*}").on(Method::GET, web::to(console::asset)),
+        Endpoint::at("/healthz").on(Method::GET, web::to(health::healthz)),
+        Endpoint::at("/readyz").on(Method::GET, web::to(health::readyz)),
+        Endpoint::at("/metrics").on(Method::GET, web::to(metrics::metrics)),
+        Endpoint::at("/openapi.json").on(Method::GET, web::to(description::openapi_json)),
+        Endpoint::at("/docs").on(Method::GET, web::to(description::docs_root)),
+        Endpoint::at("/docs/{file:.*}").on(Method::GET, web::to(description::docs)),
+    ]
+}
+
+/// Routes below [`API`].
+pub(crate) fn api() -> Vec<Endpoint> {
+    let steered = |path| {
+        Endpoint::at(path)
+            .on(Method::GET, web::to(sections::get))
+            .on(Method::PUT, web::to(sections::put))
+            .on(Method::PATCH, web::to(sections::patch))
+            .on(Method::DELETE, web::to(sections::delete))
+            .changed_by(Scope::Steer)
+            .with_copy()
+    };
+    let read = |path| Endpoint::at(path).on(Method::GET, web::to(sections::get)).with_copy();
+    vec![
+        Endpoint::at("/twins").on(Method::GET, web::to(twins::list)).with_copy(),
+        Endpoint::at("/query").on(Method::POST, web::to(questions::query)).changed_by(Scope::Read).with_copy(),
+        Endpoint::at("/twins:batchUpdate").on(Method::POST, web::to(batch::update)).changed_by(Scope::Steer),
+        Endpoint::at("/twins:batchGet").on(Method::POST, web::to(batch::get)).changed_by(Scope::Read),
+        Endpoint::at("/imports").on(Method::POST, web::to(batch::import)).changed_by(Scope::Steer),
+        Endpoint::at("/exports").on(Method::GET, web::to(exports::get)).with_copy(),
+        Endpoint::at("/changes")
+            .on(Method::GET, web::to(changes::list))
+            .on(Method::POST, web::to(changes::post))
+            .changed_by(Scope::Steer),
+        Endpoint::at("/changes/{id}").on(Method::GET, web::to(changes::get)),
+        Endpoint::at("/changes/{id}/twins").on(Method::PUT, web::to(change_list::put)).changed_by(Scope::Steer),
+        Endpoint::at("/changes/{id}/pause").on(Method::POST, web::to(changes::pause)).changed_by(Scope::Steer),
+        Endpoint::at("/changes/{id}/resume").on(Method::POST, web::to(changes::resume)).changed_by(Scope::Steer),
+        Endpoint::at("/changes/{id}/cancel").on(Method::POST, web::to(changes::cancel)).changed_by(Scope::Steer),
+        Endpoint::at("/changes/{id}/revert").on(Method::POST, web::to(changes::revert)).changed_by(Scope::Steer),
+        Endpoint::at("/twins/{id}")
+            .on(Method::GET, web::to(twins::get))
+            .on(Method::PUT, web::to(twins::put))
+            .on(Method::PATCH, web::to(twins::patch))
+            .on(Method::DELETE, web::to(twins::delete))
+            .changed_by(Scope::Steer)
+            .with_copy(),
+        steered("/twins/{id}/tags"),
+        steered("/twins/{id}/tags/{pointer:.*}"),
+        steered("/twins/{id}/desired"),
+        steered("/twins/{id}/desired/{pointer:.*}"),
+        read("/twins/{id}/reported"),
+        read("/twins/{id}/reported/{pointer:.*}"),
+        Endpoint::at("/twins/{id}/delta").on(Method::GET, web::to(delta::get)).with_copy(),
+        Endpoint::at("/twins/{id}/alarms").on(Method::GET, web::to(alarms::get)).with_copy(),
+        Endpoint::at("/twins/{id}/history").on(Method::GET, web::to(history::get)).with_copy(),
+        Endpoint::at("/twins/{id}/methods/{name}").on(Method::POST, web::to(methods::call)).changed_by(Scope::Steer),
+        Endpoint::at("/twins/{id}/events").on(Method::GET, web::to(events::of_twin)),
+        Endpoint::at("/events").on(Method::GET, web::to(events::all)),
+        Endpoint::at("/sites").on(Method::GET, web::to(site_list::list)).with_copy(),
+        Endpoint::at("/sites:summary").on(Method::GET, web::to(site_summary::get)),
+        Endpoint::at("/sites/{id}")
+            .on(Method::GET, web::to(sites::get))
+            .on(Method::PUT, web::to(sites::put))
+            .on(Method::DELETE, web::to(sites::delete))
+            .with_copy(),
+        Endpoint::at("/sites/{id}/place").on(Method::GET, web::to(crate::rest::resources::site_place::explain)),
+        Endpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
+        Endpoint::at("/sites/{id}/gateways/{name}")
+            .on(Method::PATCH, web::to(gateways::patch))
+            .on(Method::DELETE, web::to(gateways::delete)),
+        Endpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),
+        Endpoint::at("/sites/{id}/gateways/{name}/keys/old").on(Method::DELETE, web::to(gateways::end_old_key)),
+        Endpoint::at("/sites/{id}/devices")
+            .on(Method::GET, web::to(devices::list))
+            .on(Method::POST, web::to(devices::post))
+            .with_copy(),
+        Endpoint::at("/sites/{id}/mqtt-devices").on(Method::POST, web::to(mqtt_devices::post)),
+        Endpoint::at("/sites/{id}/aws-things").on(Method::POST, web::to(aws_things::post)),
+        Endpoint::at("/sites/{id}/aws-certificates/{sha256}").on(Method::DELETE, web::to(aws_things::revoke)),
+        Endpoint::at("/device-keys:rotate").on(Method::POST, web::to(device_keys::rotate)),
+        Endpoint::at("/certificates:reload").on(Method::POST, web::to(certificates::reload)).of_this_node(),
+        Endpoint::at("/cells")
+            .on(Method::GET, web::to(cells::list))
+            .on(Method::POST, web::to(cells::post))
+            .read_by(Scope::Operate),
+        Endpoint::at("/cells/{name}").on(Method::DELETE, web::to(cells::remove)),
+        Endpoint::at("/cells/{name}/recover").on(Method::POST, web::to(cells::recover)),
+        Endpoint::at("/nodes").on(Method::GET, web::to(nodes::list)).read_by(Scope::Operate).with_copy(),
+        Endpoint::at("/nodes:invite").on(Method::POST, web::to(nodes::invite)),
+        Endpoint::at("/nodes/{name}").on(Method::DELETE, web::to(nodes::remove)),
+        Endpoint::at("/nodes/{name}/drain").on(Method::POST, web::to(nodes::drain)).of_named_node(),
+        Endpoint::at("/nodes/{name}/resume").on(Method::POST, web::to(nodes::resume)).of_named_node(),
+        Endpoint::at("/nodes/{name}/prefer").on(Method::POST, web::to(nodes::prefer)),
+        Endpoint::at("/token").on(Method::GET, web::to(tokens::shown)),
+        Endpoint::at("/console:invite").on(Method::POST, web::to(console_codes::invite)).changed_by(Scope::Read),
+        Endpoint::at("/tokens")
+            .on(Method::GET, web::to(tokens::list))
+            .on(Method::POST, web::to(tokens::post))
+            .read_by(Scope::Operate),
+        Endpoint::at("/tokens/{name}").on(Method::DELETE, web::to(tokens::delete)),
+        Endpoint::at("/audit").on(Method::GET, web::to(audit::list)).read_by(Scope::Operate).of_each_node(),
+        Endpoint::at("/backup").on(Method::POST, web::to(backup::post)),
+    ]
+}
+
+/// The scope that an operation needs, by the path that the description has for it.
+pub(crate) fn scope_of(endpoints: &[Endpoint], path: &str, method: &Method) -> Option<Scope> {
+    let path = path.strip_prefix(API)?;
+    endpoints.iter().find(|endpoint| endpoint.path.replace(":.*}", "}") == path).map(|endpoint| endpoint.scope(method))
+}
+
+/// The path prefix of the routes of [`api`].
+pub(crate) const API: &str = "/api/v1";

@@ -1,0 +1,167 @@
+//! What the token of a site may ask: a list of routes, and how each is limited to the site.
+//!
+//! **Invariant:** a route that is not in the list refuses such a token, and so does whatever needs scope `operate`. The node that answers
+//! decides this, whichever node was asked.
+
+use std::rc::Rc;
+
+use actix_web::dev::{Extensions, ServiceRequest};
+use actix_web::http::uri::PathAndQuery;
+use actix_web::http::{StatusCode, Uri};
+use actix_web::web::Data;
+use twin_cluster::FIRST_CELL;
+use twin_cluster::tokens::{Admin, Scope};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+
+use super::auth::{admit, source};
+use super::dispatch::Place;
+use crate::audit::Event;
+use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, OBSERVERS_MAX, SITE_TOKENS_SHARE};
+use crate::rest::Rest;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::parameters;
+use crate::rest::request::segments::site_id;
+
+/// How a route is limited to a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Limit {
+    /// The route is about the token itself.
+    OwnToken,
+    /// The handler reaches twins through a [limited handle](twin_cluster::Cluster::limited_to) alone.
+    Handle,
+    /// The query parameter `site` is the token's, and is added where it is missing.
+    SiteParameter,
+    /// The path names the token's site.
+    SiteInPath,
+}
+
+/// The limit of a path in the table of routes; `None`: it refuses tokens of sites.
+fn limit(path: &str) -> Option<Limit> {
+    Some(match path {
+        "/token" | "/console:invite" => Limit::OwnToken,
+        "/query"
+        | "/twins/{id}"
+        | "/twins/{id}/tags"
+        | "/twins/{id}/tags/{pointer:.*}"
+        | "/twins/{id}/desired"
+        | "/twins/{id}/desired/{pointer:.*}"
+        | "/twins/{id}/reported"
+        | "/twins/{id}/reported/{pointer:.*}"
+        | "/twins/{id}/delta"
+        | "/twins/{id}/alarms"
+        | "/twins/{id}/history"
+        | "/twins/{id}/methods/{name}"
+        | "/twins/{id}/events" => Limit::Handle,
+        "/twins" | "/events" | "/exports" | "/sites:summary" => Limit::SiteParameter,
+        "/sites/{id}" | "/sites/{id}/devices" => Limit::SiteInPath,
+        _ => return None,
+    })
+}
+
+/// The cell for a request with the token of a site: that of the site, whatever the request names. `None`: it shows another token.
+///
+/// # Errors
+/// 401, or the registry cannot be read.
+pub(crate) async fn cell_of_token(
+    rest: &Rest,
+    place: &Place,
+    request: &ServiceRequest,
+) -> Result<Option<CellId>, Problem> {
+    let Some(site) = admit(rest, request).await?.site else { return Ok(None) };
+    Ok(Some(match limit(place.path()) {
+        None | Some(Limit::OwnToken) => FIRST_CELL,
+        Some(_) => rest.cluster.cell_of_site(&site)?.unwrap_or(FIRST_CELL),
+    }))
+}
+
+/// Limits a request to the site of its token, if that has one. `rest` is of the cell that answers.
+///
+/// # Errors
+/// 403 `outside-site`; 429 where tokens of sites have their share of streams.
+pub(crate) fn confine(rest: &Rest, place: &Place, admin: &Admin, request: &mut ServiceRequest) -> Result<(), Problem> {
+    let Some(site) = &admin.site else { return Ok(()) };
+    let needs_operate = place.way(request.method()).is_ok_and(|way| way.scope() == Scope::Operate);
+    let is_inside = match limit(place.path()).filter(|_| !needs_operate && !rest.is_for_all_cells) {
+        None => false,
+        Some(Limit::OwnToken | Limit::Handle) => true,
+        Some(Limit::SiteParameter) => force_site_parameter(request, site)?,
+        Some(Limit::SiteInPath) => site_id(request.request())? == *site,
+    };
+    if !is_inside {
+        rest.watch.seen(Event::ScopeRefused, admin.name.to_string(), |record| {
+            record.who = Some(admin.name.to_string());
+            record.from = Some(source(request));
+            record.target = Some(format!("{} {}", request.method(), request.path()));
+        });
+        return Err(outside_site(site));
+    }
+    check_share(rest, place)?;
+    let mut data = Extensions::new();
+    data.insert(Data::new(Rest { cluster: rest.cluster.limited_to(site.clone()), ..rest.clone() }));
+    request.add_data_container(Rc::new(data));
+    Ok(())
+}
+
+/// Adds `site` to a query that names none. False: the query names another site.
+fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<bool, Problem> {
+    let mut pairs = Vec::new();
+    for (pair, parameter) in parameters(request.query_string()) {
+        match parameter? {
+            (name, _) if name != "site" => pairs.push(pair),
+            (_, value) if value.is_empty() || value == site.as_str() => {}
+            _ => return Ok(false),
+        }
+    }
+    let target = format!("{}?site={site}&{}", request.uri().path(), pairs.join("&"));
+    let unreadable = |error: &dyn std::error::Error| Problem::bad_request("bad-parameter", error.to_string());
+    let mut parts = request.uri().clone().into_parts();
+    parts.path_and_query = Some(PathAndQuery::try_from(target).map_err(|error| unreadable(&error))?);
+    request.head_mut().uri = Uri::from_parts(parts).map_err(|error| unreadable(&error))?;
+    Ok(true)
+}
+
+/// Keeps places for event streams and exports free, so that stores cannot shut the back office out.
+fn check_share(rest: &Rest, place: &Place) -> Result<(), Problem> {
+    let (places, all, what) = match place.path() {
+        "/events" | "/twins/{id}/events" => (&rest.observers, OBSERVERS_MAX, "event streams"),
+        "/exports" => (&rest.exports, EXPORTS_MAX, "exports"),
+        _ => return Ok(()),
+    };
+    let share = all / SITE_TOKENS_SHARE;
+    if all.saturating_sub(places.available_permits()) < share {
+        return Ok(());
+    }
+    let detail = format!("{share} {what} are open, and further ones are not for tokens of sites; try again later");
+    let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(share as u64);
+    Err(problem.retry_after(EVENTS_GONE_AFTER))
+}
+
+fn outside_site(site: &SiteId) -> Problem {
+    let detail = format!("this token is for the twins of site {site} alone, and this request is not limited to them");
+    Problem::new(StatusCode::FORBIDDEN, "outside-site", detail)
+}
+
+/// The site of a twin that is PUT: the token's, where the body names none.
+///
+/// # Errors
+/// 403: the body names another one than the token.
+pub(crate) fn site_of_put(rest: &Rest, named: Option<SiteId>) -> Result<Option<SiteId>, Problem> {
+    match (rest.cluster.site_limit(), named) {
+        (None, named) => Ok(named),
+        (Some(own), Some(named)) if named != *own => Err(outside_site(own).at("/site")),
+        (Some(own), _) => Ok(Some(own.clone())),
+    }
+}
+
+/// Keeps from the token of a site which other site has an id.
+pub(crate) fn without_other_site(rest: &Rest, problem: Problem) -> Problem {
+    if rest.cluster.site_limit().is_none() || problem.code() != "other-site" {
+        return problem;
+    }
+    Problem::new(
+        StatusCode::CONFLICT,
+        "other-site",
+        "this id is taken, and ids are unique among all sites: choose another one",
+    )
+}
