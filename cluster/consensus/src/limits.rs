@@ -68,3 +68,5 @@ pub const SET_BACK_PAUSE_MIN: Duration = Duration::from_millis(200);
 pub const SET_BACK_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long connecting to another node may take.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Least time from one stream of entries for a replica to the next, where the first one fails: else the leader would ask as fast as it can.
+pub const APPEND_RETRY_PAUSE: Duration = Duration::from_millis(50);

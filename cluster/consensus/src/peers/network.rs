@@ -16,14 +16,14 @@ use openraft::raft::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use twin_storage::SnapshotData;
 use twin_storage::consensus::{Peer, ReplicaId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 use super::group_peers::GroupPeers;
 use super::wire::{self, Ask};
-use crate::limits::{SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
+use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 
 /// Of a copy's stream, where all others have 0: QUIC sends what is of higher priority first.
 const COPY_PRIORITY: i32 = -1;
@@ -119,7 +119,11 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
     {
         Box::pin(async move {
             let open = async { self.peers()?.open(self.target, Ask::Append).await };
+            let again_at = Instant::now() + APPEND_RETRY_PAUSE;
             let opened = timeout(option.hard_ttl(), open).await.map_err(io::Error::from).flatten();
+            if opened.is_err() {
+                sleep_until(again_at).await;
+            }
             let (mut send, recv) = opened.map_err(|error| RPCError::from(unreachable(&error)))?;
             let peers = self.peers().map_err(|error| RPCError::from(unreachable(&error)))?.clone();
             let told = peers.clone();
@@ -138,6 +142,10 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
                     result = wire::read::<StreamAppendResult<TypeConfig>>(&mut recv) => result,
                     () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too slow for the log: it gets a snapshot")),
                 };
+                if !matches!(result, Ok(Some(_))) {
+                    // openraft pauses within the stream of requests, of which a replica that does not run yet waits for none.
+                    sleep_until(again_at).await;
+                }
                 match result {
                     Ok(None) => None,
                     Ok(Some(Ok(matching))) => {
