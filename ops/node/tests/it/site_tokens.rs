@@ -48,7 +48,7 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 17] = [
+const LIMITED: [&str; 18] = [
     "listTwins",
     "query",
     "export",
@@ -59,6 +59,7 @@ const LIMITED: [&str; 17] = [
     "deleteTwin",
     "getDelta",
     "getAlarms",
+    "getHistory",
     "callMethod",
     "observeTwin",
     "summarizeSites",
