@@ -3,10 +3,10 @@
 //! Ids of twins and of sites are unique in the whole cluster, and so are the keys of their rows. What only says where something is, is left out.
 //! **Invariant:** versions do not go back: of the floors that cells have for a slot the highest counts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use twin_core::ids::TwinId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
 use twin_storage::BackupRow;
 use twin_storage::families::home_slot::HomeSlot;
@@ -14,6 +14,7 @@ use twin_storage::families::{Family, cluster, home_slot, site};
 
 use crate::cell::HomeSlotRow;
 use crate::directory::aws_certificates::AwsCertificateRow;
+use crate::directory::tokens::TokenRow;
 use crate::directory::{CellRow, SiteRow};
 use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
@@ -23,12 +24,14 @@ use crate::{Cluster, FIRST_CELL};
 pub struct IntoOneCell {
     cluster: Cluster,
     floors: BTreeMap<HomeSlot, Floor>,
+    /// Keys of the sites whose rows have passed.
+    sites: BTreeSet<Bytes>,
 }
 
 impl IntoOneCell {
     /// `cluster` knows which cell has what.
     pub fn new(cluster: Cluster) -> Self {
-        Self { cluster, floors: BTreeMap::new() }
+        Self { cluster, floors: BTreeMap::new(), sites: BTreeSet::new() }
     }
 
     /// The row of a cell as it is in the one; `None`: it has none.
@@ -46,6 +49,14 @@ impl IntoOneCell {
                 return Ok(None);
             }
             (Family::Cell | Family::Node | Family::Token, _) if !is_first => return Ok(None),
+            // A site that was made behind its cell's part is missing, and a later one of its id must not inherit its tokens.
+            (Family::Token, Some(value)) => {
+                let is_missing = |id: &SiteId| {
+                    self.cluster.cell_of_site(id) != Ok(Some(FIRST_CELL)) && !self.sites.contains(&site::key(id))
+                };
+                let row: TokenRow = decode("token", &value)?;
+                (!row.site.as_ref().is_some_and(is_missing)).then_some(Some(value))
+            }
             (Family::Cell, Some(value)) => {
                 let row: CellRow = decode("cell", &value)?;
                 (row.cell == FIRST_CELL).then_some(value).map(Some)
@@ -57,7 +68,9 @@ impl IntoOneCell {
                 let is_released =
                     || self.cluster.cell_of_site(&site::decode(&key).ok()?).ok().map(|of| of != Some(from));
                 let is_gone = !is_first && row.deleting && is_released() == Some(true);
-                (row.cell == from && !is_gone).then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
+                let counts = row.cell == from && !is_gone;
+                self.sites.extend(counts.then(|| key.clone()));
+                counts.then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
                 cluster::About::DeviceCertificate(twin) | cluster::About::History(twin) => {

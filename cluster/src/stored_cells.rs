@@ -14,6 +14,7 @@ use twin_storage::{BackupRow, Storage};
 
 use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
+use crate::changes::ChangeRow;
 use crate::directory::{CellRow, ClusterRow, NodeRow, SiteRow};
 use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
@@ -24,6 +25,8 @@ pub struct StoredCells {
     copies: BTreeMap<CellId, StoredCopy>,
     /// The cell whose rows of a site count, and the site's row there.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
+    /// Numbers of the changes of many twins that the copy of the registry knows. The next ones get the numbers behind them again.
+    changes: BTreeSet<u64>,
     first: CellRow,
 }
 
@@ -71,9 +74,10 @@ impl StoredCells {
         }
         let placed = all::<SiteRow>(&registry, Family::Site, "site")?;
         check_none_missing(&registry, &cells, &placed, &copies)?;
+        let changes = change_numbers(&registry)?;
         copies.insert(FIRST_CELL, registry);
         let sites = sites(&copies, placed, cluster.site_epoch_floor)?;
-        Ok(Some(Self { copies, sites, first }))
+        Ok(Some(Self { copies, sites, changes, first }))
     }
 
     /// Gives each row of the one cell to `put`. Blocks.
@@ -113,6 +117,7 @@ impl StoredCells {
             Subject::Twin(twin) | Subject::TwinOfSite(_, twin) => self.cell_of_twin(twin)? == Some(cell),
             Subject::Device(device) => self.cell_of_twin(device)?.is_none_or(|of| of == cell),
             Subject::Site(site) => self.has(cell, site),
+            Subject::ChangeOfSite(change, site) => self.changes.contains(change) && self.has(cell, site),
             Subject::Registry => cell == FIRST_CELL,
             Subject::Placement => false,
             Subject::Cell => true,
@@ -132,6 +137,17 @@ impl StoredCells {
         }
         Ok(latest.map(|(_, cell)| cell))
     }
+}
+
+fn change_numbers(registry: &StoredCopy) -> Result<BTreeSet<u64>, RecoveryError> {
+    let (mut numbers, prefix) = (BTreeSet::new(), cluster::changes());
+    registry.each(Family::Cluster, |key, value| {
+        if key.starts_with(&prefix) {
+            numbers.insert(decode::<ChangeRow>("change", &value)?.number);
+        }
+        Ok::<_, RecoveryError>(())
+    })?;
+    Ok(numbers)
 }
 
 /// Refuses where the registry has sites in a cell of which there is no copy.

@@ -124,6 +124,8 @@ pub(crate) enum Subject {
     Device(TwinId),
     /// A site, on which the row hangs.
     Site(SiteId),
+    /// A site's part in the change of many twins that has this number.
+    ChangeOfSite(u64, SiteId),
     /// The cluster: the row counts in the first cell only.
     Registry,
     /// The placing of cells, sites and ids, and floors. A recovery makes these rows anew.
@@ -151,7 +153,17 @@ impl Subject {
                 About::Claim(_) => Self::Placement,
                 About::DeviceCertificate(device) => Self::Device(device),
                 About::AwsCertificate(_) => Self::Site(decode::<AwsCertificateRow>("certificate", value)?.site),
-                _ => Self::Cell,
+                About::History(twin) => Self::Twin(twin),
+                About::ChangeTwin(change, site, _) => Self::ChangeOfSite(change, site),
+                About::Change(_)
+                | About::ChangeSite(..)
+                | About::Event(..)
+                | About::EventsGone
+                | About::AwsSession(..)
+                | About::Will(_)
+                | About::SiteMove(_)
+                | About::SiteMark(_)
+                | About::SitePart(..) => Self::Cell,
             },
         })
     }

@@ -86,7 +86,7 @@ pub enum Hold {
     Asked,
     /// The rule of the change, and what it found.
     Rule(String),
-    /// The cluster was restored from a backup: what came after that is not known here.
+    /// The cluster was restored from a backup, or a cell recovered: what came after that is not known here.
     Restored,
 }
 

@@ -3,7 +3,7 @@
 //! **Invariant:** to a release that does not know the limit such a token is one that nobody has. That release would pass over the site in the
 //! row and grant the scope for all sites, so the row holds a hash that it computes of no text.
 //!
-//! **Invariant:** a token ends with its site. It is refused once the site is being deleted, and its row goes in the entry that deletes the
+//! **Invariant:** a token ends with its site. It is refused once the registry knows that the site is being deleted, and its row goes in the entry that deletes the
 //! site's, so a later site of that id does not inherit it.
 
 use parking_lot::Mutex;

@@ -6,9 +6,11 @@ use twin_cluster::membership::Joined;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::recovery::RecoveryError;
 use twin_cluster::stored_cells::StoredCells;
-use twin_cluster::{CellChangeError, Cluster, Enrolment, MovePoint};
+use twin_cluster::{CellChangeError, ChangeError, Cluster, Enrolment, Hold, MovePoint};
+use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::command::{Command, Precondition};
 use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::Family;
@@ -16,6 +18,7 @@ use twin_storage::{FORMAT_READ, Options, Storage};
 use twin_wires::Cut;
 
 use super::cells::{ask, make, make_site, put};
+use super::changes::{id, plan};
 use super::moves::led;
 use super::nodes::{Member, PATIENCE, Three, free, peers, until, value};
 use super::world::{document, twin};
@@ -124,6 +127,13 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     led(&first, async |leads| leads.put_site(&coming, Enrolment::List).await).await;
     put(&first, |_| true, ("moved", &coming), 7).await;
     let epoch = led(&old, async |leads| leads.site(&site).await).await.epoch;
+    let (tomorrow, mut planned) = (id("tomorrow"), plan("IS_DEFINED(tags.sku)", r#"{"price": 2}"#));
+    planned.start_at = Some(WallTime::new(SystemClock::new().wall().get() + 86_400_000));
+    let refusal = |error| match error {
+        ChangeError::Refusal(refusal) => refusal,
+        other => panic!("{other}"),
+    };
+    led(&first, async |leads| leads.begin_change(&tomorrow, planned.clone(), "t").await.map_err(refusal)).await;
     // A starved node may not answer in time, and then the copy is missed.
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
@@ -166,6 +176,8 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     }
     until("the cell is a new group", || !is_old() && first[0].cell_of_site(&site).unwrap() != Some(number)).await;
     let new = berlin(&first, 1).await;
+    let held = led(&first, async |leads| leads.change(&tomorrow).await.map_err(refusal)).await.hold;
+    assert_eq!(held, Some(Hold::Restored), "the cell may have lost some of what a change did");
     assert_eq!(value(ask(&new, "label", || Command::Read).await), Some(Value::from(1)));
     assert!(version(&new, "label").await > of_label);
     assert!(document(make(&new, "late", &site).await).desired_version > of_late);

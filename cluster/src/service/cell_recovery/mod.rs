@@ -100,6 +100,7 @@ impl Cluster {
                 "no node {from:?} answers with a copy of cell {name}: {instead}"
             )));
         };
+        self.hold_changes_for_recovery().await?;
         registry.begin_recovery(row.cell, survivor.replica).await?;
         tracing::warn!(cell = name, from, "a cell's group is given up, and recovered from one node's copy");
         Ok(self.cells().await?.into_iter().find(|cell| cell.name == name).ok_or_else(owner_changed)?)

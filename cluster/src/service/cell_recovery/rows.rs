@@ -143,7 +143,7 @@ impl Surviving {
             Subject::Twin(twin) => site_of(twin)?.is_some(),
             Subject::TwinOfSite(site, twin) => site_of(twin)?.as_ref() == Some(site),
             Subject::Device(device) => claimed_by(device)?.is_some(),
-            Subject::Site(site) => whole.contains(site),
+            Subject::Site(site) | Subject::ChangeOfSite(_, site) => whole.contains(site),
             Subject::Registry | Subject::Placement => false,
             Subject::Cell => true,
         })

@@ -123,6 +123,20 @@ impl Cluster {
         .await
     }
 
+    /// Pauses all changes that are under way, and cancels those that call a method, as a restore does: a cell is about to lose its latest entries.
+    pub(in crate::service) async fn hold_changes_for_recovery(&self) -> Result<(), Refusal> {
+        let lead = self.inner.directory.lead()?;
+        for (id, _) in self.change_rows()?.into_iter().filter(|(_, row)| !row.is_over()) {
+            let hold = |row: &mut ChangeRow| {
+                *row = row.clone().restored();
+                true
+            };
+            self.update_change(&lead, &id, Vec::new(), hold).await?;
+        }
+        self.inner.changes.woken.notify_one();
+        Ok(())
+    }
+
     /// Has a change go on that waits. Where its rule had stopped it, that no longer counts for the present wave. One whose list had faults begins
     /// without them.
     ///

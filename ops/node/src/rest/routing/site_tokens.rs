@@ -17,7 +17,7 @@ use twin_core::numbers::CellId;
 use super::auth::{admit, source};
 use super::dispatch::Place;
 use crate::audit::Event;
-use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, OBSERVERS_MAX, SITE_TOKENS_SHARE};
+use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_TOKENS_SHARE};
 use crate::rest::Rest;
 use crate::rest::request::problem::Problem;
 use crate::rest::request::query::parameters;
@@ -124,7 +124,7 @@ fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<b
 /// Keeps places for event streams and exports free, so that stores cannot shut the back office out.
 fn check_share(rest: &Rest, place: &Place) -> Result<(), Problem> {
     let (places, all, what) = match place.path() {
-        "/events" | "/twins/{id}/events" => (&rest.observers, OBSERVERS_MAX, "event streams"),
+        "/events" | "/twins/{id}/events" => (&rest.observers, rest.observers_max, "event streams"),
         "/exports" => (&rest.exports, EXPORTS_MAX, "exports"),
         _ => return Ok(()),
     };

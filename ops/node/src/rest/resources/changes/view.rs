@@ -211,7 +211,7 @@ impl ChangeBody {
             Hold::Asked => "somebody paused it".to_owned(),
             Hold::Rule(why) => why,
             Hold::Restored => {
-                "the cluster was restored from a backup: look what its devices have, and resume or cancel it".to_owned()
+                "the cluster was restored from a backup, or a cell recovered: look what its devices have, and resume or cancel it".to_owned()
             }
         });
         let wave = |wave| match wave {
