@@ -14,6 +14,7 @@ const READS: [&str; 3] = ["batchGetTwins", "query", "inviteToConsole"];
 fn body_of(operation: &str) -> Value {
     match operation {
         "addGateway" => json!({"name": "x"}),
+        "patchGateway" => json!({"title": "x"}),
         "addToken" => json!({"name": "x", "scope": "read"}),
         "import" | "batchUpdateTwins" => json!({"id": "x", "desired": {"n": 1}}),
         _ => json!({}),

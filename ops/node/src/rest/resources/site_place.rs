@@ -122,7 +122,7 @@ impl From<CellDistance> for DistanceBody {
 }
 
 #[utoipa::path(
-    get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "explainPlace",
+    get, path = "/api/v1/sites/{id}/place", tag = "sites", operation_id = "getSitePlace",
     summary = "Why the site is in its cell: its distance to each cell, and the rule that decides",
     responses((status = 200, description = "The reasons", body = ExplanationBody), (status = 404, description = "There is no such site")),
 )]
