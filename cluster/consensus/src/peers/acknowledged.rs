@@ -46,7 +46,10 @@ impl Acknowledged {
     /// A replica says that it lacks this entry. `true`: it had it, and so was set back.
     pub(super) fn lacks(&self, replica: ReplicaId, index: u64) -> bool {
         let mut replicas = self.replicas.lock();
-        let Some(known) = replicas.get_mut(&replica).filter(|known| index <= known.upto) else { return false };
+        // An empty replica acknowledges heartbeats, and lacks the entry of index 0 all the same.
+        let Some(known) = replicas.get_mut(&replica).filter(|known| known.upto > 0 && index <= known.upto) else {
+            return false;
+        };
         if !std::mem::replace(&mut known.is_set_back, true) {
             tracing::warn!(
                 "a node lacks log entries that it had: its disk was set back. It has to join anew, which it does by itself"
@@ -64,6 +67,14 @@ impl Acknowledged {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_replica_that_answered_a_heartbeat_was_not_set_back() {
+        let acknowledged = Acknowledged::default();
+        acknowledged.committed(10);
+        acknowledged.add(2, 0);
+        assert!(!acknowledged.lacks(2, 0) && !acknowledged.is_set_back(2));
+    }
 
     #[test]
     fn only_a_replica_that_lacks_what_was_committed_and_acknowledged_was_set_back() {
