@@ -92,7 +92,10 @@ fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish
         return Err(Failure::Usage(format!("there is one cell only, so that site {} stays there", printable(id))));
     };
     let cell = cell.or(before.moving.as_deref()).unwrap_or(&before.cell);
-    let place = json!({ "place": { "cell": cell, "reason": wish.reason, "auto": wish.auto } });
+    let mut place = json!({ "place": { "cell": cell, "reason": wish.reason } });
+    if wish.auto {
+        place["place"]["auto"] = true.into();
+    }
     let mut answer = client.ask(Ask::new(Method::PUT, path.clone()).json(place.to_string()))?;
     if before.cell != cell || before.moving.is_some() {
         eprintln!(
