@@ -73,8 +73,8 @@ fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<Places> {
     wires.set_weather(Weather { delay: ROUND_TRIP / 2, lost_every: None });
     let (mut processes, mut urls, mut fronts) = (Vec::new(), Vec::new(), Vec::new());
     for (name, zone) in NODES {
-        let join =
-            if urls.is_empty() { None } else { Some(invitation(&client(&urls, &folder.join("n1"))?, folder, name)?) };
+        let invite = || invitation(&client(&urls, &folder.join("n1"))?, folder, name);
+        let join = if urls.is_empty() { None } else { Some(insist(invite)?) };
         let peer = UdpSocket::bind(ANY)?.local_addr()?;
         if zone == "berlin" {
             wires.set_apart(peer);
@@ -106,13 +106,14 @@ async fn show(places: &Places, workplace: &Workplace) -> anyhow::Result<()> {
     }
     let path = format!("/sites/{SITE}");
     let body = json!({"enrolment": "open", "place": {"cell": "berlin"}});
-    let site = until(rest, (Method::PUT, &path, Some(body)), |status, _| status < 300).await?;
+    until(rest, (Method::PUT, &path, Some(body)), |status, _| status < 300).await?;
     say(&format!(
         "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site set {SITE} --enrolment open --cell berlin"
     ));
-    let (asking, folder) = (rest.clone(), workplace.gateways());
-    let credentials =
-        spawn_blocking(move || prepare(&asking, &site, &folder, 1)).await??.pop().context("no credentials")?;
+    let (asking, folder, of_site) = (rest.clone(), workplace.gateways(), path.clone());
+    let admit =
+        move || prepare(&asking, &asking.ask(Method::GET, &of_site, None)?.good("reading the site")?, &folder, 1);
+    let credentials = spawn_blocking(move || insist(admit)).await??.pop().context("no credentials")?;
     let gateway = Gateway::open(Options::new(places.quic.as_str(), credentials, workplace.path().join("outbox")))?;
     let label = TwinId::new("label-1")?;
     gateway.attach(&label)?;
@@ -174,5 +175,17 @@ async fn until(
             answer.status,
             answer.body
         );
+    }
+}
+
+/// Does something that may be done twice until it works: a busy machine has elections at any time. Blocks.
+fn insist<T>(attempt: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let clock = SystemClock::new();
+    let begun = clock.monotonic();
+    loop {
+        match attempt() {
+            Err(_) if clock.monotonic().saturating_sub(begun) < PATIENCE => std::thread::sleep(LOOK_EVERY),
+            outcome => return outcome,
+        }
     }
 }
