@@ -77,7 +77,10 @@ impl Cluster {
             });
         };
         let row = self.inner.directory.latest_move(site)?;
-        let sites = self.inner.nearness.sites.lock();
+        let mut sites = self.inner.nearness.sites.lock();
+        if let Some(surveys) = sites.get_mut(site) {
+            surveys.follow(row.clone(), self.inner.node.clock.monotonic());
+        }
         let surveys = sites.get(site);
         let (rule, detail) = match &place.moving {
             Some(cell) => (PlaceRule::Moving, format!("the site is on its way to cell {cell}")),

@@ -73,10 +73,12 @@ impl SiteSurveys {
         }
     }
 
-    /// Begins anew where the site was placed anew, by whomever.
-    fn follow(&mut self, row: Option<MoveRow>, now: Duration) {
+    /// Begins anew where the site was placed anew, by whomever. A site that has moved since was measured in another time.
+    pub(super) fn follow(&mut self, row: Option<MoveRow>, now: Duration) {
         if self.row != row {
-            *self = Self { latest: self.latest.take(), turn: self.turn, ..Self::new(row, now) };
+            let number = |row: &Option<MoveRow>| row.as_ref().map_or(0, |row| row.number);
+            let latest = self.latest.take().filter(|_| number(&self.row) == number(&row));
+            *self = Self { latest, turn: self.turn, ..Self::new(row, now) };
         }
     }
 
