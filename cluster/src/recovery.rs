@@ -74,7 +74,7 @@ pub enum RecoveryError {
     /// A further disk does not belong to the first one.
     #[error("directory number {number} of --also is not that of a node of this cluster")]
     OtherCluster {
-        /// Its place among the further disks, from 1.
+        /// Position of the disk among the further disks, from 1.
         number: usize,
     },
     /// A row of a twin.

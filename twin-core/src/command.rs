@@ -160,7 +160,7 @@ pub enum Command {
     FleetStep(Box<FleetStep>),
     /// A change of the kinds above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<Once>),
-    /// One of the changes above with the author that the twin's history names. Made by [`Command::by`].
+    /// A change with the author that the twin's history names. Made by [`Command::by`].
     By(Box<Authored>),
     /// Another command, for a caller who is limited to one site. Checked by [`Twin::unwrap_in_site`](crate::twin::Twin::unwrap_in_site).
     InSite {

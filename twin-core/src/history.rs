@@ -48,7 +48,7 @@ pub struct Authored {
 }
 
 crate::record! {
-    /// One change of a twin's `tags`, `desired` or both.
+    /// A change of a twin's `tags`, `desired` or both.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct HistoryEntry {
         /// Version of the whole twin after the change.
@@ -84,7 +84,7 @@ crate::record! {
 pub struct NewEntry {
     /// Life of the twin that the entry belongs to.
     pub incarnation: Incarnation,
-    /// The same step made the twin, so that no stored history need be read.
+    /// Whether this step made the twin, so that no stored history need be read.
     pub is_first: bool,
     /// The change.
     pub entry: HistoryEntry,

@@ -27,7 +27,7 @@ pub(crate) enum MoveStep {
 /// The authority by which a site is in its cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacedBy {
-    /// Nobody has chosen yet: the rule of nearness will, once it has measured.
+    /// Not chosen yet: the rule of nearness chooses, once it has measured.
     #[default]
     Default,
     /// The rule of nearness, which goes on watching.

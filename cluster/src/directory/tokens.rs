@@ -286,7 +286,7 @@ impl Directory {
         Ok(self.tokens("")?.into_iter().map(|(name, row)| view(name, &row, now)).collect())
     }
 
-    /// One token; `None`: there is none of this name.
+    /// The token of this name; `None`: there is none of this name.
     pub(crate) fn token_view(&self, name: &TokenName, now: WallTime) -> Result<Option<TokenView>, Refusal> {
         Ok(self.token(name)?.map(|row| view(name.clone(), &row, now)))
     }

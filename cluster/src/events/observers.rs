@@ -61,7 +61,7 @@ struct Kept {
     ring: EventRing,
     /// Since when no event found an observer.
     alone_since: Option<Duration>,
-    /// What [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
+    /// The position that [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
     beginning: Option<EventId>,
 }
 

@@ -31,7 +31,7 @@ pub struct CellView {
     pub leader: Option<String>,
     /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
     pub voters: Vec<String>,
-    /// Those of them that do not answer the leader of the first cell.
+    /// The nodes of the cell that do not answer the leader of the first cell.
     pub away: Vec<String>,
     /// The node from whose copy it is being recovered.
     pub recovering_from: Option<String>,

@@ -24,7 +24,7 @@ use crate::cell::HomeSlotRow;
 use crate::directory::certificates::{CredentialRows, DeviceCertificateRow};
 use crate::rows::encode;
 
-/// One message of a further cell that releases a site.
+/// A message of a further cell that releases a site.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Release {
     site: SiteId,

@@ -273,7 +273,7 @@ impl Cluster {
         self.add_gateway_with(site, name, NewKey::Secret, String::new(), once).await
     }
 
-    /// The same with a secret or a certificate, and a title for people, which may be empty.
+    /// Adds a gateway with a secret or a certificate, and a title for people, which may be empty.
     pub async fn add_gateway_with(
         &self,
         site: &SiteId,

@@ -80,7 +80,7 @@ impl Cluster {
         tokio::task::spawn_blocking(move || registry.token_views(now)).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// One token; `None`: there is none of this name.
+    /// The token of this name; `None`: there is none of this name.
     pub async fn token(&self, name: &TokenName) -> Result<Option<TokenView>, Refusal> {
         self.inner.node.registry.confirm_committed().await?;
         self.inner.node.registry.token_view(name, self.inner.node.clock.wall())

@@ -21,7 +21,7 @@ use crate::stage::{SITE, Stage};
 
 /// Updates a second, as in K1.
 const PER_S: f64 = 2_000.0;
-/// What the p99 may grow to.
+/// Goal for the p99 beside consoles, against that without.
 const P99_TIMES_MAX: f64 = 1.1;
 const CONSOLES: u32 = 10;
 /// A console's thread looks so often whether it is to end.

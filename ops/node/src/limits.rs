@@ -102,7 +102,7 @@ pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// By then the place of an observer that closed its connection is free: the first comment is answered with a reset, and the
 /// second one finds the connection reset.
 pub const EVENTS_GONE_AFTER: Duration = EVENTS_KEEP_ALIVE.saturating_mul(2);
-/// How often an observer of all cells asks for a cell whose stream has ended: a new leader takes about two seconds, and thousands may ask.
+/// Interval at which an observer of all cells asks for a cell whose stream has ended: a new leader takes about two seconds, and thousands may ask.
 pub const EVENTS_REJOIN_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a change waits for the device unless asked otherwise.

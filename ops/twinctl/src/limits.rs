@@ -126,5 +126,5 @@ pub(crate) const KEYS_REFUSED_WITHIN_S: i64 = 3600;
 
 /// Interval at which a change's progress is polled; the node checks it as often.
 pub(crate) const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is looked whether a cell is recovered.
+/// Pause between looks at whether a cell is recovered.
 pub(crate) const RECOVERY_LOOK_INTERVAL: Duration = Duration::from_millis(500);

@@ -20,7 +20,7 @@ struct Calls {
     by_gateway: HashMap<GatewayId, usize>,
 }
 
-/// One call that is under way, until this is dropped.
+/// A method call that is under way, until this is dropped.
 pub(super) struct CallSlot {
     calls: Arc<Mutex<Calls>>,
     change: u64,

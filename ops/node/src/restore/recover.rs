@@ -40,7 +40,7 @@ const ROWS_AT_ONCE: usize = 1000;
 pub struct RecoverOptions {
     /// The data directory of a node that does not run.
     pub from: PathBuf,
-    /// Those of further nodes that do not run, for cells of which `from` has no copy, or an older one.
+    /// Data directories of further nodes that do not run, for cells of which `from` has no copy, or an older one.
     pub also: Vec<PathBuf>,
     /// The new node's: empty, or made.
     pub to: PathBuf,

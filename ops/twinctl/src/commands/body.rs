@@ -31,7 +31,7 @@ pub(super) fn read_given(path: &str) -> Result<String, Failure> {
     read_bounded(name, given)
 }
 
-/// The same of a text in whatever encoding, up to so many bytes.
+/// Reads the bytes of a file or of standard input, in whatever encoding, up to `bytes_max`.
 pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, Failure> {
     let name = if path == "-" { "standard input" } else { path };
     let wrong = |why: String| Failure::Usage(format!("{name}: {why}"));

@@ -27,7 +27,7 @@ pub(crate) async fn ask_device_jobs(rest: &Rest, ask: &Ask) -> Result<Answer, Pr
     Ok(Answer { rows, next: page.next })
 }
 
-/// One device of a job. The times are the job's: none are kept for each device.
+/// A device's part in a job. The times are the job's: none are kept for each device.
 fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome) -> Members {
     let (status, response, error) = match outcome {
         DeviceOutcome::Waiting if job.state.is_over() => ("cancelled", None, None),

@@ -35,7 +35,7 @@ pub(crate) struct CellBody {
     leader: Option<String>,
     /// The nodes that have a copy of it.
     nodes: Vec<String>,
-    /// Those of them that do not answer.
+    /// The nodes of the cell that do not answer.
     away: Vec<String>,
     /// The node from whose copy it is being recovered; null: it is not.
     #[schema(required)]

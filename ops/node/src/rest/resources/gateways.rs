@@ -107,7 +107,7 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     shown_once(&rest, made)
 }
 
-/// What PATCH takes.
+/// Body of a gateway's PATCH.
 #[derive(ToSchema)]
 #[allow(dead_code, reason = "documents the shape of a body that is read by hand, to name what is wrong in it")]
 #[serde(deny_unknown_fields)]

@@ -29,7 +29,7 @@ pub(crate) struct HistoryBody<'a> {
     history: Vec<EntryBody<'a>>,
 }
 
-/// One change of `tags`, `desired` or both.
+/// A change of `tags`, `desired` or both.
 #[derive(Serialize, ToSchema)]
 #[schema(as = HistoryEntry)]
 pub(crate) struct EntryBody<'a> {

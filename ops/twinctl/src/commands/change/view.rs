@@ -80,7 +80,7 @@ impl Counts {
         columns
     }
 
-    /// One cell for each column.
+    /// The cells of a table row, one for each column.
     pub(super) fn cells(&self) -> Vec<String> {
         self.columns().into_iter().map(|(_, count)| count.to_string()).collect()
     }

@@ -97,7 +97,7 @@ impl Arrival {
     }
 }
 
-/// One cell's events.
+/// The events of one cell.
 pub(super) struct CellStream {
     source: Rc<Source>,
     pub(super) cell: CellId,

@@ -9,7 +9,7 @@ use twin_core::numbers::CellId;
 /// Position in a cell of which it is not known what the observer has. The cell answers it with a `reset`.
 pub(super) const UNKNOWN: &str = "unknown";
 
-/// What an observer's `Last-Event-ID` says. `None`: it is no id.
+/// The position in each cell that an observer's `Last-Event-ID` names. `None`: it is no id.
 pub(super) struct Positions(Option<BTreeMap<CellId, String>>);
 
 impl Positions {

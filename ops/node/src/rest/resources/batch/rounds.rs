@@ -48,7 +48,7 @@ struct Part {
 /// The client has read nothing for [`UNREAD_TIMEOUT`].
 struct Unread;
 
-/// One batch for several cells.
+/// A batch whose items go to several cells.
 pub(super) struct Rounds {
     rest: Rest,
     request: HttpRequest,

@@ -151,12 +151,12 @@ pub(crate) struct TallyBody {
     gone: u64,
     /// Of the pending and the delivered: no gateway that is connected serves the device.
     away: u64,
-    /// Where the change calls a method: the call reached no handler. Then `pending` is being called, `applied` answered with a status from 200 to
+    /// Method calls that reached no handler. Then `pending` is being called, `applied` answered with a status from 200 to
     /// 299, and `rejected` with another one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     failed: Option<u64>,
-    /// Where the change calls a method: the device may have acted, and no answer is known.
+    /// Method calls without a known answer: the device may have acted.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     unknown: Option<u64>,
