@@ -107,10 +107,14 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     three.wires.cut(three.members[at].peer, Cut::BothWays);
     becomes(503);
     // It knows no active node, and finds those that do.
-    let found = twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
-    assert!(found.contains("is cut off from the others, which work") && !found.contains("twind recover"), "{found}");
+    let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
+    let found = until("the others are seen to work", doctor, |found| found.contains("is cut off from the others, which work"));
+    assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
     becomes(200);
+    // A node that has just joined is ready as soon as a leader answers, and learns the age of its own copy a moment later.
+    let stale = || three.members[at].process().request("GET", "sites?consistency=stale", None).0;
+    until("it knows how old its copy is", stale, |status| *status == 200);
     // The last one goes on naming the active node that it had.
     for other in [(at + 1) % 3, (at + 2) % 3] {
         three.members[other].kill();
@@ -118,11 +122,11 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     becomes(503);
     // Operators see what is left.
     let (left, gone) = (&three.members[at], &three.members[(at + 1) % 3].name);
-    let listed = twinctl(three.folder.path(), left.process(), &["node", "ls"]);
-    assert!(listed.contains("NO NODE LEADS"), "{listed}");
-    let is_away = |line: &str| line.starts_with(&**gone) && line.contains("away");
-    assert!(listed.lines().any(is_away) && listed.matches("away").count() == 2, "{listed}");
-    let found = twinctl(three.folder.path(), left.process(), &["doctor"]);
+    let ask = |arguments: &[&str]| twinctl(three.folder.path(), left.process(), arguments);
+    let is_alone = |listed: &String| listed.contains("NO NODE LEADS") && listed.matches("away").count() == 2;
+    let listed = until("both others are missed", || ask(&["node", "ls"]), is_alone);
+    assert!(listed.lines().any(|line| line.starts_with(&**gone) && line.contains("away")), "{listed}");
+    let found = ask(&["doctor"]);
     assert!(found.contains("no node leads: ") && found.contains("twind recover"), "{found}");
     let sites = left.process().request("GET", "sites?consistency=stale", None);
     assert_eq!((sites.0, &sites.1["sites"][0]["id"]), (200, &json!("default")));
