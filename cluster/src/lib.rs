@@ -50,7 +50,7 @@ pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::moves::PlacedBy;
 pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};
-pub use events::{arrival, event_ring, event_stream, followers, observers, replay, security};
+pub use events::{ReportsOf, arrival, event_ring, event_stream, followers, observers, replay, security};
 pub use gateways::{GatewayStatus, GatewaysSummary, KeyedAnswer, MethodAnswer, NewKey, RSSI_STEPS_DBM};
 pub use membership::{DiskView, GroupView, NodeView};
 pub use service::nearness::{CellDistance, Explanation, PlaceRule, SitesHeld};

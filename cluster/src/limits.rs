@@ -149,6 +149,10 @@ pub const EVENT_RING_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// For how long events are kept after the last observer left. So long reports cost what they do under observation; browsers come
 /// back after 3 s, twinctl sooner.
 pub const RESUMABLE_FOR: Duration = Duration::from_secs(30);
+/// Sites and twins whose reports observers want by name: twice the observers of a node. Past that all reports make events.
+pub const WANTED_REPORTS_NAMED_MAX: usize = 4096;
+/// Events between two looks for wishes for reports that have ended.
+pub const WANTED_REPORTS_SWEEP_EVENTS: u64 = 1024;
 /// Events of devices that are kept for observers who come back: a day of ten small ones a minute from each of 50 stores, and minutes
 /// of a storm. Small beside the twins, as each node has a copy, and a node that joins is sent one.
 pub const KEPT_EVENTS_BYTES_MAX: u64 = 64 * 1024 * 1024;

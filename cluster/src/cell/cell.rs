@@ -31,7 +31,7 @@ use super::leadership::Leadership;
 use super::slots::{Floors, HomeSlotRow};
 use crate::directory::{CellRow, Directory};
 use crate::events::replay::{Replay, Replays, Wants};
-use crate::events::{EventId, Observation, Observers, Reset};
+use crate::events::{EventId, Observation, Observers, ReportsOf, Reset};
 use crate::grains::{Grains, Shared, sampled_span};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
@@ -186,10 +186,15 @@ impl Cell {
     }
 
     /// Begins an observation. All events and alarms of devices that are committed from then on are kept for the observer.
-    pub(crate) async fn observe(&self, after: Option<Result<EventId, Reset>>, life: u64) -> Observation {
+    pub(crate) async fn observe(
+        &self,
+        after: Option<Result<EventId, Reset>>,
+        life: u64,
+        reports: &ReportsOf,
+    ) -> Observation {
         loop {
             let epoch = self.kept_events.keep().await;
-            let observation = self.observers.observe(after, life);
+            let observation = self.observers.observe(after, life, reports);
             // The beginning of a later epoch ends the observation. One that began meanwhile may keep nothing yet.
             if self.kept_events.epoch() == epoch {
                 return observation;

@@ -91,8 +91,8 @@ impl Owner for Leadership {
         OwnerTime { owner: self.clock, begun: self.begun, now: self.cell.grains.clock().monotonic() }
     }
 
-    fn observed(&self, twin: &TwinId) -> bool {
-        self.cell.observers.hear_of(twin)
+    fn observed(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
+        self.cell.observers.hear_of(twin, site)
     }
 
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId) -> bool {

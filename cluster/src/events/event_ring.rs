@@ -124,6 +124,8 @@ pub enum Event {
     Gateway(GatewayChange),
     /// A site came from another cell. For nodes that merge the events of cells, and not for clients.
     Arrival(Arrival),
+    /// From here on more reports make events than before. Tells ids from before apart from later ones, and is sent to no client.
+    MoreReports,
 }
 
 impl Event {
@@ -131,7 +133,7 @@ impl Event {
     pub fn kept_no(&self) -> Option<EventNo> {
         match self {
             Self::Twin(event) => event.no,
-            Self::Gateway(_) => None,
+            Self::Gateway(_) | Self::MoreReports => None,
             Self::Arrival(arrival) => Some(arrival.no),
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::event_ring::Observed;
+use super::wanted_reports::Hold;
 
 /// Everything from the beginning of an observation on.
 #[derive(Debug)]
@@ -16,11 +17,13 @@ pub struct EventStream {
     events: Receiver<Weak<Observed>>,
     /// The first event after a run of missed ones.
     next: Option<Arc<Observed>>,
+    /// Keeps the reports coming that the observer wants.
+    _hold: Hold,
 }
 
 impl EventStream {
-    pub(super) fn new(events: Receiver<Weak<Observed>>) -> Self {
-        Self { events, next: None }
+    pub(super) fn new(events: Receiver<Weak<Observed>>, hold: Hold) -> Self {
+        Self { events, next: None, _hold: hold }
     }
 
     /// The next event. Loses nothing if it is dropped.

@@ -8,9 +8,11 @@ pub mod followers;
 pub mod observers;
 pub mod replay;
 pub mod security;
+mod wanted_reports;
 mod watchers;
 
 pub(crate) use event_ring::{EventId, Reset};
 pub(crate) use followers::Follower;
 pub(crate) use observers::{ConnectedGateways, Observation, Observers};
 pub(crate) use security::{OnSecurityEvent, SecurityEvent};
+pub use wanted_reports::ReportsOf;

@@ -2,7 +2,7 @@
 //!
 //! Nothing of this costs anything while nobody watches: reports then make no events. So events are numbered and kept only
 //! from the first observer on, and until [`RESUMABLE_FOR`] after the last one left, in which it may come back. Events and alarms of devices
-//! are [kept in rows](super::replay) besides, and for longer.
+//! are [kept in rows](super::replay) besides, and for longer. Reports make events only for the twins that [are wanted](super::ReportsOf).
 //!
 //! **Invariant:** an observer that has an id has every kept event up to the one that the id names, or it began after that one. What it lacks
 //! is behind it in the rows.
@@ -17,7 +17,7 @@ use tokio::sync::broadcast;
 use twin_core::clock::Clock;
 use twin_core::command::Held;
 use twin_core::event::{EventNo, Outbound, OutboundKind};
-use twin_core::ids::{GatewayId, TwinId};
+use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::op::Op;
 
@@ -25,8 +25,9 @@ use super::arrival::Arrival;
 use super::event_ring::{Event, EventId, EventRing, GatewayChange, KeptUpTo, Observed, Reset};
 use super::event_stream::EventStream;
 use super::followers::Followers;
+use super::wanted_reports::{ReportsOf, WantedReports};
 use super::watchers::Watchers;
-use crate::limits::{OBSERVER_BACKLOG_MAX, RESUMABLE_FOR};
+use crate::limits::{OBSERVER_BACKLOG_MAX, RESUMABLE_FOR, WANTED_REPORTS_SWEEP_EVENTS};
 
 /// The gateways with sessions on this node, as far as committed events concern them.
 pub(crate) trait ConnectedGateways: Send + Sync {
@@ -51,7 +52,9 @@ pub(crate) struct Observers {
     watchers: Arc<Watchers>,
     sessions: Arc<dyn ConnectedGateways>,
     clock: Arc<dyn Clock>,
-    /// There is an observer, or there was one a moment ago. Asked for every report, hence not the channel's own count, which is behind a
+    /// Changes under the lock of `kept` alone.
+    reports: WantedReports,
+    /// There is an observer, or there was one a moment ago. Asked for every event, hence not the channel's own count, which is behind a
     /// lock.
     watched: AtomicBool,
 }
@@ -94,14 +97,15 @@ impl Observers {
             watchers: Arc::default(),
             sessions,
             clock,
+            reports: WantedReports::default(),
             watched: AtomicBool::new(false),
         }
     }
 
-    /// Does an observer, a follower or a watcher hear of what happens to this twin? A report that comes after an observer began and then read the twin
+    /// Does an observer, a follower or a watcher hear of what this twin reports? A report that comes after an observer began and then read the twin
     /// reaches it: both had the twin's lock after the flag was set.
-    pub(crate) fn hear_of(&self, twin: &TwinId) -> bool {
-        self.watched.load(Ordering::Relaxed) || self.followers.follow_any(twin) || self.watchers.watch_any(twin)
+    pub(crate) fn hear_of(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
+        self.reports.include(twin, site) || self.followers.follow_any(twin) || self.watchers.watch_any(twin)
     }
 
     /// Is there an observer, or was there one a moment ago?
@@ -130,7 +134,7 @@ impl Observers {
     }
 
     /// A new observer, or one that was cut off after the event with this id. `life`: the cluster's, as ids name it.
-    pub(crate) fn observe(&self, after: Option<Result<EventId, Reset>>, life: u64) -> Observation {
+    pub(crate) fn observe(&self, after: Option<Result<EventId, Reset>>, life: u64, reports: &ReportsOf) -> Observation {
         // Under the lock, so that each event is either missed or heard.
         let mut kept = self.kept.lock();
         let newest = kept.ring.newest().kept.unwrap_or_default().no;
@@ -140,14 +144,26 @@ impl Observers {
             Some(Ok(EventId::BEGINNING)) => (Some(kept.beginning.ok_or(Reset::Restarted)), Some(KeptUpTo::default())),
             _ => (after, after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here)),
         };
-        let events = EventStream::new(kept.events.subscribe());
         kept.alone_since = None;
         kept.ring.live(life);
-        if !self.watched.load(Ordering::Relaxed) {
+        let is_first = !self.watched.swap(true, Ordering::Relaxed);
+        if is_first {
             kept.ring.begin();
-            self.watched.store(true, Ordering::Relaxed);
         }
-        let (missed, reset) = match after.map(|id| kept.ring.after(id?)) {
+        self.reports.sweep(self.clock.monotonic());
+        let (hold, since) = self.reports.add(reports, || {
+            if !is_first {
+                let mark = kept.ring.push(Event::MoreReports);
+                let _ = kept.events.send(Arc::downgrade(&mark));
+            }
+            kept.ring.newest().number
+        });
+        let events = EventStream::new(kept.events.subscribe(), hold);
+        let missed_after = |id: EventId| {
+            let missed = kept.ring.after(id)?;
+            if id.number < since { Err(Reset::TooOld) } else { Ok(missed) }
+        };
+        let (missed, reset) = match after.map(|id| missed_after(id?)) {
             None => (VecDeque::new(), None),
             Some(Ok(missed)) => (missed.into(), None),
             Some(Err(reset)) => (VecDeque::new(), Some(reset)),
@@ -157,7 +173,7 @@ impl Observers {
 
     /// Keeps the events of a new cell in the ring, as if an observer had left before the first one.
     pub(crate) fn observe_from_beginning(&self, life: u64) {
-        let begun_at = self.observe(None, life).begun_at;
+        let begun_at = self.observe(None, life, &ReportsOf::All).begun_at;
         self.kept.lock().beginning = Some(begun_at);
     }
 
@@ -186,6 +202,7 @@ impl Observers {
     fn restart(&self, before: Option<EventNo>) {
         let mut kept = self.kept.lock();
         kept.ring.restart();
+        self.reports.clear();
         if let Some(before) = before {
             kept.ring.pass(before);
         }
@@ -238,6 +255,9 @@ impl Observers {
             return;
         }
         let observed = kept.ring.push(event);
+        if observed.id.number.is_multiple_of(WANTED_REPORTS_SWEEP_EVENTS) {
+            self.reports.sweep(self.clock.monotonic());
+        }
         if kept.events.send(Arc::downgrade(&observed)).is_ok() {
             kept.alone_since = None;
             return;
@@ -246,6 +266,7 @@ impl Observers {
         let since = *kept.alone_since.get_or_insert(now);
         if now.saturating_sub(since) >= RESUMABLE_FOR {
             kept.ring.forget();
+            self.reports.clear();
             self.watched.store(false, Ordering::Relaxed);
         }
     }
@@ -255,7 +276,6 @@ impl Observers {
 mod tests {
     use tokio::sync::broadcast::error::TryRecvError;
     use twin_core::clock::ManualClock;
-    use twin_core::ids::SiteId;
     use twin_core::numbers::{Incarnation, WallTime};
 
     use super::*;
@@ -279,13 +299,13 @@ mod tests {
     #[test]
     fn one_that_was_cut_off_hears_what_it_missed_and_then_what_comes() {
         let (observers, _) = observers();
-        let mut first = observers.observe(None, 1);
+        let mut first = observers.observe(None, 1, &ReportsOf::All);
         observers.notify(event());
         let heard = first.events.try_recv().unwrap().id;
         assert_eq!(heard.number, first.begun_at.number + 1);
         drop(first);
         observers.notify(event());
-        let mut again = observers.observe(Some(Ok(heard)), 1);
+        let mut again = observers.observe(Some(Ok(heard)), 1, &ReportsOf::All);
         observers.notify(event());
         let missed: Vec<u64> = again.missed.iter().map(|observed| observed.id.number).collect();
         assert_eq!((again.reset, missed), (None, vec![heard.number + 1]));
@@ -296,7 +316,7 @@ mod tests {
     #[test]
     fn a_slow_observer_keeps_nothing_in_memory_and_learns_what_it_missed() {
         let (observers, _) = observers();
-        let mut slow = observers.observe(None, 1).events;
+        let mut slow = observers.observe(None, 1, &ReportsOf::All).events;
         let large = || {
             let [event] = event().try_into().unwrap();
             let payload = "x".repeat(EVENT_RING_BYTES_MAX / 4).as_str().into();
@@ -307,35 +327,35 @@ mod tests {
         }
         assert_eq!(slow.try_recv(), Err(TryRecvError::Lagged(6)));
         let heard = std::iter::from_fn(|| slow.try_recv().ok()).map(|observed| observed.id.number).collect::<Vec<_>>();
-        let newest = observers.observe(None, 1).begun_at.number;
+        let newest = observers.observe(None, 1, &ReportsOf::All).begun_at.number;
         assert_eq!(heard, [newest - 2, newest - 1, newest]);
     }
 
     #[test]
     fn a_while_after_the_last_left_nothing_is_kept_and_who_comes_back_then_is_told() {
         let (observers, clock) = observers();
-        assert!(!observers.hear_of(&twin()));
-        let first = observers.observe(None, 1);
+        assert!(!observers.hear_of(&twin(), None));
+        let first = observers.observe(None, 1, &ReportsOf::All);
         let last = first.begun_at;
         drop(first);
         observers.notify(event());
         clock.advance(RESUMABLE_FOR / 2);
         observers.notify(event());
-        assert!(observers.hear_of(&twin()));
-        assert_eq!(observers.observe(Some(Ok(last)), 1).missed.len(), 2);
+        assert!(observers.hear_of(&twin(), None));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportsOf::All).missed.len(), 2);
         // That one left at once, so it begins anew.
         observers.notify(event());
         clock.advance(RESUMABLE_FOR);
         observers.notify(event());
-        assert!(!observers.hear_of(&twin()), "nobody came back");
+        assert!(!observers.hear_of(&twin(), None), "nobody came back");
         observers.notify(event());
         // The newest that was numbered: one more event followed, which no observer got.
         let newest = EventId { number: last.number + 4, ..last };
         for id in [last, newest] {
-            let late = observers.observe(Some(Ok(id)), 1);
+            let late = observers.observe(Some(Ok(id)), 1, &ReportsOf::All);
             assert_eq!(late.reset, Some(Reset::TooOld), "{id}");
         }
-        assert_eq!(observers.observe(Some(Err(Reset::Unknown)), 1).reset, Some(Reset::Unknown));
+        assert_eq!(observers.observe(Some(Err(Reset::Unknown)), 1, &ReportsOf::All).reset, Some(Reset::Unknown));
     }
 
     #[test]
@@ -343,10 +363,10 @@ mod tests {
         let (observers, _) = observers();
         let newest = EventNo { term: 3, n: 7 };
         observers.begin(newest);
-        let begun_at = observers.observe(None, 1).begun_at;
+        let begun_at = observers.observe(None, 1, &ReportsOf::All).begun_at;
         let heard = |life, no| {
             let id = EventId { kept: Some(KeptUpTo { life, no }), ..begun_at };
-            observers.observe(Some(Ok(id)), 1).heard
+            observers.observe(Some(Ok(id)), 1, &ReportsOf::All).heard
         };
         for no in [EventNo { term: 2, n: 900 }, newest] {
             assert_eq!(heard(1, no), Some(no));
@@ -358,10 +378,32 @@ mod tests {
     }
 
     #[test]
+    fn an_observer_that_comes_back_when_its_reports_made_no_events_for_a_while_is_told() {
+        let (observers, clock) = observers();
+        let site = SiteId::default_site();
+        let of_site = ReportsOf::Site(site.clone());
+        let _stays = observers.observe(None, 1, &ReportsOf::None);
+        assert!(!observers.hear_of(&twin(), Some(&site)));
+        let last = observers.observe(None, 1, &of_site).begun_at;
+        assert!(observers.hear_of(&twin(), Some(&site)));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, None);
+        for _ in 0..2 {
+            clock.advance(RESUMABLE_FOR);
+            observers.observe(None, 1, &ReportsOf::None);
+        }
+        assert!(!observers.hear_of(&twin(), Some(&site)));
+        // No event was numbered since, and another observer of the site is first.
+        let other = observers.observe(None, 1, &of_site);
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(Reset::TooOld));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportsOf::None).reset, None);
+        assert_eq!(observers.observe(Some(Ok(other.begun_at)), 1, &of_site).reset, None);
+    }
+
+    #[test]
     fn a_follower_makes_its_own_twin_heard_and_no_other() {
         let (observers, _) = observers();
         let _follower = observers.followers().follow(&twin()).unwrap();
-        assert!(observers.hear_of(&twin()));
-        assert!(!observers.hear_of(&TwinId::new("other").unwrap()));
+        assert!(observers.hear_of(&twin(), None));
+        assert!(!observers.hear_of(&TwinId::new("other").unwrap(), None));
     }
 }

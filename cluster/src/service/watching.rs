@@ -9,7 +9,7 @@ use twin_core::ids::{GatewayId, TwinId};
 use super::cluster::Cluster;
 use crate::events::event_ring::Observed;
 use crate::events::replay::{Replay, Wants};
-use crate::events::{EventId, Follower, Observation, Reset};
+use crate::events::{EventId, Follower, Observation, ReportsOf, Reset};
 use crate::gateways::GatewaysSummary;
 
 impl Cluster {
@@ -25,7 +25,12 @@ impl Cluster {
 
     /// Watches all committed events: from now on, or from the event with an id on. The first observer waits for a commit.
     pub async fn observe(&self, after: Option<Result<EventId, Reset>>) -> Observation {
-        self.inner.cell.observe(after, self.inner.cell.life_of_events()).await
+        self.observe_with(&ReportsOf::All, after).await
+    }
+
+    /// Watches as [`Self::observe`] does, but is sure to hear only these twins' reports. Reports that nobody wants cost nothing.
+    pub async fn observe_with(&self, reports: &ReportsOf, after: Option<Result<EventId, Reset>>) -> Observation {
+        self.inner.cell.observe(after, self.inner.cell.life_of_events(), reports).await
     }
 
     /// The first so many events after one, for an observer that reads what it missed bit by bit.

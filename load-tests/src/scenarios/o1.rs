@@ -1,7 +1,7 @@
 //! O1: what an observer costs.
 //!
 //! W1's closed loop on a node that nobody watches and on one with one observer over REST, in turn. The observer follows what is desired in the site, as a dashboard
-//! of prices would: it hears of no report, but the node has an event for each, to keep it for a while and to look whether it is wanted.
+//! of prices would: it hears of no report, so the node should make no event for any.
 
 use std::net::SocketAddr;
 
@@ -20,7 +20,7 @@ use crate::stage::{SITE, Stage};
 use crate::write_load::{Slice, write_slice};
 
 /// The share of the rate that must remain.
-const LEFT_MIN: f64 = 0.8;
+const LEFT_MIN: f64 = 0.9;
 
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let documents = Documents::prepare(DOCUMENT_BYTES)?;

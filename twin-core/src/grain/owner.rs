@@ -49,7 +49,7 @@ pub trait Owner: Send + Sync + 'static {
     fn time(&self) -> OwnerTime;
 
     /// Does an observer get what this twin's device reports? Asked in every turn, so it must cost next to nothing where there is none.
-    fn observed(&self, twin: &TwinId) -> bool;
+    fn observed(&self, twin: &TwinId, site: Option<&SiteId>) -> bool;
 
     /// Has this gateway had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or one in which it says that it does not serve
     /// the device? Asked when another wants its device.

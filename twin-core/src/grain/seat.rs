@@ -156,7 +156,7 @@ impl Seat {
         // Asked with the seat held: an observer that began to watch and then read the twin did both before this turn.
         let gateway_away = matches!(command, Command::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
-        let context = StepContext { now, floor, observed: owner.observed(twin.id()), gateway_away };
+        let context = StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away };
         let step = match command {
             Command::Once(once) => twin.step_once(*once, owner.time(), context),
             Command::By(authored) => match authored.command {

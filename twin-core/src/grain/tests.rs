@@ -9,7 +9,7 @@ use tracing::Span;
 
 use super::{Answers, Ask, Change, Done, Grain, Owner, Reply, Ticket, Turns};
 use crate::command::{Answer, Command, Precondition};
-use crate::ids::{GatewayId, IdempotencyKey, TwinId};
+use crate::ids::{GatewayId, IdempotencyKey, SiteId, TwinId};
 use crate::numbers::{Floor, WallTime};
 use crate::once::{Fingerprint, Once, OwnerTime};
 use crate::refusal::Refusal;
@@ -47,7 +47,7 @@ impl Owner for Held {
         OwnerTime::default()
     }
 
-    fn observed(&self, _: &TwinId) -> bool {
+    fn observed(&self, _: &TwinId, _: Option<&SiteId>) -> bool {
         false
     }
 

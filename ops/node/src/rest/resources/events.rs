@@ -173,7 +173,7 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         rest.cluster.site(site).await?;
     }
     let Some(place) = take_place(&request, &rest)? else { return Ok(head().finish()) };
-    let observation = rest.cluster.observe(last_event(&request)).await;
+    let observation = rest.cluster.observe_with(&filter.reports(), last_event(&request)).await;
     Ok(stream(&rest, &request, place, observation, filter))
 }
 
@@ -203,7 +203,7 @@ pub(crate) async fn of_twin(request: HttpRequest, rest: Data<Rest>) -> Result<Ht
         return Ok(head().finish());
     };
     // Observing begins before the twin is looked for: whatever is committed after that look is seen.
-    let observation = rest.cluster.observe(last_event(&request)).await;
+    let observation = rest.cluster.observe_with(&filter.reports(), last_event(&request)).await;
     if !is_part(&request) {
         document_of(&rest, &twin, Command::Read, 0).await?;
     }
@@ -258,6 +258,7 @@ pub(crate) fn write_event(chunk: &mut String, Observed { id, event }: &Observed)
     let (kind, data) = match event {
         Event::Twin(event) => twin_data(event),
         Event::Gateway(change) => ("gateway", gateway_data(change)),
+        Event::MoreReports => return,
         Event::Arrival(arrival) => {
             let _ = write!(chunk, "id: {id}\n{ARRIVAL}{} {}\n\n", arrival.from.get(), arrival.after);
             return;

@@ -1,7 +1,7 @@
 //! Filters the events for an observer.
 
-use twin_cluster::Cluster;
 use twin_cluster::event_ring::Event;
+use twin_cluster::{Cluster, ReportsOf};
 use twin_core::event::{Outbound, OutboundKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::limits::TWIN_ID_BYTES_MAX;
@@ -100,6 +100,17 @@ impl Filter {
                     && self.condition.is_none()
             }
             Event::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
+            Event::MoreReports => false,
+        }
+    }
+
+    /// The twins whose reports may pass.
+    pub(crate) fn reports(&self) -> ReportsOf {
+        match (&self.place, &self.twin, &self.site) {
+            (Some(place), ..) if place.section != Section::Reported => ReportsOf::None,
+            (_, Some(twin), _) => ReportsOf::Twin(twin.clone()),
+            (_, None, Some(site)) => ReportsOf::Site(site.clone()),
+            (_, None, None) => ReportsOf::All,
         }
     }
 
@@ -183,6 +194,20 @@ mod tests {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
         let query = Query::read(&request, &["site", "prefix", "path"]).unwrap();
         Filter::of_all(&query).map_err(|problem| problem.code())
+    }
+
+    #[test]
+    fn reports_are_wanted_where_they_may_pass() {
+        let of_site = ReportsOf::Site(SiteId::new("s").unwrap());
+        for (query, wanted) in [
+            ("prefix=a", ReportsOf::All),
+            ("site=s", of_site.clone()),
+            ("site=s&path=/reported/a", of_site),
+            ("site=s&path=/desired", ReportsOf::None),
+            ("path=/tags", ReportsOf::None),
+        ] {
+            assert_eq!(filter(query).unwrap().reports(), wanted, "{query}");
+        }
     }
 
     fn event(twin: &str, kind: OutboundKind) -> Outbound {

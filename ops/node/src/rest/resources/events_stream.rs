@@ -226,7 +226,7 @@ impl Observer {
         let (filter, observed) = (Arc::clone(&self.filter), Arc::clone(observed));
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
             Event::Twin(event) => filter.concerns(&event.twin, &event.site),
-            Event::Gateway(_) => false,
+            Event::Gateway(_) | Event::MoreReports => false,
             Event::Arrival(_) => true,
         });
         looked.await.unwrap_or(true)

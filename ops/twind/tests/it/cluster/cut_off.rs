@@ -108,7 +108,8 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     becomes(503);
     // It knows no active node, and finds those that do.
     let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
-    let found = until("the others are seen to work", doctor, |found| found.contains("is cut off from the others, which work"));
+    let found =
+        until("the others are seen to work", doctor, |found| found.contains("is cut off from the others, which work"));
     assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
     becomes(200);
