@@ -120,9 +120,15 @@ impl From<Plant> for PlantedBug {
 
 #[derive(Debug, Args)]
 pub(crate) struct AuditArgs {
-    /// 1, or 3 for a cluster: its nodes and gateways are also paused and cut off, and every answer is looked at for old state
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = one_or_three)]
+    /// 1, or 3 and more for a cluster: its nodes and gateways are also paused and cut off, and every answer is looked at for old state
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = one_or_cluster)]
     pub(crate) nodes: u32,
+    /// Cells of the cluster, between which the store moves all the time
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub(crate) cells: u32,
+    /// The store moves by the rule of nearness, as its lines to the nodes change; by these lines a gateway gets around a cut
+    #[arg(long)]
+    pub(crate) auto: bool,
     /// How often to kill
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) kills: u32,
@@ -320,10 +326,10 @@ pub(crate) struct SoakArgs {
     pub(crate) dir: Option<PathBuf>,
 }
 
-fn one_or_three(text: &str) -> Result<u32, String> {
+fn one_or_cluster(text: &str) -> Result<u32, String> {
     match text.parse() {
-        Ok(nodes @ (1 | 3)) => Ok(nodes),
-        _ => Err("either 1 or 3 nodes vote".to_owned()),
+        Ok(nodes @ (1 | 3..=16)) => Ok(nodes),
+        _ => Err("either 1 node, or a cluster of 3 to 16".to_owned()),
     }
 }
 

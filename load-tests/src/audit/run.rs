@@ -37,6 +37,15 @@ pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
     if args.nodes == 1 && args.plant == Some(Plant::ReadWithoutProof) {
         bail!("a node by itself needs no proof that it leads: give --nodes 3 as well");
     }
+    if args.cells > args.nodes || (args.nodes > 3 && args.cells == 1) {
+        bail!("each cell needs a node of its own, and more than three nodes need several cells");
+    }
+    if args.cells > 1 && !args.fault.is_empty() {
+        bail!("--fault is for one cell: with several, nodes are killed, paused and cut off");
+    }
+    if args.auto && args.cells < 3 {
+        bail!("a store moves by itself between further cells only: give --cells 3 as well");
+    }
     let seed = args.seed.unwrap_or_else(rand::random);
     say(format_args!("audit of {} kills, seed {seed}: --seed {seed} decides the same again", args.kills));
     let mut scratch = Scratch::new(args.dir.as_deref())?;

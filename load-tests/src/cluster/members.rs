@@ -73,6 +73,15 @@ impl Members {
         self.start_first(spec, at.map(|at| (at, file)))
     }
 
+    /// Starts further nodes until there are so many, each with a copy of the first cell.
+    pub(crate) fn grow_to(&mut self, nodes: usize) -> anyhow::Result<()> {
+        while self.rests.len() < nodes {
+            self.add()?;
+            self.wait_until_current(self.rests.len() - 1)?;
+        }
+        Ok(())
+    }
+
     /// The first start of a node. `join`: where, and the file of its token.
     fn start_first(&mut self, mut spec: NodeSpec, join: Option<(SocketAddr, PathBuf)>) -> anyhow::Result<()> {
         // The others must know where it is before it starts.

@@ -1,9 +1,10 @@
-//! The audit of three nodes that act as one.
+//! The audit of nodes that act as one.
 //!
 //! [`run()`] is the run; [`plan`] draws what happens to the nodes; [`doctor`] compares what an operator is told with that; [`register`] looks for stale reads, and [`takeover`] at how long the store
-//! waits.
+//! waits. With several cells the [`mover`] keeps sites on their way.
 
 mod doctor;
+mod mover;
 mod plan;
 mod register;
 mod run;

@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use twin_wires::Cut;
 
 use crate::cli::Plant;
-use crate::cluster::{Fault, NODES, name};
+use crate::cluster::{Fault, name};
 use crate::planted_disk::DiskIs;
 
 /// Share of node faults that strike the active one.
@@ -90,10 +90,10 @@ impl Planted {
 }
 
 impl Plan {
-    /// Draws the next one. The same numbers are drawn whichever node is active.
-    pub(super) fn draw(random: &mut SmallRng, active: usize, plant: Option<Plant>) -> Self {
+    /// Draws the next one, for the active one of so many nodes. The same numbers are drawn whichever node is active.
+    pub(super) fn draw(random: &mut SmallRng, (active, nodes): (usize, usize), plant: Option<Plant>) -> Self {
         let strikes_active = random.random_bool(ACTIVE) || plant.is_some();
-        let standby = (active + random.random_range(1..NODES)) % NODES;
+        let standby = (active + random.random_range(1..nodes)) % nodes;
         let hasty = random.random_bool(HASTY);
         let fault = draw_fault(random);
         let away = Duration::from_millis(random.random_range(AWAY_MS));
@@ -164,7 +164,7 @@ mod tests {
     fn every_fault_comes_and_the_seed_decides() {
         let draw = |seed| {
             let mut random = SmallRng::seed_from_u64(seed);
-            (0..200).map(|_| Plan::draw(&mut random, 1, None)).collect::<Vec<_>>()
+            (0..200).map(|_| Plan::draw(&mut random, (1, 3), None)).collect::<Vec<_>>()
         };
         let plans = draw(7);
         assert_eq!(format!("{plans:?}"), format!("{:?}", draw(7)));

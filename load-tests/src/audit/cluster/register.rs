@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -17,6 +16,8 @@ use serde_json::json;
 use crate::cluster::name;
 use crate::rest::Rest;
 
+/// The site of the twin. Not `default`, which never moves.
+pub(super) const NUMBER_SITE: &str = "number";
 const TWIN: &str = "/api/v1/twins/rising-number";
 /// Pause between two requests of a client: they should take little from the load.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -53,9 +54,8 @@ struct Shared {
 impl Register {
     /// Makes the twin, and starts a client for each node. `begun`: where the audit's time is 0.
     pub(super) fn start(nodes: &[Rest], begun: Instant) -> anyhow::Result<Self> {
-        let (status, twin) =
-            nodes[0].ask(Method::PUT, TWIN, Some(&json!({ "desired": { "number": 0 } })), None).context("a twin")?;
-        ensure!(status == 201, "PUT {TWIN}: {status}: {twin}");
+        nodes[0].open_site(NUMBER_SITE)?;
+        nodes[0].insist(&Method::PUT, TWIN, |_| Some(json!({"site": NUMBER_SITE, "desired": {"number": 0}})))?;
         let reads = Reads { answered: vec![0; nodes.len()], ..Reads::default() };
         let shared = Arc::new(Shared {
             begun,

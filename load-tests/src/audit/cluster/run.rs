@@ -13,6 +13,7 @@ use twin_wires::Wires;
 
 use crate::audit::SITE;
 use crate::audit::cluster::doctor::{Doctor, token_file};
+use crate::audit::cluster::mover::{Mover, lines};
 use crate::audit::cluster::plan::{GatewayPlan, Plan, Planted};
 use crate::audit::cluster::register::Register;
 use crate::audit::cluster::takeover::Takeover;
@@ -24,6 +25,7 @@ use crate::audit::verdict::Verdict;
 use crate::audit::watch::Watch;
 use crate::audit::ways::{ELSEWHERE, Elsewhere};
 use crate::cli::{AuditArgs, Plant, Who};
+use crate::cluster::cells::operator::add_cells_up_to;
 use crate::cluster::{AGREE_TIMEOUT, Fault, Members};
 use crate::measure::Ticker;
 use crate::node_process::NodeSpec;
@@ -31,6 +33,10 @@ use crate::planted_disk::DiskIs;
 
 /// Before a paused node wakes, reads are sent to it: this long, so that they are there.
 const KNOCK: Duration = Duration::from_millis(200);
+/// Longest wait for a move by the rule of nearness, which begins some ten seconds after all nodes are back.
+const AUTOMATIC_MOVE_WAIT: Duration = Duration::from_secs(20);
+/// Share of faults that wait for such a move.
+const IN_AUTOMATIC_MOVE: f64 = 0.25;
 /// The timeline of events, in the run's directory.
 const EVENTS_FILE: &str = "events.log";
 
@@ -42,6 +48,8 @@ struct Audit<'a> {
     members: Members,
     gateways: Gateways,
     register: Register,
+    /// `None` with one cell.
+    mover: Option<Mover>,
     watch: Watch,
     ticker: Ticker,
     bar: ProgressBar,
@@ -58,11 +66,14 @@ pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Ver
     let mut founder = NodeSpec::new(None, dir.join("n1"));
     founder.plant = args.plant;
     founder.member.advertise = Some(ELSEWHERE);
-    let members = Members::start(founder, Some(Wires::new()?))?;
+    let mut members = Members::start(founder, Some(Wires::new()?))?;
+    members.grow_to(args.nodes as usize)?;
+    add_cells_up_to(&members, args.cells as usize)?;
     let rests = members.rests();
     rests[0].open_site(SITE)?;
     let nodes = members.quic_addrs();
-    let _elsewhere = Elsewhere::keep(&nodes)?;
+    let lines = args.auto.then(|| lines(&nodes)).transpose()?;
+    let _elsewhere = Elsewhere::keep(if args.auto { &[] } else { &nodes })?;
     let gateways = Gateways::start_apart(&rests[0], dir, &nodes, args.gateways, args.kind())?;
     let doctor = Doctor::new(members.urls(), token_file(dir))?;
     let begun = Instant::now();
@@ -73,6 +84,7 @@ pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Ver
         events: File::create(dir.join(EVENTS_FILE))?,
         gateways,
         register: Register::start(rests, begun)?,
+        mover: (args.cells > 1).then(|| Mover::start(rests, seed, lines)),
         watch: Watch::start(rests),
         ticker: Ticker::begin(),
         members,
@@ -102,6 +114,9 @@ impl Audit<'_> {
         let pause = Duration::from_millis(self.random.random_range(0..=pause_ms));
         let until = Instant::now() + pause;
         self.wait("a pause", |_, _| Instant::now() >= until, pause + AGREE_TIMEOUT)?;
+        if self.args.auto && self.random.random_bool(IN_AUTOMATIC_MOVE) {
+            self.until_store_moves()?;
+        }
         let (node, gateway) = match self.args.who {
             Who::Node => (true, false),
             Who::Gateway => (false, true),
@@ -122,6 +137,23 @@ impl Audit<'_> {
         self.acks_flow()
     }
 
+    /// Waits until the store is on its way, or for a while.
+    fn until_store_moves(&mut self) -> anyhow::Result<()> {
+        self.recover()?;
+        let sightings = |audit: &Self| audit.mover.as_ref().map(Mover::sightings);
+        let (before, begun) = (sightings(self), Instant::now());
+        while sightings(self) == before && begun.elapsed() < AUTOMATIC_MOVE_WAIT {
+            std::thread::sleep(LOOK_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// The node that most faults strike: the active one, and with several cells as often the leader of the store's cell.
+    fn victim(&mut self) -> anyhow::Result<usize> {
+        let of_store = self.mover.as_ref().filter(|_| self.random.random_bool(0.5)).and_then(Mover::leader);
+        of_store.map_or_else(|| self.members.active(), Ok)
+    }
+
     /// Lets the gateway go on that something happened to, if its time is over.
     fn bring_back(&mut self) -> anyhow::Result<()> {
         let Some((plan, _)) = self.away.filter(|(_, until)| Instant::now() >= *until) else { return Ok(()) };
@@ -140,9 +172,13 @@ impl Audit<'_> {
     }
 
     fn strike(&mut self, gateway_too: bool) -> anyhow::Result<()> {
-        let active = self.members.active()?;
-        let plan = Plan::draw(&mut self.random, active, self.args.plant);
-        let plan = if self.args.plant.is_none() { self.planted.instead_of(plan, active) } else { plan };
+        let active = self.victim()?;
+        let plan = Plan::draw(&mut self.random, (active, self.args.nodes as usize), self.args.plant);
+        let plan = if self.args.plant.is_none() && self.mover.is_none() {
+            self.planted.instead_of(plan, active)
+        } else {
+            plan
+        };
         // What is left of an earlier fault would be held against this one.
         if plan.asks && !self.recovered {
             self.recover()?;
@@ -240,6 +276,7 @@ impl Audit<'_> {
     /// Lets everything drain and counts.
     fn finish(mut self) -> anyhow::Result<Verdict> {
         let mut verdict = Verdict { kills: self.args.kills, ..Verdict::default() };
+        self.verdict.moves = self.mover.map(Mover::stop);
         self.gateways.drain(&mut verdict)?;
         self.verdict.reads = self.register.stop();
         // What was only in memory does not count.

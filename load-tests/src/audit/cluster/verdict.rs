@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::audit::cluster::doctor::Doctor;
+use crate::audit::cluster::mover::Moves;
 use crate::audit::cluster::register::Reads;
 use crate::audit::cluster::takeover::Takeovers;
 use crate::cluster::Fault;
@@ -22,6 +23,8 @@ pub(crate) struct ClusterVerdict {
     pub(crate) doctor: Doctor,
     /// Number of times that gateways were killed, paused and cut off.
     pub(crate) gateways: [u32; 3],
+    /// Moves of sites; `None` with one cell.
+    pub(crate) moves: Option<Moves>,
 }
 
 impl ClusterVerdict {
@@ -61,6 +64,12 @@ impl fmt::Display for ClusterVerdict {
         }
         let [killed, paused, cut_off] = self.gateways;
         writeln!(f, "gateways were killed {killed}, paused {paused} and cut off {cut_off} times")?;
+        if let Some(Moves { asked, automatic, of_number }) = self.moves {
+            writeln!(
+                f,
+                "the store moved {asked} times as asked and {automatic} times by itself, the number {of_number} times"
+            )?;
+        }
         let Doctor { asked, wrong, findings, .. } = &self.doctor;
         let mark = if *wrong == 0 { "" } else { "  <-- VIOLATED" };
         writeln!(f, "the doctor was asked {asked} times, and was wrong {wrong} times{mark}")?;

@@ -5,5 +5,5 @@ pub(crate) mod args;
 pub(crate) mod failover;
 pub(crate) mod load;
 pub(crate) mod nearest;
-mod operator;
+pub(crate) mod operator;
 pub(crate) mod site_move;

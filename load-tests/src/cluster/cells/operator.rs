@@ -20,22 +20,24 @@ pub(super) fn cell_of(at: usize) -> String {
 /// Starts so many nodes, each with a copy of the first cell.
 pub(super) fn start(founder: NodeSpec, nodes: usize) -> anyhow::Result<Members> {
     let mut members = Members::start(founder, None)?;
-    while members.rests().len() < nodes {
-        members.add()?;
-        members.wait_until_current(members.rests().len() - 1)?;
-    }
+    members.grow_to(nodes)?;
     Ok(members)
 }
 
 /// Adds a cell near each node but the first, and gives their names.
 pub(super) fn add_cells(members: &Members) -> anyhow::Result<Vec<String>> {
+    add_cells_up_to(members, members.rests().len())
+}
+
+/// Adds cells near the nodes from the second on until there are so many, and gives their names.
+pub(crate) fn add_cells_up_to(members: &Members, cells: usize) -> anyhow::Result<Vec<String>> {
     let add = |at: usize| {
         let cell = json!({"name": cell_of(at), "near": name(at)});
         // 400: it was added, and the answer was lost.
         until(members, (Method::POST, "cells", Some(cell)), |status, _| matches!(status, 201 | 400))?;
         leader(members, &cell_of(at)).map(|_| cell_of(at))
     };
-    let cells = (1..members.rests().len()).map(add).collect::<anyhow::Result<_>>()?;
+    let cells = (1..cells).map(add).collect::<anyhow::Result<_>>()?;
     members.wait_until_whole()?;
     Ok(cells)
 }

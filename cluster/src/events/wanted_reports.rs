@@ -1,0 +1,178 @@
+//! The twins whose reports observers want. Reports are most of a node's work, so those that nobody wants make no events.
+//!
+//! **Invariant:** the ring has each report of a wanted twin from the number on that [`WantedReports::add`] gives. A wish lasts while an observer
+//! holds it, and for [`RESUMABLE_FOR`] after the last one left.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use twin_core::ids::{SiteId, TwinId};
+
+use crate::limits::{RESUMABLE_FOR, WANTED_REPORTS_NAMED_MAX};
+
+/// The twins whose reports an observer wants. Their other events reach every observer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReportsOf {
+    /// No twin.
+    None,
+    /// One twin.
+    Twin(TwinId),
+    /// The twins of one site.
+    Site(SiteId),
+    /// All twins.
+    All,
+}
+
+/// An observer's hold on a wish for reports.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Hold(Arc<()>);
+
+#[derive(Debug)]
+struct Wish {
+    hold: Hold,
+    /// Number in the ring behind which no report is missing.
+    since: u64,
+    /// When it was first seen that no observer holds it.
+    left_at: Option<Duration>,
+}
+
+impl Wish {
+    fn new(since: u64) -> Self {
+        Self { hold: Hold::default(), since, left_at: None }
+    }
+
+    fn lasts(&mut self, now: Duration) -> bool {
+        Arc::strong_count(&self.hold.0) > 1 || now.saturating_sub(*self.left_at.get_or_insert(now)) < RESUMABLE_FOR
+    }
+}
+
+#[derive(Debug, Default)]
+struct Wishes {
+    all: Option<Wish>,
+    sites: HashMap<SiteId, Wish>,
+    twins: HashMap<TwinId, Wish>,
+}
+
+/// The wishes of a cell's observers.
+#[derive(Debug, Default)]
+pub(super) struct WantedReports {
+    wishes: RwLock<Wishes>,
+    /// Copies of what `wishes` says, which spare most reports the lock.
+    has_all: AtomicBool,
+    has_named: AtomicBool,
+}
+
+impl WantedReports {
+    /// Are this twin's reports wanted? `site` is `None` for a twin that does not exist yet.
+    pub(super) fn include(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
+        if self.has_all.load(Ordering::Relaxed) {
+            return true;
+        }
+        self.has_named.load(Ordering::Relaxed) && {
+            let wishes = self.wishes.read();
+            site.is_none_or(|site| wishes.sites.contains_key(site)) || wishes.twins.contains_key(twin)
+        }
+    }
+
+    /// Adds an observer's wish, and returns its hold and the number behind which the ring lacks none of these reports. `begin` gives that
+    /// number where nobody wanted them so far.
+    pub(super) fn add(&self, wanted: &ReportsOf, begin: impl FnOnce() -> u64) -> (Hold, u64) {
+        let mut guard = self.wishes.write();
+        let wishes = &mut *guard;
+        let of_all = wishes.all.as_ref().map(|wish| wish.since);
+        let new = || Wish::new(of_all.unwrap_or_else(begin));
+        let has_room = wishes.sites.len() + wishes.twins.len() < WANTED_REPORTS_NAMED_MAX;
+        let wish = match wanted {
+            ReportsOf::None => return (Hold::default(), 0),
+            ReportsOf::Site(site) if has_room || wishes.sites.contains_key(site) => {
+                wishes.sites.entry(site.clone()).or_insert_with(new)
+            }
+            ReportsOf::Twin(twin) if has_room || wishes.twins.contains_key(twin) => {
+                wishes.twins.entry(twin.clone()).or_insert_with(new)
+            }
+            ReportsOf::Site(_) | ReportsOf::Twin(_) | ReportsOf::All => wishes.all.get_or_insert_with(new),
+        };
+        wish.left_at = None;
+        let added = (wish.hold.clone(), wish.since);
+        self.publish(wishes);
+        added
+    }
+
+    /// Drops the wishes that nobody has held for [`RESUMABLE_FOR`].
+    pub(super) fn sweep(&self, now: Duration) {
+        let mut wishes = self.wishes.write();
+        wishes.all.take_if(|wish| !wish.lasts(now));
+        wishes.sites.retain(|_, wish| wish.lasts(now));
+        wishes.twins.retain(|_, wish| wish.lasts(now));
+        self.publish(&wishes);
+    }
+
+    /// Drops all wishes: the ring is not kept any more, or its numbers begin anew.
+    pub(super) fn clear(&self) {
+        let mut wishes = self.wishes.write();
+        *wishes = Wishes::default();
+        self.publish(&wishes);
+    }
+
+    fn publish(&self, wishes: &Wishes) {
+        self.has_all.store(wishes.all.is_some(), Ordering::Relaxed);
+        self.has_named.store(!wishes.sites.is_empty() || !wishes.twins.is_empty(), Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn twin(id: &str) -> TwinId {
+        TwinId::new(id).unwrap()
+    }
+
+    fn site(id: &str) -> SiteId {
+        SiteId::new(id).unwrap()
+    }
+
+    #[test]
+    fn only_the_named_sites_and_twins_are_wanted() {
+        let wanted = WantedReports::default();
+        let includes = |id: &str, of: &str| wanted.include(&twin(id), Some(&site(of)));
+        wanted.add(&ReportsOf::None, || unreachable!());
+        assert!(!includes("a", "s"));
+        wanted.add(&ReportsOf::Site(site("s")), || 1);
+        wanted.add(&ReportsOf::Twin(twin("b")), || 2);
+        assert_eq!([includes("a", "s"), includes("b", "t"), includes("a", "t")], [true, true, false]);
+    }
+
+    #[test]
+    fn a_wish_lasts_while_it_is_held_and_for_a_while_after() {
+        let (wanted, of_site) = (WantedReports::default(), ReportsOf::Site(site("s")));
+        let (all, _) = wanted.add(&ReportsOf::All, || 3);
+        let (hold, since) = wanted.add(&of_site, || unreachable!());
+        assert_eq!(since, 3, "its reports were wanted with all others");
+        drop(all);
+        for (times, is_wanted) in [(0, true), (1, false)] {
+            wanted.sweep(RESUMABLE_FOR * times);
+            assert_eq!(wanted.include(&twin("a"), Some(&site("t"))), is_wanted);
+        }
+        drop(hold);
+        wanted.sweep(RESUMABLE_FOR * 2);
+        assert_eq!(wanted.add(&of_site, || 9).1, 3);
+        wanted.sweep(RESUMABLE_FOR * 3);
+        wanted.sweep(RESUMABLE_FOR * 4);
+        assert_eq!(wanted.add(&of_site, || 9).1, 9);
+    }
+
+    #[test]
+    fn past_the_bound_of_names_all_reports_are_wanted() {
+        let wanted = WantedReports::default();
+        for number in 0..=WANTED_REPORTS_NAMED_MAX {
+            assert!(!wanted.include(&twin("other"), Some(&site("s"))));
+            wanted.add(&ReportsOf::Twin(twin(&format!("t{number}"))), || 1);
+        }
+        assert!(wanted.include(&twin("other"), Some(&site("s"))));
+        assert_eq!(wanted.wishes.read().twins.len(), WANTED_REPORTS_NAMED_MAX);
+    }
+}

@@ -1,0 +1,148 @@
+//! Moves the audit's store, and the site of the rising number, from cell to cell for as long as the audit runs.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use http::Method;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+use twin_wires::{Weather, Wires};
+
+use crate::audit::SITE;
+use crate::audit::cluster::register::NUMBER_SITE;
+use crate::audit::ways::ELSEWHERE;
+use crate::cluster::name;
+use crate::rest::Rest;
+
+/// Longest rest of a site between two moves, in milliseconds.
+const REST_MS_MAX: u64 = 1000;
+/// Pause between two looks at a site's place.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+/// Time after which a move that has not come about is asked for anew.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Delay in each direction of the lines to all nodes but the one that is to be nearest.
+const FAR: Duration = Duration::from_millis(20);
+
+/// The moves of an audit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Moves {
+    /// Moves of the store that an operator asked for, and that came about.
+    pub(crate) asked: u32,
+    /// Moves of the store that the rule of nearness made.
+    pub(crate) automatic: u32,
+    /// Moves of the site of the rising number.
+    pub(crate) of_number: u32,
+}
+
+/// The threads that move sites.
+pub(super) struct Mover {
+    shared: Arc<Shared>,
+    threads: [JoinHandle<u32>; 2],
+    is_automatic: bool,
+}
+
+struct Shared {
+    nodes: Vec<Rest>,
+    stop: AtomicBool,
+    /// Times that the store was seen on its way.
+    sightings: AtomicU32,
+}
+
+/// Lines from the store to the address that each node advertises, by which the rule of nearness measures.
+pub(super) fn lines(nodes: &[SocketAddr]) -> std::io::Result<Vec<Wires>> {
+    let line = |node: &SocketAddr| {
+        let wires = Wires::new()?;
+        wires.between(SocketAddr::from((ELSEWHERE, node.port())), *node)?;
+        Ok(wires)
+    };
+    nodes.iter().map(line).collect()
+}
+
+impl Mover {
+    /// Starts the moves. With `lines` the store is left to the rule of nearness, and another line is the shortest after each move.
+    pub(super) fn start(nodes: &[Rest], seed: u64, lines: Option<Vec<Wires>>) -> Self {
+        let nodes = nodes.iter().map(Rest::anew).collect();
+        let shared = Arc::new(Shared { nodes, stop: AtomicBool::default(), sightings: AtomicU32::default() });
+        let is_automatic = lines.is_some();
+        let threads = [(SITE, seed, lines), (NUMBER_SITE, !seed, None)].map(|(site, seed, lines)| {
+            let shared = Arc::clone(&shared);
+            std::thread::spawn(move || {
+                let (mut random, mut moves) = (SmallRng::seed_from_u64(seed), 0);
+                while !shared.stop.load(Ordering::Relaxed) {
+                    std::thread::sleep(Duration::from_millis(random.random_range(0..=REST_MS_MAX)));
+                    moves += u32::from(shared.move_once(site, lines.as_deref(), &mut random).is_some());
+                }
+                moves
+            })
+        });
+        Self { shared, threads, is_automatic }
+    }
+
+    /// A number that rises while the store is on its way.
+    pub(super) fn sightings(&self) -> u32 {
+        self.shared.sightings.load(Ordering::Relaxed)
+    }
+
+    /// Position of the node that leads the store's cell, if a node says so now.
+    pub(super) fn leader(&self) -> Option<usize> {
+        let place = self.shared.place(SITE)?;
+        (0..self.shared.nodes.len()).find(|at| place["node"] == name(*at))
+    }
+
+    /// Ends the moves.
+    pub(super) fn stop(self) -> Moves {
+        self.shared.stop.store(true, Ordering::Relaxed);
+        // A panic in a thread is shown by its lack of moves.
+        let [of_store, of_number] = self.threads.map(|thread| thread.join().unwrap_or_default());
+        let (asked, automatic) = if self.is_automatic { (0, of_store) } else { (of_store, 0) };
+        Moves { asked, automatic, of_number }
+    }
+}
+
+impl Shared {
+    /// The first answer 200 of any node.
+    fn ask(&self, method: &Method, path: &str, body: Option<&Value>) -> Option<Value> {
+        self.nodes.iter().find_map(|rest| match rest.ask(method.clone(), &format!("/api/v1/{path}"), body, None) {
+            Ok((200, answer)) => Some(answer),
+            _ => None,
+        })
+    }
+
+    fn place(&self, site: &str) -> Option<Value> {
+        Some(self.ask(&Method::GET, &format!("sites/{site}"), None)?["place"].take())
+    }
+
+    /// Has a site move to another cell. `None`: it did not, as a fault came between.
+    fn move_once(&self, site: &str, lines: Option<&[Wires]>, random: &mut SmallRng) -> Option<()> {
+        let (from, cells) = (self.place(site)?, self.ask(&Method::GET, "cells", None)?);
+        let is_other = |cell: &&Value| cell["name"] != from["cell"] && (lines.is_none() || cell["name"] != "first");
+        let others: Vec<&Value> = cells["cells"].as_array()?.iter().filter(is_other).collect();
+        let to = others.get(random.random_range(0..others.len().max(1)))?;
+        for (at, line) in lines.into_iter().flatten().enumerate() {
+            let delay = if to["leader"] == name(at) { Duration::ZERO } else { FAR };
+            line.set_weather(Weather { delay, lost_every: None });
+        }
+        let place = if lines.is_some() { json!({"auto": true}) } else { json!({"cell": to["name"]}) };
+        // A PUT replaces the site's settings.
+        let body = json!({"enrolment": "open", "place": place});
+        self.ask(&Method::PUT, &format!("sites/{site}"), Some(&body))?;
+        let begun = Instant::now();
+        while begun.elapsed() < PATIENCE && !self.stop.load(Ordering::Relaxed) {
+            match self.place(site) {
+                Some(now) if !now["moving"].is_null() => {
+                    self.sightings.fetch_add(u32::from(site == SITE), Ordering::Relaxed);
+                }
+                Some(now) if now["cell"] != from["cell"] => return Some(()),
+                // The move was cancelled, or the rule lets the site stay.
+                Some(now) if lines.is_none() || now["why"] == "nearest" => return None,
+                _ => {}
+            }
+            std::thread::sleep(LOOK_INTERVAL);
+        }
+        None
+    }
+}
