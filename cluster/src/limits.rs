@@ -32,6 +32,8 @@ pub const REASON_BYTES_MAX: usize = 256;
 pub const MOVE_PART_ROWS: usize = 4096;
 /// Bytes of a part, but for its last twin. With that it fits into an entry.
 pub const MOVE_PART_BYTES: usize = 512 * 1024;
+/// Rows that are looked at for a part, where most are of other sites: a fraction of a second.
+pub const MOVE_PART_ROWS_SEEN_MAX: usize = 32_768;
 /// How long a cell copies parts before it says how far it is.
 pub const MOVE_COPY_TURN: Duration = Duration::from_secs(1);
 /// How old the number of sites in each cell may be by which a new site gets its cell: counting reads all of them.

@@ -14,3 +14,4 @@ pub(crate) use admission::Admission;
 pub(crate) use cell::Cell;
 pub(crate) use slots::HomeSlotRow;
 pub use wills::WillPage;
+pub(crate) use wills::left_by_other_cell;

@@ -1,5 +1,6 @@
 //! Wills of devices, as the cell keeps them.
 
+use bytes::Bytes;
 use twin_core::ids::TwinId;
 use twin_core::record;
 use twin_core::refusal::Refusal;
@@ -10,7 +11,7 @@ use twin_storage::families::cluster::{self as cluster_family, About};
 use super::cell::Cell;
 use crate::limits::WILLS_PAGE;
 use crate::refusals::unreadable;
-use crate::rows::decode;
+use crate::rows::{decode, encode};
 
 record! {
     /// The will of a device, and when it was left.
@@ -29,6 +30,12 @@ pub struct WillPage {
     pub wills: Vec<(TwinId, Will)>,
     /// The start of the next page; `None` on the last page.
     pub next: Option<TwinId>,
+}
+
+/// The row of a will as another cell is to keep it: from before all of that cell's terms.
+pub(crate) fn left_by_other_cell(row: &Bytes) -> Result<Bytes, Refusal> {
+    let row: WillRow = decode("will", row).map_err(|error| unreadable("a will", error))?;
+    Ok(encode(&WillRow { term: 0, ..row }))
 }
 
 impl Cell {

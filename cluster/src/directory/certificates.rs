@@ -113,13 +113,17 @@ impl Directory {
         let mut found = Vec::new();
         for (key, value) in &scan.rows {
             if let cluster_family::About::DeviceCertificate(device) = cluster_family::decode(key).map_err(unreadable)?
-                && self.home(&device)?.is_none()
-                && self.registry().claim(&device)?.is_some_and(|claim| claim.site == *site)
+                && self.is_claimed_without_twin(site, &device)?
             {
                 found.push((device, decode("certificate", value).map_err(unreadable)?));
             }
         }
         Ok((found, scan.rows.into_iter().last().filter(|_| scan.more).map(|(key, _)| key)))
+    }
+
+    /// Has the site claimed this id, of which there is no twin?
+    pub(crate) fn is_claimed_without_twin(&self, site: &SiteId, device: &TwinId) -> Result<bool, Refusal> {
+        Ok(self.home(device)?.is_none() && self.registry().claim(device)?.is_some_and(|claim| claim.site == *site))
     }
 
     /// Credentials that let a device in, whether its twin exists or not.

@@ -28,7 +28,7 @@ mod uplinks;
 pub use cell_removal::CellChangeError;
 pub(crate) use cells::{ClaimRow, FIRST_CELL_NAME, in_another_cell};
 pub(crate) use directory::Directory;
-pub(crate) use gates::{Closed, Gates};
+pub(crate) use gates::{Closed, Gates, Inside};
 pub(crate) use nodes::gateway_address;
 pub use nodes::{is_founder_of_others, is_of_member};
 pub use roster::Joined;

@@ -19,6 +19,7 @@ impl Cluster {
     ) -> Result<Option<AwsSession>, Refusal> {
         let part = self.leads_site(site).ok_or_else(owner_changed)?;
         part.committed_before().await?;
+        let _inside = part.enter_site(site)?;
         Ok(part.inner.directory.aws_session(sha256, client_id)?.filter(|session| session.site == *site))
     }
 
@@ -30,12 +31,14 @@ impl Cluster {
         session: &AwsSession,
     ) -> Result<bool, Refusal> {
         let part = self.leads_site(&session.site).ok_or_else(owner_changed)?;
+        let _inside = part.enter_site(&session.site)?;
         part.inner.directory.keep_aws_session(sha256, client_id, session).await
     }
 
     /// Removes a client's session, if it has one.
     pub async fn forget_aws_session(&self, site: &SiteId, sha256: &[u8; 32], client_id: &str) -> Result<(), Refusal> {
         let part = self.leads_site(site).ok_or_else(owner_changed)?;
+        let _inside = part.enter_site(site)?;
         part.inner.directory.forget_aws_session(sha256, client_id).await
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct Inner {
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
     pub(super) moving_sites: MovingSites,
+    /// Rises when a site brings wills from another cell.
+    pub(super) arrivals_of_wills: std::sync::atomic::AtomicU64,
     pub(super) nearness: super::nearness::Nearness,
     pub(super) observers: Arc<Observers>,
     pub(crate) counters: Arc<Counters>,

@@ -4,6 +4,7 @@
 use std::hash::{Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::peers::{DeviceClient, Member};
@@ -57,9 +58,15 @@ impl DeviceCells {
         self.cluster.part_of(self.cluster.cell_of_site(site).ok()??)
     }
 
-    /// Credentials that let a device in, as committed and applied here.
+    /// Credentials that let a device in, as committed and applied here. Refused while its site is between two cells, where a row that
+    /// locks it out may be missing.
     pub fn credentials(&self, device: &TwinId) -> Result<Credentials, Refusal> {
-        self.of_twin(device).as_ref().unwrap_or(&self.cluster).device_credentials(device)
+        let part = self.of_twin(device);
+        let part = part.as_ref().unwrap_or(&self.cluster);
+        let check_open = || part.inner.directory.closed_to(device, None).map_or(Ok(()), Err);
+        check_open()?;
+        let credentials = part.device_credentials(device)?;
+        check_open().map(|()| credentials)
     }
 
     /// The site of a client of AWS's device shadows: see [`Cluster::site_of_aws_client`].
@@ -87,9 +94,10 @@ impl DeviceCells {
         parts.filter(|part| part.led_term().is_some()).collect()
     }
 
-    /// A number that changes whenever this node begins to lead a cell, or ends; `None`: it leads none.
+    /// A number that changes whenever this node begins to lead a cell, or ends, or gets wills from another; `None`: it leads none.
     pub fn lead(&self) -> Option<u64> {
-        let led: Vec<(CellId, Option<u64>)> = self.led_here().iter().map(|part| (part.id(), part.led_term())).collect();
+        let lead = |part: &Cluster| (part.id(), part.led_term(), part.inner.arrivals_of_wills.load(Ordering::Relaxed));
+        let led: Vec<_> = self.led_here().iter().map(lead).collect();
         let mut hasher = std::hash::DefaultHasher::new();
         led.hash(&mut hasher);
         (!led.is_empty()).then(|| hasher.finish())
@@ -129,6 +137,13 @@ impl DeviceCells {
         let part = self.cluster.part_of(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
         part.committed_before().await?;
         self.cluster.registry_is_current().await
+    }
+
+    /// Refuses for a moment where the site of a client of AWS's device shadows is not in this cell, or is on its way.
+    pub fn check_client_is_in(&self, cell: CellId, sha256: &[u8; 32]) -> Result<(), Refusal> {
+        let Some(site) = self.cluster.registered_site_of_certificate(sha256)? else { return Ok(()) };
+        let part = self.cluster.part_of(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
+        part.enter_site(&site).map(drop)
     }
 
     /// Opens a connection to what serves devices on the node that leads a cell, on behalf of one. The future resolves when another node leads it, or none.

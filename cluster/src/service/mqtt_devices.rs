@@ -17,7 +17,7 @@ use super::cluster::Cluster;
 use super::questions::Question;
 use crate::FIRST_CELL;
 use crate::directory::aws_certificates::Touch;
-use crate::directory::{ClusterRow, FormerDeviceKey};
+use crate::directory::{ClusterRow, FormerDeviceKey, Inside};
 use crate::gateways::NewKey;
 use crate::rows::encode;
 
@@ -138,7 +138,9 @@ impl Cluster {
 
     /// Lets a client in no longer. `false`: it touched nothing of this site.
     pub async fn revoke_aws_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
+        let inside = self.enter_site(site)?;
         let revoked = self.inner.directory.revoke_aws_certificate(site, sha256).await?;
+        drop(inside);
         if self.inner.id != FIRST_CELL {
             // Done again where an answer was lost.
             let question = Question::ForgetCertificate(site.clone(), *sha256);
@@ -182,6 +184,12 @@ impl Cluster {
             }
             Err(refusal) => Err(refusal),
         }
+    }
+
+    /// Keeps a site from moving away for as long as the result is held. Refused for a moment where the site is in another cell, or on its way.
+    pub(super) fn enter_site(&self, site: &SiteId) -> Result<Inside, Refusal> {
+        let inside = self.inner.gates.enter(site)?;
+        self.inner.directory.site(site).map(|_| inside)
     }
 
     async fn ensure_mqtt_gateway(&self, site: &SiteId, name: &GatewayName, product_key: &str) -> Result<(), Refusal> {

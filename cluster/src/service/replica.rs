@@ -152,6 +152,7 @@ impl Replicated {
             waiting_for_claims: Waiting::default(),
             listing_devices: tokio::sync::Mutex::default(),
             moving_sites: MovingSites::default(),
+            arrivals_of_wills: 0.into(),
             nearness: super::nearness::Nearness::default(),
             observers: hosts.observers.clone(),
             counters,

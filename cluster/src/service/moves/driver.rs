@@ -49,9 +49,6 @@ impl Cluster {
 
     /// Moves a site as [`Self::move_site`] does, which pins it. With [`PlacedBy::Default`] the rule of nearness judges it there as a new one.
     pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
-        if to != self.inner.id {
-            self.check_mqtt_devices(site)?;
-        }
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.begin_move(site, to, reason, by).await,
             None => self.ask_leader(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await,
@@ -70,16 +67,6 @@ impl Cluster {
         match self.inner.directory.ask_move(site, to, reason, by).await? {
             MoveAsked::UnderWay => self.drive(&lead, site),
             MoveAsked::Stays => {}
-        }
-        Ok(())
-    }
-
-    /// Refuses a site whose devices speak MQTT to the node: what lets them in, and keeps some of them out, stays in the cell.
-    pub(in crate::service) fn check_mqtt_devices(&self, site: &SiteId) -> Result<(), Refusal> {
-        let product_key = self.inner.node.registry.cluster()?.product_key;
-        if self.inner.gateways.of_site(site)?.iter().any(|(_, row)| row.product_key != product_key) {
-            let message = format!("site {site} has MQTT devices, and such sites stay in their cell");
-            return Err(Refusal::Invalid { message });
         }
         Ok(())
     }

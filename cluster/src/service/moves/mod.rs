@@ -1,4 +1,4 @@
-//! A site moves from one cell to another, with its twins, gateways and lists.
+//! A site moves from one cell to another, with its twins, gateways and lists, and all that lets its MQTT devices in (`mqtt_rows`).
 //!
 //! The leader of the first cell drives it, by the [rules](crate::directory::moves) and the registry's row, which says how far a move is; a new
 //! leader goes on from there. It asks the leaders of both cells for one thing after the other, each of which may be asked for twice:
@@ -13,6 +13,7 @@
 //! seal.
 
 mod driver;
+mod mqtt_rows;
 mod new_cell;
 mod old_cell;
 
@@ -76,6 +77,11 @@ pub(super) type Place = (Kind, Bytes);
 pub(super) enum Kind {
     Gateways,
     Devices,
+    /// Subscriptions of AWS's clients. A cell sweeps away those whose certificate it lacks, so they are put in their places after it.
+    AwsSessions,
+    AwsCertificates,
+    /// Credentials of devices whose twins are deleted.
+    Credentials,
     Twins,
     /// Rows that changes of many twins have of the site's twins.
     Changes,

@@ -1,5 +1,7 @@
 //! The new cell of a site that moves: copies its rows, hidden, and puts them in their places once the site is the cell's.
 
+use std::sync::atomic::Ordering;
+
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
 use twin_consensus::Lead;
@@ -12,6 +14,7 @@ use twin_storage::consensus::LogId;
 use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, cluster as cluster_family};
 
+use super::mqtt_rows::devices_of;
 use super::old_cell::twin_of;
 use super::{Part, Place, Task, TaskDone, outdated};
 use crate::cell::HomeSlotRow;
@@ -170,6 +173,7 @@ impl Cluster {
         if let Some(events_end) = self.events_end(site)? {
             self.inner.cell.mark_arrival(&lead, site, events_end).await?;
         }
+        let wills = cluster_family::wills();
         while let Some((count, part)) = self.latest_part(site)? {
             let gone = RowChange::delete(Family::Cluster, cluster_family::site_part(site, u64::MAX - count));
             if count == 1 {
@@ -181,8 +185,13 @@ impl Cluster {
                 return Ok(());
             }
             let of_twin = part.rows.iter().filter(|row| row.family == Family::SiteTwin);
-            let twins: Vec<TwinId> = of_twin.map(|row| twin_of(&row.key)).collect::<Result<_, Refusal>>()?;
-            lead.commit_rows(part.rows.into_iter().chain([gone]).collect()).await?;
+            let mut twins: Vec<TwinId> = of_twin.map(|row| twin_of(&row.key)).collect::<Result<_, Refusal>>()?;
+            let of_cluster = || part.rows.iter().filter(|row| row.family == Family::Cluster).map(|row| &row.key);
+            twins.extend(devices_of(of_cluster()));
+            let has_wills = of_cluster().any(|key| key.starts_with(&wills));
+            let committed = lead.commit_rows(part.rows.into_iter().chain([gone]).collect()).await;
+            self.inner.arrivals_of_wills.fetch_add(u64::from(has_wills), Ordering::Relaxed);
+            committed?;
             // Who asked for them before found none here.
             self.inner.cell.passivate(&lead, &twins).await?;
         }

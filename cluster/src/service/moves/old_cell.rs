@@ -12,10 +12,11 @@ use twin_storage::families::{
 };
 use twin_storage::{GroupReader, RowChange};
 
-use super::{Kind, Part, Place, outdated};
-use crate::directory::gateway_address;
+use super::{Kind, Part, Place, mqtt_rows, outdated};
+use crate::cell::left_by_other_cell;
 use crate::directory::moves::{Mark, MarkRow};
-use crate::limits::{LOAD_TWINS_MAX, MOVE_PART_BYTES, MOVE_PART_ROWS};
+use crate::directory::{Directory, gateway_address};
+use crate::limits::{LOAD_TWINS_MAX, MOVE_PART_BYTES, MOVE_PART_ROWS, MOVE_PART_ROWS_SEEN_MAX};
 use crate::refusals::unreadable;
 use crate::routing::Role;
 use crate::service::changes::change_rows_of_site;
@@ -30,7 +31,6 @@ impl Cluster {
         let known = || {
             let row = directory.placed(site)?.filter(|row| row.cell == self.inner.id);
             let row = row.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
-            self.check_mqtt_devices(site)?;
             let mark = MarkRow::seal(directory.mark(site)?, number).map_err(outdated(site))?;
             if row.deleting { Err(Refusal::SiteDeleting { site: site.clone() }) } else { Ok((row, mark)) }
         };
@@ -45,7 +45,7 @@ impl Cluster {
         let writing = directory.writing_under(&lead).await?;
         match known() {
             Ok((row, mark)) => {
-                let change = mark.map(|mark| crate::directory::Directory::mark_change(site, &mark));
+                let change = mark.map(|mark| Directory::mark_change(site, &mark));
                 writing.commit(change.into_iter().collect()).await?;
                 Ok(row.epoch)
             }
@@ -100,8 +100,8 @@ impl Cluster {
             Some(_) => Vec::new(),
         };
         let events_end = after.is_none().then(|| (self.inner.id, self.inner.cell.newest_event().to_string()));
-        let (reader, site) = (self.inner.cell.reader().clone(), site.clone());
-        let read = move || Ok(Part { slots, events_end, ..read_part(&reader, &site, after)? });
+        let (directory, reader, site) = (self.inner.directory.clone(), self.inner.cell.reader().clone(), site.clone());
+        let read = move || Ok(Part { slots, events_end, ..read_part(&directory, &reader, &site, after)? });
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
@@ -156,6 +156,7 @@ impl Cluster {
             let rows = scan.rows.into_iter().map(|(key, _)| RowChange::delete(Family::Cluster, key));
             lead.commit_rows(rows.collect()).await?;
         }
+        self.forget_mqtt_rows(&lead, site).await?;
         directory.forget_site(&lead, site, &gone).await
     }
 
@@ -166,7 +167,7 @@ impl Cluster {
         lead.confirmed().await?;
         let writing = directory.writing_under(&lead).await?;
         if let Some(mark) = MarkRow::reopen(directory.mark(site)?, number).map_err(outdated(site))? {
-            writing.commit(vec![crate::directory::Directory::mark_change(site, &mark)]).await?;
+            writing.commit(vec![Directory::mark_change(site, &mark)]).await?;
         }
         directory.sealed.remove(site);
         Ok(())
@@ -177,7 +178,7 @@ pub(super) fn twin_of(key: &[u8]) -> Result<TwinId, Refusal> {
     Ok(site_twin::decode(key).map_err(|error| unreadable("a site's twin", error))?.1)
 }
 
-const KEYS_OF_TWIN: usize = 9;
+const KEYS_OF_TWIN: usize = 10;
 
 /// Keys of all rows that a twin may have.
 fn keys_of_twin(site: &SiteId, twin: &TwinId) -> [(Family, Bytes); KEYS_OF_TWIN] {
@@ -191,11 +192,17 @@ fn keys_of_twin(site: &SiteId, twin: &TwinId) -> [(Family, Bytes); KEYS_OF_TWIN]
         (Family::Home, home::key(twin)),
         (Family::Cluster, cluster_family::device_certificate(twin)),
         (Family::Cluster, cluster_family::history(twin)),
+        (Family::Cluster, cluster_family::will(twin)),
     ]
 }
 
 /// Reads rows behind a place, until they are enough for an entry. The site's own row is a part by itself, and the first.
-fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Result<Part, Refusal> {
+fn read_part(
+    directory: &Directory,
+    reader: &GroupReader,
+    site: &SiteId,
+    after: Option<Place>,
+) -> Result<Part, Refusal> {
     let broken = |error: twin_storage::ReadError| unreadable("a site that moves", error);
     let Some((mut kind, mut after)) = after.map(|(kind, after)| (kind, Some(after).filter(|key| !key.is_empty())))
     else {
@@ -204,21 +211,25 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
         let rows = row.map(|row| RowChange::put(Family::Site, key, row)).into_iter().collect();
         return Ok(Part { rows, next: Some((Kind::Gateways, Bytes::new())), slots: Vec::new(), events_end: None });
     };
-    let mut rows: Vec<RowChange> = Vec::new();
-    let mut bytes = 0;
+    let (mut rows, wills): (Vec<RowChange>, _) = (Vec::new(), cluster_family::wills());
+    let (mut bytes, mut seen) = (0, 0);
     loop {
         let scan_of = |family, prefix: &[u8]| {
             reader.scan(family, prefix, after.as_deref(), LOAD_TWINS_MAX).map(|scan| (family, scan)).map_err(broken)
         };
+        let of_all_sites = mqtt_rows::prefix(kind);
         let (family, scan) = match kind {
             Kind::Gateways => scan_of(Family::Gateway, &gateway::prefix(site))?,
             Kind::Devices => scan_of(Family::SiteDevice, &site_device::prefix(site))?,
+            Kind::AwsSessions | Kind::AwsCertificates | Kind::Credentials => {
+                scan_of(Family::Cluster, &of_all_sites.clone().unwrap_or_default())?
+            }
             Kind::Twins => scan_of(Family::SiteTwin, &site_twin::prefix(site))?,
             Kind::Changes => (Family::Cluster, change_rows_of_site(reader, site, after.as_ref(), MOVE_PART_ROWS)?),
         };
         let twins: Vec<TwinId> = match kind {
             Kind::Twins => scan.rows.iter().map(|(key, _)| twin_of(key)).collect::<Result<_, Refusal>>()?,
-            Kind::Gateways | Kind::Devices | Kind::Changes => Vec::new(),
+            _ => Vec::new(),
         };
         let keys: Vec<(Family, Bytes)> = twins.iter().flat_map(|twin| keys_of_twin(site, twin)).collect();
         let mut values = reader.get_many(&keys).map_err(broken)?.into_iter().zip(keys);
@@ -226,12 +237,18 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
             let before = rows.len();
             if kind == Kind::Twins {
                 let of_twin = values.by_ref().take(KEYS_OF_TWIN);
-                rows.extend(of_twin.filter_map(|(value, (family, key))| Some(RowChange::put(family, key, value?))));
-            } else {
+                for (value, (family, key)) in of_twin {
+                    let Some(value) = value else { continue };
+                    let is_will = family == Family::Cluster && key.starts_with(&wills);
+                    rows.push(RowChange::put(family, key, if is_will { left_by_other_cell(&value)? } else { value }));
+                }
+            } else if of_all_sites.is_none() || mqtt_rows::is_of_site(directory, site, &key, &value)? {
                 rows.push(RowChange::put(family, key.clone(), value));
             }
             bytes += rows[before..].iter().map(RowChange::size_bytes).sum::<u64>() as usize;
-            if bytes >= MOVE_PART_BYTES || rows.len() + KEYS_OF_TWIN > MOVE_PART_ROWS {
+            seen += 1;
+            if bytes >= MOVE_PART_BYTES || rows.len() + KEYS_OF_TWIN > MOVE_PART_ROWS || seen >= MOVE_PART_ROWS_SEEN_MAX
+            {
                 return Ok(Part { rows, next: Some((kind, key)), slots: Vec::new(), events_end: None });
             }
             after = Some(key);
@@ -241,7 +258,10 @@ fn read_part(reader: &GroupReader, site: &SiteId, after: Option<Place>) -> Resul
         }
         (kind, after) = match kind {
             Kind::Gateways => (Kind::Devices, None),
-            Kind::Devices => (Kind::Twins, None),
+            Kind::Devices => (Kind::AwsSessions, None),
+            Kind::AwsSessions => (Kind::AwsCertificates, None),
+            Kind::AwsCertificates => (Kind::Credentials, None),
+            Kind::Credentials => (Kind::Twins, None),
             Kind::Twins => (Kind::Changes, None),
             Kind::Changes => return Ok(Part { rows, next: None, slots: Vec::new(), events_end: None }),
         };

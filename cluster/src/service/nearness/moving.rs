@@ -102,9 +102,6 @@ impl Cluster {
     }
 
     async fn ask_for_nearer_move(&self, wanted: NearerMove) -> Result<Grant, Refusal> {
-        if wanted.to != wanted.from {
-            self.check_mqtt_devices(&wanted.site)?;
-        }
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.grant_nearer_move(wanted).await,
             None => self.ask_leader(FIRST_CELL, &Question::MoveNearer(wanted)).await,

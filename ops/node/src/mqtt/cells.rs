@@ -14,6 +14,8 @@ pub(super) struct OfCell {
     pub(super) cluster: Cluster,
     pub(super) cells: DeviceCells,
     pub(super) cell: CellId,
+    /// SHA-256 of the public key of a client of AWS's device shadows; `None` for a device.
+    pub(super) certificate: Option<[u8; 32]>,
 }
 
 impl Nodes for OfCell {
@@ -22,8 +24,11 @@ impl Nodes for OfCell {
     }
 
     fn committed_before(&self) -> Later<Result<(), Refusal>> {
-        let (cells, cell) = (self.cells.clone(), self.cell);
-        Box::pin(async move { cells.committed_before(cell).await })
+        let (cells, cell, certificate) = (self.cells.clone(), self.cell, self.certificate);
+        Box::pin(async move {
+            cells.committed_before(cell).await?;
+            certificate.map_or(Ok(()), |sha256| cells.check_client_is_in(cell, &sha256))
+        })
     }
 
     fn open(&self, client: Client) -> Later<io::Result<SentOn>> {

@@ -88,11 +88,11 @@ impl Nodes for OfCluster {
             return None;
         }
         let cells = DeviceCells::new(self.0.clone());
-        let cell = match whose()? {
-            Whose::Device(device) => cells.cell_of_device(&device),
-            Whose::Client(sha256) => cells.cell_of_certificate(&sha256),
+        let (cell, certificate) = match whose()? {
+            Whose::Device(device) => (cells.cell_of_device(&device), None),
+            Whose::Client(sha256) => (cells.cell_of_certificate(&sha256), Some(sha256)),
         };
-        Some(Arc::new(cells::OfCell { cluster: self.0.clone(), cells, cell }))
+        Some(Arc::new(cells::OfCell { cluster: self.0.clone(), cells, cell, certificate }))
     }
 
     fn serves(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Devices of a store in a further cell, which another node leads: each dialect works at any node.
+//! Devices of a store in a further cell, which another node leads: each dialect works at any node, and after the store has moved.
 
 use std::panic::AssertUnwindSafe;
 
@@ -143,4 +143,52 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
         || Client::connect_as(&nodes[0], &certificate).sign_in_as("any", "", "", true)[1],
         |code| *code == 5,
     );
+}
+
+#[test]
+fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
+    let dir = tempfile::tempdir().unwrap();
+    let nodes = three(&dir);
+    let node = &nodes[2];
+    let register = |id: &str| {
+        let made = done(node, "POST", "sites/store/mqtt-devices", &json!({ "id": id }), &[200]);
+        made["key"].as_str().unwrap().to_owned()
+    };
+    let (key, stolen_key) = (register("lamp"), register("stolen"));
+    // A certificate takes the place of a stolen key, and outlives the twin.
+    let (replacing, certificate) = (Certificate::new(dir.path(), "stolen"), Certificate::new(dir.path(), "thing"));
+    done(node, "POST", "sites/store/mqtt-devices", &json!({"id": "stolen", "certificate": replacing.pem}), &[200]);
+    let thing = json!({"id": "thing", "certificate": certificate.pem});
+    let sha256 = done(node, "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
+    let answer_to = |sign_in: &dyn Fn() -> u8| until("the node knows", sign_in, |code| matches!(code, 0 | 5));
+
+    for cell in ["first", "berlin"] {
+        until("deleted", || node.twind.request("DELETE", "twins/stolen", None).0, |status| matches!(status, 204 | 404));
+        // A move that meets a long election is cancelled, and asked for again.
+        let moved = || node.twind.request("PUT", "sites/store", Some(json!({"place": {"cell": cell}}))).1;
+        until("the store has moved", moved, |site| site["place"]["cell"] == cell && site["place"]["moving"].is_null());
+        dialogue("a plain device", || {
+            let mut lamp = comes(|| Client::connect(node), ("lamp", "lamp", &key));
+            lamp.publish("twins/lamp/reported", &json!({ "in": cell }).to_string());
+        });
+        assert_eq!(done(node, "GET", "twins/lamp/reported/in", &Value::Null, &[200]), cell);
+        dialogue("a client of AWS's", || {
+            let mut client = comes(|| Client::connect_as(node, &certificate), ("any", "", ""));
+            assert_eq!(client.subscribe("$aws/things/thing/shadow/get/accepted"), 1);
+            client
+                .publish("$aws/things/thing/shadow/update", &json!({"state": {"reported": {"in": cell}}}).to_string());
+            assert_eq!(done(node, "GET", "twins/thing/reported/in", &Value::Null, &[200]), cell);
+        });
+        done(node, "PUT", "twins/stolen", &json!({"site": "store"}), &[200, 201]);
+        let code = std::cell::Cell::new(0);
+        dialogue("a thief", || code.set(answer_to(&|| Client::connect(node).sign_in("stolen", &stolen_key, true)[1])));
+        assert_eq!(code.get(), 5, "the stolen key works in cell {cell}");
+    }
+
+    let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
+    // 404: it was revoked, and the answer was lost.
+    until("revoked", || node.twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
+    dialogue("the node hears of it", || {
+        assert_eq!(answer_to(&|| Client::connect_as(node, &certificate).sign_in_as("any", "", "", true)[1]), 5);
+    });
 }
