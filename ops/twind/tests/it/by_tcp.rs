@@ -1,6 +1,6 @@
 //! A store whose firewall lets no UDP through.
 
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::json;
@@ -9,6 +9,7 @@ use twin_gateway::{Gateway, Members, Options, Report, Severity, Value};
 use twin_transports::limits::UNAUTHENTICATED_MAX;
 
 use crate::by_hand::{credentials, quic_addr};
+use crate::ports::free_port;
 use crate::process::Twind;
 use crate::way_in::WayIn;
 
@@ -134,12 +135,7 @@ async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_port_may_serve_rest_and_gateways() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let port = loop {
-        let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        if TcpListener::bind(("0.0.0.0", port)).is_ok() {
-            break port;
-        }
-    };
+    let port = free_port();
     let (quic, http) = (format!("127.0.0.1:{port}"), format!("0.0.0.0:{port}"));
     let store = Store::of(Twind::start_at(dirs[0].path(), &quic, &["--http", &http]), dirs);
     let shelf = device("shelf");

@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -11,6 +10,7 @@ use serde_json::Value;
 
 use crate::cluster::three::until;
 use crate::compose::{NODE_STOPS_WITHIN_S, Plain, exposed, instruction, instructions, port};
+use crate::ports::free_port;
 use crate::process::{Twind, twind};
 use crate::simulator::built;
 
@@ -32,7 +32,7 @@ impl Host {
 
     fn port(&self, container: &str, port: &str) -> u16 {
         let mut ports = self.ports.borrow_mut();
-        *ports.entry((container.to_owned(), port.to_owned())).or_insert_with(free)
+        *ports.entry((container.to_owned(), port.to_owned())).or_insert_with(free_port)
     }
 
     /// The folder in the place of a path in a container.
@@ -89,16 +89,6 @@ impl Host {
 
     fn data_dir(&self, node: &str) -> PathBuf {
         self.path(node, "/data").unwrap()
-    }
-}
-
-/// A port that neither TCP nor UDP has.
-fn free() -> u16 {
-    loop {
-        let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
-        if UdpSocket::bind(("0.0.0.0", port)).is_ok() {
-            return port;
-        }
     }
 }
 

@@ -1,18 +1,18 @@
 //! A directory that never served, on a disk without room: the disk is what it says, with how much it needs, and nothing else.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use crate::full_disk::{Disk, ask_at, until};
+use crate::ports::free_local;
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore};
 
 /// Starts a node, which is refused or runs; what it says of the disk, and whether it runs.
 fn started(data_dir: &Path) -> (String, bool) {
     let dir = data_dir.to_str().unwrap();
-    let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let addr = free_local();
     let http = addr.to_string();
     let args = ["dev", "--data-dir", dir, "--http", &http, "--quic", "127.0.0.1:0", "--log", "error"];
     let mut child = twind(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();

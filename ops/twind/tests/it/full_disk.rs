@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use twin_node::limits::BATCH_PATIENCE;
 use twin_visible_skip::skipped;
 
+use crate::ports::free_local;
 use crate::process::{Twind, twind};
 
 /// A file system of its own, of this size; gone at the end.
@@ -167,7 +168,7 @@ fn a_start_whose_log_finds_no_room_says_so_and_goes_on_by_itself() {
         return;
     }
     disk.fill();
-    let addr = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let addr = free_local();
     let starting = std::thread::spawn({
         let data_dir = data_dir.clone();
         move || Twind::start_with(&data_dir, &["--http", &addr.to_string()])

@@ -1,5 +1,6 @@
 //! `twind health`, beside nodes that are served in the clear, over TLS, or not at all.
 
+use crate::ports::free_local;
 use crate::process::{Twind, twind};
 
 fn health(args: &[&str]) -> (bool, String) {
@@ -11,8 +12,8 @@ fn health(args: &[&str]) -> (bool, String) {
 #[test]
 fn it_asks_the_node_beside_it() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Twind::start(dir.path());
-    let addr = node.ready["http"].as_str().unwrap().strip_prefix("http://").unwrap().to_owned();
+    let addr = free_local().to_string();
+    let node = Twind::start_with(dir.path(), &["--http", &addr]);
     assert_eq!(health(&["--http", &addr]), (true, String::new()));
     node.kill();
     let (healthy, said) = health(&["--http", &addr]);

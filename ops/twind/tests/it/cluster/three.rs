@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use twin_gateway::Credentials;
 use twin_wires::Wires;
 
+use crate::ports::free_local;
 use crate::process::{Twind, twind};
 use crate::simulator::built;
 
@@ -74,7 +75,7 @@ pub fn twinctl(folder: &Path, node: &Twind, arguments: &[&str]) -> String {
 
 /// A free address of this machine, for a node that must know it before it starts.
 pub fn free_udp() -> SocketAddr {
-    UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    free_local()
 }
 
 fn log_beside(data_dir: &Path) -> File {
@@ -110,13 +111,12 @@ impl Member {
         more: &[&str],
     ) -> Self {
         let (own, told) = (peer.to_string(), wire.to_string());
-        let args = [&["--node-name", name, "--peer", &own, "--advertise-peer", &told], more].concat();
-        let mut process = Twind::start_at_logging(&data_dir, "127.0.0.1:0", &args, log_beside(&data_dir));
+        let (http, quic) = (free_local().to_string(), free_local().to_string());
+        let args = [&["--node-name", name, "--peer", &own, "--advertise-peer", &told, "--http", &http], more].concat();
+        let mut process = Twind::start_at_logging(&data_dir, &quic, &args, log_beside(&data_dir));
         if !token.is_empty() {
             token.clone_into(&mut process.token);
         }
-        let text = |key: &str| process.ready[key].as_str().unwrap().to_owned();
-        let (http, quic) = (text("http").replace("http://", ""), text("quic"));
         Self { name: name.to_owned(), process: Some(process), data_dir, http, quic, peer, wire }
     }
 

@@ -25,6 +25,7 @@ use twin_transports::limits::PASSENGERS_MAX;
 
 pub use self::store::{PATIENCE, Store, device, lan};
 use crate::by_hand::{credentials, quic_addr};
+use crate::ports::free_port;
 use crate::process::Twind;
 use crate::simulator::{self, Simulator};
 
@@ -188,7 +189,7 @@ async fn an_uplink_that_cannot_be_is_refused_by_what_is_wrong() {
 
 /// A port that nobody listens on.
 pub fn free_address(host: &str) -> SocketAddr {
-    TcpListener::bind((host, 0)).unwrap().local_addr().unwrap()
+    SocketAddr::new(host.parse().unwrap(), free_port())
 }
 
 #[test]
