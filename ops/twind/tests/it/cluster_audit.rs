@@ -4,13 +4,13 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::cluster::three::{Three, until};
+use crate::cluster::three::{Three, answer, until};
 use crate::process::Twind;
 use crate::simulator::built;
 
 /// The nodes that wrote of this site, and those that did not answer.
 fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
-    let (status, page) = node.request("GET", "audit?node=all&kind=changes&limit=1000", None);
+    let (status, page) = answer(node, "GET", "audit?node=all&kind=changes&limit=1000", None);
     assert_eq!(status, 200, "{page}");
     let entries = page["entries"].as_array().unwrap().iter();
     let of_site = entries.filter(|entry| entry["target"] == *format!("/api/v1/sites/{site}"));
@@ -21,22 +21,31 @@ fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
 fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone() {
     let mut three = Three::start();
     let put = |node: &Twind, site: &str| node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0;
-    let first = three.active();
+    // Each time another site, until one is made under one lead: a busy machine has elections of its own.
+    let mut attempts = 0;
+    let make = || {
+        attempts += 1;
+        let (site, active) = (format!("before-{attempts}"), three.active());
+        (put(three.any(), &site) == 201 && three.active() == active).then_some((site, active))
+    };
+    let (before, first) = until("a site is made", make, Option::is_some).unwrap();
     let name = three.members[first].name.clone();
-    assert_eq!(put(three.any(), "before"), 201);
     for member in &three.members {
-        assert_eq!(wrote(member.process(), "before"), (vec![name.clone()], json!([])), "through {}", member.name);
+        let look = || wrote(member.process(), &before);
+        let (wrote_it, _) = until("all nodes answer", look, |(_, unreached)| *unreached == json!([]));
+        assert_eq!(wrote_it, [name.as_str()], "through {}", member.name);
     }
     three.members[first].kill();
     let second = (first + 1) % 3;
     let survivor = three.members[second].process();
     until("another one takes over", || put(survivor, "after"), |status| *status < 300);
-    let (wrote_it, unreached) = wrote(survivor, "after");
+    let look = || wrote(survivor, "after");
+    let (wrote_it, unreached) = until("both that are left answer", look, |(_, unreached)| unreached[1].is_null());
     assert!(
         !wrote_it.is_empty() && !wrote_it.contains(&name) && unreached == json!([name]),
         "{wrote_it:?} {unreached}"
     );
-    assert_eq!(wrote(survivor, "before").0, [""; 0], "the node that wrote of it is gone");
+    assert_eq!(wrote(survivor, &before).0, [""; 0], "the node that wrote of it is gone");
 
     // Nobody leads, and what is left is read all the same.
     three.members[(first + 2) % 3].kill();
@@ -53,5 +62,5 @@ fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone
 
     three.start_again(first);
     let survivor = three.members[second].process();
-    until("its log is there again", || wrote(survivor, "before").0, |wrote| *wrote == [name.clone()]);
+    until("its log is there again", || wrote(survivor, &before).0, |wrote| *wrote == [name.clone()]);
 }

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::cluster::three::Three;
+use crate::cluster::three::{Three, answer, until};
 use crate::process::Twind;
 use crate::restored::restore;
 use crate::simulator::built;
@@ -12,16 +12,19 @@ use crate::simulator::built;
 #[test]
 fn a_backup_that_a_standby_hands_on_is_whole() {
     let three = Three::start();
-    let put = three.any().request("PUT", "twins/sign", Some(json!({"desired": {"text": "open"}})));
-    assert_eq!(put.0, 201);
-    let standby = three.members[(three.active() + 1) % 3].process();
+    let put = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}})));
+    assert!(matches!(put.0, 200 | 201), "{put:?}");
     let (token, backups) = (three.folder.path().join("token"), three.folder.path().join("backups"));
     std::fs::write(&token, &three.token).unwrap();
     std::fs::create_dir(&backups).unwrap();
-    let mut twinctl = Command::new(built("twinctl"));
-    twinctl.arg("backup").arg(&backups).args(["--url", standby.ready["http"].as_str().unwrap(), "--token-file"]);
-    let taken = twinctl.arg(&token).output().unwrap();
-    assert!(taken.status.success(), "{taken:?}");
+    // An election refuses a backup, or breaks it off.
+    let take = || {
+        let standby = three.members[(three.active() + 1) % 3].process();
+        let mut twinctl = Command::new(built("twinctl"));
+        twinctl.arg("backup").arg(&backups).args(["--url", standby.ready["http"].as_str().unwrap(), "--token-file"]);
+        twinctl.arg(&token).output().unwrap()
+    };
+    until("a backup is taken", take, |taken| taken.status.success());
     let files: Vec<_> = std::fs::read_dir(&backups).unwrap().map(|file| file.unwrap().path()).collect();
     let [backup] = &files[..] else { panic!("{files:?}") };
     let to = three.folder.path().join("restored");

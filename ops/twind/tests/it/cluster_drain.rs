@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::cluster::three::{Three, invitation_of, until};
+use crate::cluster::three::{Three, answer, invitation_of, until};
 use crate::process::Twind;
 
 /// Has a node's drain begin or end, or has it lead.
@@ -47,7 +47,7 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
     until("nobody prefers a drained one", prefer, |status| *status == 409);
     until("it is resumed", || tell(three.any(), &name, "resume"), |status| *status == 204);
     until("it may lead again", || (prefer(), three.active()), |now| *now == (204, drained));
-    assert_eq!(draining(three.any()), [""; 0]);
+    until("none is drained", || draining(three.any()), Vec::is_empty);
 
     until("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
     three.members[drained].kill();
@@ -55,7 +55,7 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
     until("nobody tells a dead node anything", gone, |status| *status == 503);
     three.start_again(drained);
     until("a start ends the drain", || draining(three.any()), Vec::is_empty);
-    assert_eq!(tell(three.any(), "n9", "drain"), 404);
+    assert_eq!(answer(three.any(), "POST", "nodes/n9/drain", None).0, 404);
 }
 
 #[test]

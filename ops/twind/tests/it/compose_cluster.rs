@@ -121,8 +121,8 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
         assert!(node["quic"].as_str().unwrap().starts_with("127.0.0.1:"), "{node}");
     }
     // `up` starts all containers again.
-    let again = host.invite("n2");
-    assert!(again.status.success() && String::from_utf8_lossy(&again.stdout).contains("is a member"), "{again:?}");
+    let again = until("an active node answers", || host.invite("n2"), |again| again.status.success());
+    assert!(String::from_utf8_lossy(&again.stdout).contains("is a member"), "{again:?}");
 }
 
 #[test]

@@ -61,12 +61,17 @@ impl Observer {
     }
 
     /// Waits until it knows where it is.
-    fn place(mut self) -> String {
+    fn place(self) -> String {
+        self.place_unless_over().expect("the stream goes on")
+    }
+
+    /// Waits until it knows where it is; `None` if the stream ends before.
+    fn place_unless_over(mut self) -> Option<String> {
         while self.id.is_empty() {
-            let line = self.lines.next().expect("the stream goes on");
+            let line = self.lines.next()?;
             line.strip_prefix("id: ").unwrap_or_default().clone_into(&mut self.id);
         }
-        self.id
+        Some(self.id)
     }
 
     /// Checks that the observer is told to read anew, and is sent all events that it missed.
@@ -184,7 +189,8 @@ async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer
     gateway.attach(&shelf).unwrap();
     let first = gateway.event(&shelf, "tick", &json!(0)).await.unwrap();
     first.acked().await.unwrap();
-    let place = Observer::back(three.any(), "twins/shelf/events", "").place();
+    let place = || Observer::back(three.any(), "twins/shelf/events", "").place_unless_over();
+    let place = until("an observer has its place", place, Option::is_some).unwrap();
     let mut told = Vec::new();
     for number in 1..=4 {
         for at in 0..3 {

@@ -19,13 +19,19 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Takes a backup into a file.
 pub fn back_up(node: &Twind, to: &Path) -> Vec<u8> {
+    try_back_up(node, to).unwrap()
+}
+
+/// Takes a backup into a file, unless it is refused or breaks off, as during an election.
+pub fn try_back_up(node: &Twind, to: &Path) -> Result<Vec<u8>, String> {
     let url = format!("{}/api/v1/backup", node.ready["http"].as_str().unwrap());
-    let answer = ureq::post(&url).header("Authorization", format!("Bearer {}", node.token)).send_empty().unwrap();
+    let answer = ureq::post(&url).header("Authorization", format!("Bearer {}", node.token)).send_empty();
+    let answer = answer.map_err(|error| error.to_string())?;
     assert_eq!(answer.headers()["content-type"], "application/vnd.twinmesh.backup");
     let mut bytes = Vec::new();
-    answer.into_body().into_reader().read_to_end(&mut bytes).unwrap();
+    answer.into_body().into_reader().read_to_end(&mut bytes).map_err(|error| error.to_string())?;
     std::fs::write(to, &bytes).unwrap();
-    bytes
+    Ok(bytes)
 }
 
 pub fn restore(from: &Path, to: &Path, more: &[&str]) -> Result<Value, String> {

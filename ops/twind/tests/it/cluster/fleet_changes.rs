@@ -13,7 +13,7 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
     let mut three = Three::start();
     let mut lines = String::new();
     for site in ["store-1", "store-2"] {
-        assert_eq!(answer(three.any(), "PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
+        assert!(matches!(answer(three.any(), "PUT", &format!("sites/{site}"), Some(json!({}))).0, 200 | 201));
         for n in 0..TWINS / 2 {
             let twin =
                 json!({"id": format!("{site}-{n}"), "site": site, "tags": {"kind": "label"}, "desired": {"price": 1}});
@@ -40,8 +40,9 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
         three.whole();
     }
     let look = || answer(three.any(), "GET", "changes/prices?by=site", None).1;
-    let change = until("all are changed", look, |change| change["state"] == "completed");
-    assert_eq!(change["counts"]["pending"], TWINS);
+    // The counts may be some seconds older than the state.
+    let is_over = |change: &Value| change["state"] == "completed" && change["counts"]["pending"] == TWINS;
+    let change = until("all are changed", look, is_over);
     assert_eq!(change["sites"].as_array().map(Vec::len), Some(2));
     let question = "SELECT properties.desired.$version AS version, COUNT() AS twins FROM devices WHERE properties.desired.price = 2 \
                     GROUP BY properties.desired.$version";

@@ -17,11 +17,12 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     let (at, data_dir) = (free_udp().to_string(), dir.path().join("n1"));
     let command = ["--node-name", "n1", "--peer", &at];
     let first = Node::start_with(&data_dir, &command);
+    // While it is alone, and has no elections.
+    let key = first.register("lamp-7");
     let others = ["n2", "n3"].map(|name| {
         let own = free_udp().to_string();
         join(&first, &at, dir.path(), name, &["--peer", &own])
     });
-    let key = first.register("lamp-7");
     let nodes = || others[0].twind.request("GET", "nodes", None).1;
     until("all three vote", nodes, |nodes: &Value| nodes["lossesSurvived"] == 1);
 

@@ -1,5 +1,6 @@
 //! Clusters that came from another: of a survivor's disk, and of a backup.
 
+use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::reporting::Reporting;
 use super::three::{Three, answer, free_udp, gives_up, invitation_of, until};
 use crate::process::{Twind, twind};
-use crate::restored::{back_up, restore};
+use crate::restored::{back_up, restore, try_back_up};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
@@ -18,6 +19,8 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     // Nobody says it again, and no checkpoint has it yet.
     let said = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "closed"}})));
     assert!(matches!(said.0, 200 | 201));
+    // Another node may lead by now.
+    three.members[survivor].has_copied("twins/sign/desired/text", &json!("closed"));
     for member in three.members.iter_mut().filter(|member| *member.name != format!("n{}", survivor + 1)) {
         member.kill();
     }
@@ -63,7 +66,8 @@ async fn a_backup_that_is_restored_beside_its_cluster_takes_nothing_from_it() {
     let backup = three.folder.path().join("old.backup");
     // Through a standby.
     let standby = (three.active() + 1) % 3;
-    back_up(three.members[standby].process(), &backup);
+    let take = || try_back_up(three.members[standby].process(), &backup).err();
+    until("a backup is taken", take, Option::is_none);
     let put = |node: &Twind, text: &str| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": text}}))).0;
     assert!(matches!(put(three.any(), "open"), 200 | 201));
 
@@ -127,17 +131,30 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
     let put = |node: &Twind| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}}))).0;
     assert!(matches!(put(three.any()), 200 | 201));
     let at = (three.active() + 1) % 3;
+    three.members[at].has_copied("twins/sign/desired/text", &json!("open"));
     three.members[at].kill();
     let [from, to] = [&*three.members[at].name, "recovered"].map(|name| three.folder.path().join(name));
-    let recovered = twind(&["recover", "--data-dir"]).arg(&from).arg("--to").arg(&to).output().unwrap();
-    assert!(recovered.status.success(), "{recovered:?}");
 
-    // The others are a majority, and lead.
     let (peer, wire) = (three.members[at].peer.to_string(), three.members[at].wire.to_string());
     let args = ["--node-name", "new", "--peer", &peer, "--advertise-peer", &wire];
-    let mut serve = twind(&["serve", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--data-dir"]);
-    serve.arg(&to).args(args).stdout(Stdio::null()).stderr(Stdio::piped());
-    let said = gives_up(serve.spawn().unwrap());
+    // The others are a majority, and lead. A node that asks them in the midst of an election finds no leader, and serves.
+    let is_refused = || {
+        let recovered = twind(&["recover", "--data-dir"]).arg(&from).arg("--to").arg(&to).output().unwrap();
+        assert!(recovered.status.success(), "{recovered:?}");
+        three.active();
+        let mut serve = twind(&["serve", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--data-dir"]);
+        let mut process = serve.arg(&to).args(args).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut ready = String::new();
+        BufReader::new(process.stdout.take().unwrap()).read_line(&mut ready).unwrap();
+        if ready.is_empty() {
+            return Some(gives_up(process));
+        }
+        process.kill().unwrap();
+        process.wait().unwrap();
+        std::fs::remove_dir_all(&to).unwrap();
+        None
+    };
+    let said = (0..3).find_map(|_| is_refused()).expect("it serves beside its old cluster");
     assert!(said.contains("goes on"), "{said}");
     assert_eq!(put(three.members[(at + 1) % 3].process()), 200);
 

@@ -6,7 +6,7 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 
 use super::reporting::addresses;
-use super::three::{Three, until};
+use super::three::{Three, answer, until};
 
 const GATEWAYS: usize = 200;
 /// On a machine that does much else, nodes miss each other's heartbeats whatever gateways do.
@@ -55,7 +55,7 @@ async fn gateways_that_all_come_back_at_once_cost_no_further_election() {
     for attempt in 1..=ATTEMPTS {
         let lost = three.active();
         three.members[lost].kill();
-        let term = || three.any().request("GET", "nodes", None).1["nodes"][(lost + 1) % 3]["groups"][0]["term"].clone();
+        let term = || answer(three.any(), "GET", "nodes", None).1["nodes"][(lost + 1) % 3]["groups"][0]["term"].clone();
         until("another one is active", || three.active(), |active| *active != lost);
         let elected = term();
         crowd.report(attempt).await;

@@ -28,7 +28,12 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         (status, made["code"].clone(), made["token"].clone())
     };
     for member in &three.members {
-        let refused = until("a living node stays", || replace(&three, &member.name), |answer| answer.0 != 201);
+        // One that stands still for a moment counts as lost, and the cluster keeps only so many invitations.
+        let ask = || {
+            three.whole();
+            replace(&three, &member.name)
+        };
+        let refused = until("a living node stays", ask, |answer| answer.0 != 201);
         assert_eq!((refused.0, refused.1), (409, json!("node-needed")), "{}", member.name);
     }
 
@@ -43,7 +48,10 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         let other = &three.members[3 - lost - three.active()].name;
         three.any().request("DELETE", &format!("nodes/{other}"), None)
     };
-    let said = until("the cluster needs the other one", remove_other, |(status, _)| !matches!(status, 503 | 504));
+    let is_about_standby = |(status, said): &(u16, Value)| {
+        !matches!(status, 503 | 504) && !said.to_string().contains("is the active node")
+    };
+    let said = until("the cluster needs the other one", remove_other, is_about_standby);
     assert!(said.0 == 409 && said.1["detail"].as_str().unwrap().contains("no majority"), "{said:?}");
 
     // The new node dies as soon as the cluster has let it in, before it has noted that.
@@ -76,16 +84,27 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     // The lost one turns up again.
     let said = gives_up(old.spawn_again());
     assert!(said.contains("is no member, or no longer"), "{said}");
-    let audit = answer(three.any(), "GET", "audit?node=all&kind=security&limit=1000", None).1;
-    let refused = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "node-refused");
-    assert_eq!(refused.filter(|entry| entry["target"] == *old.name).count(), 1, "{audit}");
+    let audit = || answer(three.any(), "GET", "audit?node=all&kind=security&limit=1000", None).1;
+    let refusals = |audit: &Value| {
+        let refused = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "node-refused");
+        refused.filter(|entry| entry["target"] == *old.name).count()
+    };
+    let audit = until("its refusal is in the audit log", audit, |audit| refusals(audit) > 0);
+    assert_eq!(refusals(&audit), 1, "{audit}");
 
     // One that runs when it is removed.
+    let gone = (three.active() + 1) % 3;
+    let stays = &three.members[(gone + 1) % 3];
     let remove = || {
-        let gone = (three.active() + 1) % 3;
-        (three.any().request("DELETE", &format!("nodes/{}", three.members[gone].name), None).0, gone)
+        let status = stays.process().request("DELETE", &format!("nodes/{}", three.members[gone].name), None).0;
+        if status == 409 {
+            // It may have been elected since.
+            stays.process().request("POST", &format!("nodes/{}/prefer", stays.name), None);
+        }
+        status
     };
-    let (_, gone) = until("a standby is removed", remove, |(status, _)| *status == 204);
+    // 404: it was removed, and the answer was lost.
+    until("a standby is removed", remove, |status| matches!(status, 204 | 404));
     let gone = three.members.remove(gone);
     assert_eq!(gone.ends(), Some(1), "it stops by itself");
     let left =
@@ -108,9 +127,11 @@ fn two_nodes_are_told_that_they_survive_no_loss() {
     let (at, file) = invitation_of(&first, folder.path());
     let _second = start("n2", &["--join", &at, "--join-token-file", &file]);
     let said = |arguments: &[&str]| twinctl(folder.path(), &first, arguments);
-    let listed = said(&["node", "ls"]);
-    assert!(listed.contains("n2") && listed.contains("writes stop with the loss of one voting node"), "{listed}");
-    let found = said(&["doctor"]);
-    assert!(found.contains("writes stop with the loss of one more node"), "{found}");
-    assert!(found.contains("invite a third node"), "{found}");
+    let is_listed =
+        |listed: &String| listed.contains("n2") && listed.contains("writes stop with the loss of one voting node");
+    until("the list says so", || said(&["node", "ls"]), is_listed);
+    let is_found = |found: &String| {
+        found.contains("writes stop with the loss of one more node") && found.contains("invite a third node")
+    };
+    until("the doctor says so", || said(&["doctor"]), is_found);
 }

@@ -1,6 +1,7 @@
 //! Requests that are under way at a node that gives the lead away.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -32,13 +33,17 @@ impl Batch {
         Self(BufReader::new(stream))
     }
 
-    /// Sends an item; the status of its result.
+    /// Sends an item; the status of its result, or null where the batch has ended.
     fn change(&mut self, value: u64) -> Value {
         let item = json!({"id": "t", "desired": {"v": value}}).to_string() + "\n";
-        write!(self.0.get_mut(), "{:x}\r\n{item}\r\n", item.len()).unwrap();
+        if write!(self.0.get_mut(), "{:x}\r\n{item}\r\n", item.len()).is_err() {
+            return Value::Null;
+        }
         loop {
             let mut line = String::new();
-            assert_ne!(self.0.read_line(&mut line).unwrap(), 0, "the batch ended");
+            if !matches!(self.0.read_line(&mut line), Ok(1..)) {
+                return Value::Null;
+            }
             // Others are the head and sizes of chunks.
             if let Ok(Value::Object(mut result)) = serde_json::from_str(&line) {
                 return result.remove("status").unwrap();
@@ -47,18 +52,23 @@ impl Batch {
     }
 }
 
-/// Sends a change that waits for its device.
-fn waiting(node: &Twind) -> Box<dyn Duplex> {
-    let mut stream = node.door.connect(PATIENCE).unwrap();
+/// Sends a change to a price of one digit that waits for its device. The thread gives the answer.
+fn waiting(node: &Twind, price: u64) -> JoinHandle<String> {
     let (addr, token, seconds) = (node.door.addr, &node.token, WAIT_TIMEOUT.as_secs());
     let head = format!(
         "PATCH /api/v1/twins/t?wait=applied&timeout={seconds} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\
-         Connection: close\r\nContent-Type: application/json\r\nContent-Length: 23\r\n\r\n{{\"desired\":{{\"price\":1}}}}"
+         Connection: close\r\nContent-Type: application/json\r\nContent-Length: 23\r\n\r\n{{\"desired\":{{\"price\":{price}}}}}"
     );
-    stream.write_all(head.as_bytes()).unwrap();
-    let is_made = || node.request("GET", "twins/t/desired/price", None);
-    until("it is made", is_made, |(_, price)| *price == 1);
-    stream
+    let door = node.door.clone();
+    let asking = std::thread::spawn(move || {
+        let (mut stream, mut answer) = (door.connect(PATIENCE).unwrap(), String::new());
+        stream.write_all(head.as_bytes()).unwrap();
+        stream.read_to_string(&mut answer).unwrap();
+        answer
+    });
+    let made = || node.request("GET", "twins/t/desired/price", None);
+    until("it is made, or refused", made, |(_, now)| *now == price || asking.is_finished());
+    asking
 }
 
 /// Has the active node give the lead away while something is under way there that was begun before. Also: since when another one leads.
@@ -90,11 +100,15 @@ fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
     };
     assert!((0..3).any(|_| is_refused_at_once()), "the batch stood still");
 
-    let begun = Instant::now();
-    let (mut stream, _) = drained(&three, waiting);
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(begun.elapsed() < WAIT_TIMEOUT, "{answer}");
+    // An election just before the change has it refused, or has it wait at another node than the one that is drained.
+    let is_answered_in_time = |price: u64| {
+        let begun = Instant::now();
+        let answer = drained(&three, |node| waiting(node, price)).0.join().unwrap();
+        println!("after {:?}: {answer}", begun.elapsed());
+        let is_refused = answer.starts_with("HTTP/1.1 503") || answer.starts_with("HTTP/1.1 504");
+        (!is_refused && begun.elapsed() < WAIT_TIMEOUT).then_some(answer)
+    };
+    let answer = (1..=3).find_map(is_answered_in_time).expect("the change stood still, or was refused");
     let (head, twin) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.starts_with("HTTP/1.1 202") && head.contains("wait-outcome: pending"), "{answer}");
     let twin: Value = serde_json::from_str(twin).unwrap();

@@ -20,8 +20,14 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
     copy(&data_dir, &image);
     three.start_again(at);
     three.whole();
+    // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
+    let drain = || three.any().request("POST", &format!("nodes/{}/drain", three.members[at].name), None);
+    until("it does not lead", drain, |(status, _)| *status == 204);
     for value in 0..50 {
         answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": value}})));
+        if value >= 47 {
+            three.members[at].has_copied("twins/t/desired/v", &json!(value));
+        }
     }
     three.whole();
     three.members[at].stop();
@@ -86,15 +92,11 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     let name = three.members[at].name.clone();
     let drain = || three.members[at].process().request("POST", &format!("nodes/{name}/drain"), None);
     until("it leads no cell", drain, |(status, _)| *status < 300);
-    let copied = |three: &Three, value: i64| {
-        let read = || three.members[at].process().request("GET", "twins/t/desired/v?consistency=stale", None);
-        until("its own copy has the write", read, |(status, copied)| *status == 200 && *copied == value);
-    };
     // Only the further cell knows of these.
     for value in 1..50 {
         put(&three, value);
         if value >= 47 {
-            copied(&three, value);
+            three.members[at].has_copied("twins/t/desired/v", &json!(value));
         }
     }
     three.members[at].stop();
@@ -112,7 +114,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
 #[test]
 fn nodes_that_all_come_back_at_new_addresses_find_each_other_by_one_that_each_is_told() {
     let mut three = Three::start();
-    assert_eq!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 201);
+    assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201));
     for member in &mut three.members {
         member.kill();
         member.moves(&three.wires);

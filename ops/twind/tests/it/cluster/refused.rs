@@ -6,7 +6,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use twin_gateway::{Gateway, Options};
 
-use super::three::{Three, gives_up, invitation_of, until};
+use super::three::{Three, answer, gives_up, invitation_of, until};
 use crate::process::{Twind, twind};
 use crate::sealed::key_file;
 
@@ -19,7 +19,7 @@ fn refused(name: &str, dir: &Path, at: &str, file: &str, more: &[&str]) -> Strin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_good_invitation_is_refused_with_words() {
-    let three = Three::start();
+    let mut three = Three::start();
     // A gateway that was given the wrong port.
     let (credentials, outbox) = (three.admit_gateway("lost"), three.folder.path().join("outbox"));
     let at_nodes_port = three.members[0].peer.to_string();
@@ -43,18 +43,25 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     assert!(refused("n2", "b", &at, &unused).contains("there is a node n2 already"));
     std::fs::write(&unused, "twm.admin.x").unwrap();
     assert!(refused("n4", "c", &at, &unused).contains("not a join token"));
-    let (_, audit) = three.any().request("GET", "audit?kind=security", None);
-    let said: Vec<&Value> =
-        audit["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "node-refused").collect();
+    // In the log of the node that led then, and a moment after the answer.
+    let is_named = |entry: &Value| entry["what"] == "node-refused" && entry["target"].is_string();
+    let audit = until("a node is in the audit log", lines, |lines| lines.iter().any(is_named));
+    let said: Vec<&Value> = audit.iter().filter(|entry| entry["what"] == "node-refused").collect();
     // Where it speaks from, not the address that it gives.
     let from = |entry: &&Value| entry["from"].as_str().is_some_and(|from| from == "127.0.0.1");
-    assert!(!said.is_empty() && said.iter().all(from), "{audit}");
+    assert!(!said.is_empty() && said.iter().all(from), "{audit:?}");
 
     // The only one that leads, and one that is gone.
-    let leads = &three.members[three.active()].name;
-    let (status, needed) = three.any().request("DELETE", &format!("nodes/{leads}"), None);
+    // Without a third node neither of the others may go, so an election just before the request removes nobody.
+    let lost = (three.active() + 1) % 3;
+    three.members[lost].kill();
+    let nodes = || three.any().request("GET", "nodes", None).1;
+    until("its loss is seen", nodes, |nodes| nodes["nodes"][lost]["state"] == "away");
+    let remove = || answer(three.any(), "DELETE", &format!("nodes/{}", three.members[three.active()].name), None);
+    let (status, needed) = until("it still leads", remove, |(_, said)| !said.to_string().contains("no majority"));
+    assert!(needed.to_string().contains("is the active node"), "{needed}");
     assert_eq!((status, &needed["code"]), (409, &json!("node-needed")));
-    assert_eq!(three.any().request("DELETE", "nodes/n9", None).0, 404);
+    assert_eq!(answer(three.any(), "DELETE", "nodes/n9", None).0, 404);
 }
 
 #[test]

@@ -133,6 +133,12 @@ impl Member {
         std::fs::read_to_string(self.data_dir.with_extension("log")).unwrap()
     }
 
+    /// Waits until the node's own copy has this value at a path. A standby may lag behind what was acknowledged.
+    pub fn has_copied(&self, path: &str, value: &Value) {
+        let read = || self.process().request("GET", &format!("{path}?consistency=stale"), None);
+        until("its own copy has the write", read, |(status, copied)| *status == 200 && copied == value);
+    }
+
     /// As an operator stops it.
     pub fn stop(&mut self) {
         let process = self.process.take().unwrap();

@@ -119,8 +119,8 @@ fn another_node_goes_on_with_a_clients_session() {
     client.subscribe(&topic("lamp-8", "update/delta"));
     until("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
     assert_eq!(client.read(), None, "the node that served it serves no longer");
-    let again = || Client::connect_as(&first, &certificate).sign_in_as("app", "", "", false);
-    assert_eq!(until("it is served", again, |[_, refused]| *refused == 0), [1, 0]);
+    let again = || Client::connect_as(&first, &certificate).try_sign_in("app", "", "", false);
+    assert_eq!(until("it is served", again, |answer| matches!(answer, Some([_, 0]))), Some([1, 0]));
     let (is_resumed, mut client) = comes(&second, &certificate, false);
     assert!(is_resumed);
     second.desire("lamp-8", json!({ "price": 3 }));

@@ -120,7 +120,10 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
         let ask = || office.ask(request, "", &body.to_string());
         until(request, ask, |(status, _)| *status == 200).1
     };
-    let made = ask("PUT /devices/hub-new", &json!({"deviceId": "hub-new"}));
+    // 409: it was made, and the answer was lost.
+    let make = || office.ask("PUT /devices/hub-new", "", &json!({"deviceId": "hub-new"}).to_string());
+    let (status, made) = until("a device is made", make, |(status, _)| matches!(status, 200 | 409));
+    let made = if status == 200 { made } else { ask("GET /devices/hub-new", &Value::Null) };
     assert_eq!(made["deviceId"], "hub-new", "{made}");
     assert_eq!(done(&nodes[1], "GET", "twins/hub-new", &Value::Null, &[200])["site"], "store");
     assert_eq!(ask("GET /twins/lamp", &Value::Null)["properties"]["reported"]["at"], 2);
@@ -140,8 +143,8 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     until("revoked", || nodes[2].twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
     until(
         "the node hears of it",
-        || Client::connect_as(&nodes[0], &certificate).sign_in_as("any", "", "", true)[1],
-        |code| *code == 5,
+        || Client::connect_as(&nodes[0], &certificate).try_sign_in("any", "", "", true),
+        |answer| matches!(answer, Some([_, 5])),
     );
 }
 

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::net::Ipv4Addr;
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::certificate::Certificate;
 use super::client::Client;
@@ -43,9 +43,9 @@ fn comes_again(node: &Node, key: &str) -> Client {
     let client = RefCell::new(Client::connect(node));
     let sign_in = || {
         client.replace(Client::connect(node));
-        client.borrow_mut().sign_in("lamp-7", key, true)
+        client.borrow_mut().try_sign_in("any", "lamp-7", key, true)
     };
-    until("the device is served", sign_in, |[_, code]| *code == 0);
+    until("the device is served", sign_in, |answer| matches!(answer, Some([_, 0])));
     client.into_inner()
 }
 
@@ -77,12 +77,15 @@ fn a_standby_serves_devices_through_the_active_node() {
     active.register_x509("lamp-8", &certificate);
     assert_eq!(Client::connect_as(&standby, &certificate).sign_in("lamp-8", "", true), [0, 0]);
     assert_eq!(Client::connect_as(&standby, &certificate).sign_in("lamp-7", "", true), [0, 5]);
-    let (_, audit) = active.twind.request("GET", "audit?kind=security", None);
-    let entries = audit["entries"].as_array().unwrap();
-    let told = |event: &str, from: Ipv4Addr| {
+    // Devices do not wait for these lines.
+    let audit = || active.twind.request("GET", "audit?kind=security", None).1;
+    let told = |audit: &Value, event: &str, from: Ipv4Addr| {
+        let entries = audit["entries"].as_array().unwrap();
         entries.iter().any(|entry| entry["what"] == event && entry["from"] == from.to_string())
     };
-    assert!(told("credential-refused", other) && told("credential-conflict", third), "{audit}");
+    let has_both =
+        |audit: &Value| told(audit, "credential-refused", other) && told(audit, "credential-conflict", third);
+    until("both are in the audit log", audit, has_both);
 }
 
 #[test]
