@@ -131,7 +131,9 @@ fn a_site_goes_through_kills() -> bool {
     let mut asking = TcpStream::connect(&addr).unwrap();
     asking.write_all(begin.as_bytes()).unwrap();
     let marked = Instant::now();
-    while node.request("GET", "sites/store-1", None).1["deleting"] != true {
+    // It may be gone before this thread looks.
+    let is_begun = |(status, site): (u16, Value)| status == 404 || site["deleting"] == true;
+    while !is_begun(node.request("GET", "sites/store-1", None)) {
         assert!(marked.elapsed() < Duration::from_secs(60), "it is not marked");
     }
     for _ in 0..3 {

@@ -71,7 +71,7 @@ async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_
     store.way.let_udp_pass();
     store.until("the session is on QUIC", |store| store.node.metric("twinmesh_tcp_connections_open") == 0).await;
     store.reports(&shelf, 2).await;
-    assert_eq!(store.node.metric("twinmesh_quic_connections_open"), 1);
+    store.until("one connection is left", |store| store.node.metric("twinmesh_quic_connections_open") == 1).await;
     assert_eq!(store.link(), "direct");
     let (_, twin) = store.node.request("GET", "twins/shelf", None);
     assert_eq!(twin["properties"]["reported"]["n"], 2);

@@ -110,9 +110,14 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
     assert!(!again.status.success() && String::from_utf8_lossy(&again.stderr).contains("there is no dead letter"));
     assert!(stdout(&dead_letters(&["list"], &ours.state())).is_empty());
 
+    // Counted without a link, over which it could be gone before the look.
+    let offline = Gateway::open_outbox(ours.state()).unwrap();
+    assert_eq!(offline.status().backlog_messages, 1);
+    offline.shutdown().await;
+    drop(offline);
+
     // The gateway runs again: what is replayed goes.
     let gateway = ours.open();
-    assert_eq!(gateway.status().backlog_messages, 1);
     let drained = async {
         while gateway.status().backlog_messages > 0 {
             tokio::time::sleep(Duration::from_millis(50)).await;

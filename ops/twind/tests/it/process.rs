@@ -163,6 +163,11 @@ impl Twind {
     }
 
     pub fn kill(mut self) {
+        self.kill_in_place();
+    }
+
+    /// Kills the process, and waits until its files and ports are free.
+    pub fn kill_in_place(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }

@@ -33,7 +33,7 @@ use crate::simulator::{self, Simulator};
 async fn a_store_has_one_connection_and_another_gateway_takes_it_over_when_its_holder_stops() {
     let store = Store::open(3);
     let holder = store.one_carries_all(3).await;
-    assert_eq!(store.node.metric("twinmesh_carried_links_open"), 2);
+    store.until("two are carried", |_| store.node.metric("twinmesh_carried_links_open") == 2).await;
     for gateway in 1..=3 {
         store.report(gateway, 1).await;
     }

@@ -107,7 +107,7 @@ impl Store {
     /// Kills the node, and starts it again where it was.
     pub fn restart_node(&mut self) {
         let quic = quic_addr(&self.node).to_string();
-        self.node.signal("-KILL");
+        self.node.kill_in_place();
         self.node = Twind::start_at(self.dirs[0].path(), &quic, &[]);
     }
 
