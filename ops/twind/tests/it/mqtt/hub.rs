@@ -12,7 +12,7 @@ use super::certificate::Certificate;
 use super::client::{Client, tls, trusting};
 use super::sdk::{Device, node_js_with, python_with};
 use super::{Node, unused_host};
-use crate::cluster::three::{free_udp, until};
+use crate::cluster::three::{answer, free_udp, until};
 use crate::process::twind;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_hub.py");
@@ -33,7 +33,15 @@ fn node_with(dir: &Path, more: &[&str]) -> Node {
 pub fn policy(node: &Node, name: &str, more: Value) -> String {
     let mut body = json!({ "name": name, "azureSite": "default" });
     body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-    let (status, made) = node.twind.request("POST", "tokens", Some(body));
+    let make = || {
+        let made = node.twind.request("POST", "tokens", Some(body.clone()));
+        if matches!(made.0, 503 | 504) {
+            // In an election it may have been made, with a key that nobody got.
+            answer(&node.twind, "DELETE", &format!("tokens/{name}"), None);
+        }
+        made
+    };
+    let (status, made) = until("an active node answers", make, |(status, _)| !matches!(status, 503 | 504));
     assert_eq!(status, 201, "{made}");
     made["token"].as_str().unwrap().to_owned()
 }
