@@ -20,7 +20,7 @@ use twin_wires::Cut;
 use super::cells::{ask, make, make_site, put};
 use super::changes::{id, plan};
 use super::moves::led;
-use super::nodes::{Member, PATIENCE, Three, free, peers, until, value};
+use super::nodes::{Member, PATIENCE, Three, found, free, peers, until, value};
 use super::world::{document, twin};
 
 fn handles(nodes: &[Member]) -> Vec<Cluster> {
@@ -50,8 +50,7 @@ async fn fourth(three: &Three) -> (Member, Joined) {
 async fn berlin(nodes: &[Cluster], voters: usize) -> Vec<Cluster> {
     let part = |node: &Cluster| node.further_cell(node.cell_named("berlin").ok()??);
     let parts = || nodes.iter().filter_map(part).filter(Cluster::votes).collect::<Vec<_>>();
-    until("the cell has its voters", || parts().len() == voters).await;
-    parts()
+    found("the cell has its voters", || Some(parts()).filter(|parts| parts.len() == voters)).await
 }
 
 /// Asks for the recovery of `berlin` until there is an answer.

@@ -13,7 +13,7 @@ use twin_core::value::Value;
 use twin_transports::server::Backend as _;
 use twin_wires::{Cut, Weather};
 
-use super::nodes::{PATIENCE, Three, until};
+use super::nodes::{PATIENCE, Three, surely, until};
 use super::world::twin;
 
 fn site(id: &str) -> SiteId {
@@ -23,18 +23,6 @@ fn site(id: &str) -> SiteId {
 fn put_in(site: &SiteId) -> Command {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
     Command::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
-}
-
-/// Asks until it is done: a busy machine has elections of its own.
-async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Refusal>) -> T {
-    let begun = Instant::now();
-    loop {
-        match ask().await {
-            Ok(done) => return done,
-            Err(refusal) => assert!(refusal.retry_after().is_some() && begun.elapsed() < PATIENCE, "{refusal}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Makes a site, and twins in it, through the active node among those for which `may` holds.
@@ -54,11 +42,16 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
         make_site(&three, |_| true, &store, 300).await;
         // Slow enough that it is mostly cut off in the middle.
         three.wires.set_weather(Weather { delay: Duration::from_millis(30), lost_every: None });
-        let (old, removal) = surely(async || {
+        let deleting = surely(async || {
             let old = three.active(|_| true).await;
-            Ok((old, three.nodes[old].cluster.remove_site(&store, true).await?))
+            match three.nodes[old].cluster.remove_site(&store, true).await {
+                // The answer of the first time was lost, and the deletion is over.
+                Err(Refusal::SiteNotFound { .. }) if begun.elapsed() < PATIENCE => Ok(None),
+                removal => removal.map(|removal| Some((old, removal))),
+            }
         })
         .await;
+        let Some((old, removal)) = deleting else { continue };
         three.wires.cut(three.nodes[old].socket, Cut::BothWays);
         three.wires.set_weather(Weather::default());
         match tokio::time::timeout(PATIENCE, removal.done()).await.expect("the caller is told") {
@@ -145,8 +138,6 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     let three = Three::start().await;
-    let old = three.active(|_| true).await;
-    let cluster = &three.nodes[old].cluster;
     let begun = Instant::now();
     let (store, nowhere) = (site("store-1"), site("nowhere"));
     let (known, unknown) = (GatewayName::new("g").unwrap(), GatewayName::new("h").unwrap());
@@ -158,11 +149,21 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         site: None,
     };
     make_site(&three, |_| true, &store, 1).await;
-    surely(async || cluster.add_gateway(&store, &known, None).await).await;
+    surely(async || match three.nodes[three.active(|_| true).await].cluster.add_gateway(&store, &known, None).await {
+        // The answer of the first time was lost.
+        Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
+        Err(refusal) => Err(refusal),
+    })
+    .await;
     let (client, lamp, no_lamp) = ([7; 32], twin("l-0"), twin("l-1"));
-    surely(async || cluster.let_touch(&store, &client, Touch::Thing(&lamp)).await).await;
+    surely(async || {
+        let cluster = &three.nodes[three.active(|_| true).await].cluster;
+        cluster.let_touch(&store, &client, Touch::Thing(&lamp)).await
+    })
+    .await;
 
-    let asked = async || {
+    let asked = async |node: usize| {
+        let cluster = &three.nodes[node].cluster;
         let no_token = TokenName::new("gone").unwrap();
         let of_tokens = |error| match error {
             TokenError::Refused(refusal) => refusal,
@@ -213,13 +214,17 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     };
     let is_unavailable = |refusal: &Refusal| matches!(refusal, Refusal::Unavailable { .. });
     // The first time the token is made.
-    while asked().await.iter().any(is_unavailable) {
+    let old = loop {
+        let leads = three.active(|_| true).await;
+        if !asked(leads).await.iter().any(is_unavailable) {
+            break leads;
+        }
         assert!(begun.elapsed() < PATIENCE, "while it leads it says what is wrong");
         tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    };
     three.wires.cut(three.nodes[old].socket, Cut::BothWays);
     // It believes that it leads until a lease is over: that is when it would answer from the past.
-    let refused = asked().await;
+    let refused = asked(old).await;
     assert_eq!(refused.len(), 21, "{refused:?}");
     for (at, refusal) in refused.iter().enumerate() {
         assert!(is_unavailable(refusal), "{at}: {refusal:?}");

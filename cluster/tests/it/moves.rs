@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use super::cells::{add_cell, ask, leader, make, make_site, parts};
-use super::nodes::{PATIENCE, Three, until};
+use super::nodes::{PATIENCE, Three, found, until};
 use super::world::{document, twin};
 
 /// Each node's parts of both cells.
@@ -46,17 +46,22 @@ impl Cells {
         }
     }
 
-    /// Waits until the site is no longer moving, and returns its placement.
-    async fn settled(&self, site: &SiteId) -> PlaceView {
+    /// Waits until the site is no longer on its way to the cell `to`, and returns its placement.
+    async fn settled(&self, site: &SiteId, to: &str) -> PlaceView {
         let begun = Instant::now();
         loop {
             let cells = self.of_site(site).await;
             let leads = leader(cells, |_| true).await;
+            // A further cell's leader knows of moves by its copy of the registry, which may lack one that was just asked for.
+            let since = begun.elapsed();
+            let is_current =
+                cells[0].id() == self.first[0].id() || self.first[leads].staleness().is_some_and(|age| age < since);
+            let is_over = |place: &PlaceView| place.moving.is_none() && (place.cell == to || is_current);
             match cells[leads].site(site).await {
-                Ok(view) if view.place.as_ref().is_some_and(|place| place.moving.is_none()) => {
+                Ok(view) if view.place.as_ref().is_some_and(is_over) => {
                     return view.place.unwrap();
                 }
-                found => assert!(begun.elapsed() < PATIENCE, "{found:?}"),
+                answer => assert!(begun.elapsed() < PATIENCE, "{answer:?}"),
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -66,7 +71,7 @@ impl Cells {
         let begun = Instant::now();
         loop {
             self.begin(site, to, "a test").await;
-            let place = self.settled(site).await;
+            let place = self.settled(site, to).await;
             let reason = place.reason.unwrap_or_default();
             if place.cell == to {
                 assert!(reason == "a test" && place.since.is_some(), "{reason}");
@@ -115,6 +120,7 @@ pub(super) async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Res
     loop {
         match ask(&cells[leader(cells, |_| true).await]).await {
             Ok(answer) => return answer,
+            Err(Refusal::OutcomeUnknown) if begun.elapsed() < PATIENCE => {}
             Err(refusal) => assert!(begun.elapsed() < PATIENCE && refusal.retry_after().is_some(), "{refusal}"),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -165,7 +171,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
     let mut epoch = 0;
     for to in ["berlin", "first", "berlin"] {
         cells.move_to(&site, to).await;
-        let here = cells.of_site(&site).await;
+        let (here, other) = if to == "first" { (&cells.first, &cells.berlin) } else { (&cells.berlin, &cells.first) };
         let view = led(here, async |leads| leads.site(&site).await).await;
         assert_eq!((view.enrolment, view.gateways.len(), view.cell), (Enrolment::List, 1, cells.id(to)));
         assert!(view.epoch > epoch, "owners rise");
@@ -187,7 +193,6 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         let answer = cells.ask(&site, "gone", || Command::Read).await;
         assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
         // The other cell has nothing of it, and says so to nobody.
-        let other = if to == "first" { &cells.berlin } else { &cells.first };
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), Command::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
@@ -219,7 +224,10 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         MovePoint::Opened,
         MovePoint::Left,
     ];
-    for (number, point) in points.into_iter().enumerate() {
+    let mut left = points.as_slice();
+    for number in 0.. {
+        let Some((&point, later)) = left.split_first() else { break };
+        assert!(number < 2 * points.len(), "no move is held at {point:?}");
         let cells = Cells::of(&three).await;
         let site = SiteId::new(&format!("store-{number}")).unwrap();
         let id = |twin: usize| format!("label-{number}-{twin}");
@@ -232,8 +240,12 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         cells.first.iter().for_each(|node| node.hold_moves(Some(point)));
         cells.begin(&site, "berlin", "a test").await;
         let held = || cells.first.iter().position(Cluster::holds_move);
-        until("the move is held", || held().is_some()).await;
-        let at = held().unwrap();
+        let at = tokio::select! {
+            at = found("the move is held", held) => at,
+            // Cancelled before the point, or taken past it by the next leader, on a machine that does much else.
+            _ = cells.settled(&site, "berlin") => continue,
+        };
+        left = later;
         if point != MovePoint::Begun && point != MovePoint::Left {
             let old = &cells.first[at];
             let refused = old.call(&twin(&id(0)), Command::Read, 10).await;
@@ -246,7 +258,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         let cells = Cells::of(&three).await;
         cells.berlin[leader(&cells.berlin, |_| true).await].usurp().await;
         cells.first.iter().for_each(|node| node.hold_moves(None));
-        let place = cells.settled(&site).await;
+        let place = cells.settled(&site, "berlin").await;
         if place.cell == "first" {
             // Nothing was done for ten seconds, on a machine that does much else.
             assert!(place.reason.is_some_and(|reason| reason.starts_with("stayed: ")), "{point:?}");
@@ -279,7 +291,7 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     until("the move is held", || cells.first.iter().any(Cluster::holds_move)).await;
     cells.begin(&site, "first", "").await;
     cells.first.iter().for_each(|node| node.hold_moves(None));
-    let place = cells.settled(&site).await;
+    let place = cells.settled(&site, "first").await;
     assert_eq!((&*place.cell, place.since), ("first", None));
     assert!(place.reason.as_ref().is_some_and(|reason| reason.starts_with("stayed: ")), "{place:?}");
     cells.set(&site, "label", 1).await;
@@ -324,10 +336,10 @@ impl Cells {
         }
     }
 
-    /// Makes an id again and again in sites that want it at once, and deletes it.
-    async fn quarrel(&self, id: &str, sites: &[SiteId], mut random: Random) {
+    /// Makes an id again and again in sites that want it at once, and deletes it: 25 times, and on until `may_end` holds.
+    async fn quarrel(&self, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
         let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
-        for step in 0..25 {
+        for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
             if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
                 let deleted = self.ask(&site, id, || Command::Delete { precondition: Precondition::None }).await;
                 assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
@@ -374,18 +386,20 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
         new_site(&cells.first, site).await;
     }
     let ends = std::sync::atomic::AtomicBool::new(false);
+    let (moved, begun) = (std::cell::Cell::new(0_usize), Instant::now());
+    // However slow the moves are beside the quarrels.
+    let may_end = || moved.get() > 3 || begun.elapsed() > PATIENCE;
     let quarrels = async {
         let quarrels = (1..=6).map(|seed| {
             let random = Random(seed * 0x9e37_79b9);
             let (cells, sites) = (&cells, &sites);
-            async move { cells.quarrel(&format!("id-{seed}"), sites, random).await }
+            async move { cells.quarrel(&format!("id-{seed}"), sites, random, may_end).await }
         });
         futures_util::future::join_all(quarrels).await;
         ends.store(true, std::sync::atomic::Ordering::Relaxed);
     };
     let moves = async {
         let mut random = Random(7);
-        let mut moved = 0;
         while !ends.load(std::sync::atomic::Ordering::Relaxed) {
             let site = &sites[1 + random.below(2)];
             let to = ["first", "berlin"][random.below(2)];
@@ -394,12 +408,13 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
                 let cells = if random.below(2) == 0 { &cells.first } else { &cells.berlin };
                 cells[leader(cells, |_| true).await].usurp().await;
             }
-            moved += usize::from(cells.settled(site).await.cell == to);
+            if cells.settled(site, to).await.cell == to {
+                moved.set(moved.get() + 1);
+            }
         }
-        moved
     };
-    let (moved, ()) = tokio::join!(moves, quarrels);
-    assert!(moved > 3, "{moved} moves");
+    tokio::join!(moves, quarrels);
+    assert!(moved.get() > 3, "{} moves", moved.get());
     drop(cells);
     three.stop().await;
 }

@@ -1,9 +1,10 @@
 //! Nodes of a cluster for tests, each with its own storage and its own socket on 127.0.0.1.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use twin_cluster::membership::Joined;
@@ -37,9 +38,19 @@ pub(crate) struct Member {
     pub(crate) wire: SocketAddr,
 }
 
-/// A port that is free.
+/// A port that is free, and stays so while its node joins or restarts: it is below those that the system hands out, and no other
+/// test of this process gets it.
 pub(crate) fn free() -> SocketAddr {
-    std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    const FIRST: u64 = 20_000;
+    const PORTS: u64 = 12_000;
+    static TRIED: AtomicU64 = AtomicU64::new(0);
+    // Processes begin far from each other.
+    let offset = u64::from(std::process::id()) * 7_919;
+    let next = || {
+        let port = FIRST + (offset + TRIED.fetch_add(1, Ordering::Relaxed)) % PORTS;
+        SocketAddr::from((Ipv4Addr::LOCALHOST, u16::try_from(port).unwrap()))
+    };
+    (0..PORTS).map(|_| next()).find(|addr| UdpSocket::bind(addr).is_ok()).expect("a free port")
 }
 
 pub(crate) fn peers(directory: &std::path::Path, addr: SocketAddr, wire: SocketAddr) -> PeersOptions {
@@ -118,8 +129,13 @@ impl Member {
     }
 
     pub(crate) async fn invite(&self) -> JoinToken {
+        surely(async || self.try_invite().await).await
+    }
+
+    /// Asks once for a join token; refused unless this node leads.
+    pub(crate) async fn try_invite(&self) -> Result<JoinToken, Refusal> {
         let ca = std::fs::read_to_string(self.directory.path().join("ca.pem")).unwrap();
-        self.cluster.invite_node(ca, None).await.unwrap().0
+        Ok(self.cluster.invite_node(ca, None).await?.0)
     }
 
     /// Has a node ask to be let in whose data directory and address these are, and which reads the state up to this format.
@@ -144,8 +160,7 @@ impl Member {
             encrypts: Some(false),
             renewed: None,
         };
-        let at = self.cluster.overview().unwrap().nodes[0].peer.clone().unwrap();
-        join(&[at], &key.as_guest(&token.ca).unwrap(), &request).await
+        join(&[self.wire.to_string()], &key.as_guest(&token.ca).unwrap(), &request).await
     }
 
     pub(crate) async fn join(&self, name: &str, wires: &Wires) -> (Self, Joined) {
@@ -163,10 +178,23 @@ impl Member {
         name: &str,
         wires: &Wires,
     ) -> (Self, Joined) {
+        let token = self.invite().await;
+        self.join_with(&token, clock, disk, directory, name, wires).await
+    }
+
+    /// Has a node join through this one, with a token that any node made.
+    pub(crate) async fn join_with(
+        &self,
+        token: &JoinToken,
+        clock: Arc<dyn Clock>,
+        disk: Arc<dyn Disk>,
+        directory: tempfile::TempDir,
+        name: &str,
+        wires: &Wires,
+    ) -> (Self, Joined) {
         let socket = free();
         let wire = wires.to(socket).unwrap();
-        let token = self.invite().await;
-        let (joined, files) = self.admit(&token, name, directory.path(), wire, FORMAT_READ).await.unwrap();
+        let (joined, files) = self.admit(token, name, directory.path(), wire, FORMAT_READ).await.unwrap();
         for (name, content) in files {
             std::fs::write(directory.path().join(name), content).unwrap();
         }
@@ -182,20 +210,17 @@ impl Member {
     }
 }
 
-impl Member {
-    /// Writes so many bytes, into twins of this name.
-    pub(crate) async fn put_more_than(&self, bytes: u64, name: &str) {
-        let mut written = 0;
-        for number in 0.. {
-            let texts: Vec<String> = (0..7).map(|at| format!("\"t{at}\":\"{number:04000}\"")).collect();
-            let value = format!("{{{}}}", texts.join(","));
-            self.put_surely(&format!("{name}-{number}"), &*value).await;
-            written += value.len() as u64;
-            if written > bytes {
-                return;
-            }
-        }
+/// Ids of twins of this name, with values that have more than so many bytes together.
+pub(crate) fn more_than(bytes: u64, name: &str) -> Vec<(String, String)> {
+    let (mut twins, mut written) = (Vec::new(), 0);
+    while written <= bytes {
+        let number = twins.len();
+        let texts: Vec<String> = (0..7).map(|at| format!("\"t{at}\":\"{number:04000}\"")).collect();
+        let value = format!("{{{}}}", texts.join(","));
+        written += value.len() as u64;
+        twins.push((format!("{name}-{number}"), value));
     }
+    twins
 }
 
 pub(crate) fn rand_number(key: &NodeKey) -> u64 {
@@ -203,10 +228,51 @@ pub(crate) fn rand_number(key: &NodeKey) -> u64 {
 }
 
 pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
+    found(what, || holds().then_some(())).await;
+}
+
+/// Looks until there is something, and returns that: a second look might find it gone.
+pub(crate) async fn found<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
     let begun = Instant::now();
-    while !holds() {
+    loop {
+        if let Some(seen) = look() {
+            return seen;
+        }
         assert!(begun.elapsed() < PATIENCE, "{what}: never");
         tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Asks until it is done: a busy machine has elections of its own.
+pub(crate) async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Refusal>) -> T {
+    let begun = Instant::now();
+    loop {
+        match ask().await {
+            Ok(done) => return done,
+            Err(refusal) => assert!(refusal.retry_after().is_some() && begun.elapsed() < PATIENCE, "{refusal}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The active node among those for which `may` holds.
+pub(crate) async fn active_of(nodes: &[Member], may: impl Fn(usize) -> bool) -> usize {
+    let active = || (0..nodes.len()).find(|at| may(*at) && nodes[*at].cluster.role() == Role::Active);
+    found("one is active", active).await
+}
+
+/// Moves the lead to a node. The nodes are `n1` and further, in their order.
+pub(crate) async fn prefer(nodes: &[Member], at: usize) {
+    let begun = Instant::now();
+    loop {
+        let active = active_of(nodes, |_| true).await;
+        if active == at {
+            return;
+        }
+        assert!(begun.elapsed() < PATIENCE, "it never leads");
+        // Refused while it lacks something.
+        let _ = nodes[active].cluster.prefer_node(&format!("n{}", at + 1)).await;
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
@@ -242,9 +308,25 @@ impl Three {
 
     /// The active one among those for which `may` holds.
     pub(crate) async fn active(&self, may: impl Fn(usize) -> bool) -> usize {
-        let active = || (0..3).find(|at| may(*at) && self.nodes[*at].cluster.role() == Role::Active);
-        until("one is active", || active().is_some()).await;
-        active().unwrap()
+        active_of(&self.nodes, may).await
+    }
+
+    /// Writes to whichever node is active among those for which `may` holds, until one takes it. Returns that node.
+    pub(crate) async fn put(&self, may: impl Fn(usize) -> bool, id: &str, value: impl Display + Copy) -> usize {
+        let begun = Instant::now();
+        loop {
+            let active = self.active(&may).await;
+            match self.nodes[active].put(id, value).await {
+                Ok(_) => return active,
+                Err(refusal) => assert!(begun.elapsed() < PATIENCE, "{refusal}"),
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Reads a twin's value at whichever node is active.
+    pub(crate) async fn read(&self, id: &str) -> Option<Value> {
+        value(Ok(surely(async || self.nodes[self.active(|_| true).await].read(id).await).await))
     }
 
     pub(crate) async fn restart(&mut self, at: usize) {
@@ -259,17 +341,7 @@ impl Three {
 
     /// Moves the lead to a node.
     pub(crate) async fn prefer(&self, at: usize) {
-        let begun = Instant::now();
-        loop {
-            let active = self.active(|_| true).await;
-            if active == at {
-                return;
-            }
-            assert!(begun.elapsed() < PATIENCE, "it never leads");
-            // Refused while it lacks something.
-            let _ = self.nodes[active].cluster.prefer_node(&format!("n{}", at + 1)).await;
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        prefer(&self.nodes, at).await;
     }
 
     pub(crate) async fn stop(self) {
@@ -288,7 +360,7 @@ impl Member {
         self.cluster.call(&twin(id), Command::Read, 10).await
     }
 
-    /// Writes until it is done: a leader that was just elected may refuse.
+    /// Writes until it is done, to the only voter. Among several the lead may move: see [`Three::put`].
     pub(crate) async fn put_surely(&self, id: &str, value: impl Display + Copy) {
         let begun = Instant::now();
         while let Err(refusal) = self.put(id, value).await {

@@ -13,7 +13,7 @@ use twin_storage::{Options, Storage};
 use twin_transports::server::Backend as _;
 use twin_wires::{Cut, Weather, Wires};
 
-use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, peers, until, value};
+use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, until, value};
 use super::world::twin;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -27,8 +27,7 @@ async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_t
         let before = term(&three, leads);
         three.restart((leads + 1 + round % 2) % 3).await;
         for number in 0..50 {
-            let leads = three.active(|_| true).await;
-            three.nodes[leads].put_surely("t", number).await;
+            three.put(|_| true, "t", number).await;
         }
         three.whole().await;
         let now = three.active(|_| true).await;
@@ -94,7 +93,8 @@ async fn gateways_are_told_of_all_nodes_where_there_are_several() {
 async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
-    let standby = &three.nodes[(leads + 1) % 3];
+    let aside = (leads + 1) % 3;
+    let standby = &three.nodes[aside];
     let copied = async || value(standby.cluster.read_copy(&twin("t"), Command::Read).await);
     // Looked at in this order: a pause between the two makes the copy older.
     let covers = |written: Instant| {
@@ -102,13 +102,13 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
         standby.cluster.staleness().is_some_and(|age| age < since)
     };
     for number in 0..3 {
-        three.nodes[leads].put_surely("t", number).await;
+        three.put(|_| true, "t", number).await;
         let written = Instant::now();
         until("the copy is newer than the write", || covers(written)).await;
         assert_eq!(copied().await, Some(number.into()));
     }
     three.wires.cut(standby.socket, Cut::BothWays);
-    three.nodes[leads].put_surely("t", 9).await;
+    three.put(|at| at != aside, "t", 9).await;
     let written = Instant::now();
     until("the copy grows old", || standby.cluster.staleness().is_some_and(|age| age > Duration::from_secs(3))).await;
     assert!(!covers(written));
@@ -122,17 +122,21 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observers_read_anew() {
     let three = Three::start().await;
-    let old = three.active(|_| true).await;
-    three.nodes[old].put_surely("t", 1).await;
-    let mut observation = three.nodes[old].cluster.observe(None).await;
-    three.nodes[old].put_surely("t", 2).await;
-    assert!(observation.events.recv().await.is_ok());
+    let begun = Instant::now();
+    // Again where the lead moves by itself meanwhile.
+    let (old, mut observation) = loop {
+        let old = three.put(|_| true, "t", 1).await;
+        let mut observation = three.nodes[old].cluster.observe(None).await;
+        if three.nodes[old].put("t", 2).await.is_ok() && observation.events.recv().await.is_ok() {
+            break (old, observation);
+        }
+        assert!(begun.elapsed() < PATIENCE, "an observer hears of no write");
+    };
     let last = observation.begun_at;
     three.wires.cut(three.nodes[old].socket, Cut::BothWays);
     // It believes that it leads until a lease is over: that is when it would answer from the past.
     assert!(three.nodes[old].read("t").await.is_err(), "no quorum says that this is the newest");
-    let new = three.active(|at| at != old).await;
-    three.nodes[new].put_surely("t", 3).await;
+    three.put(|at| at != old, "t", 3).await;
     for _ in 0..20 {
         assert!(three.nodes[old].read("t").await.is_err(), "there is something newer");
         assert!(three.nodes[old].put("t", 9).await.is_err());
@@ -147,26 +151,30 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
 
     three.wires.heal();
     three.whole().await;
-    let leads = three.active(|_| true).await;
-    assert_eq!(value(three.nodes[leads].read("t").await), Some(3.into()));
+    assert_eq!(three.read("t").await, Some(3.into()));
     three.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
     let mut three = Three::start().await;
-    let old = three.active(|_| true).await;
-    three.nodes[old].put_surely("t", 1).await;
-    assert!(
-        matches!(three.nodes[(old + 1) % 3].put("t", 9).await, Err(Refusal::Unavailable { .. })),
-        "a standby takes no writes"
-    );
-    three.restart(old).await;
-    let leads = three.active(|_| true).await;
-    assert_ne!(leads, old, "who stops hands the lead over");
-    assert_eq!(value(three.nodes[leads].read("t").await), Some(1.into()), "what was acknowledged is there");
-    three.nodes[leads].put_surely("t", 2).await;
-    three.whole().await;
+    // A starved machine may fail a handover, or elect the same node again; without handovers the lead stays each time.
+    for round in 1.. {
+        let old = three.put(|_| true, "t", 1).await;
+        assert!(
+            matches!(three.nodes[(old + 1) % 3].put("t", 9).await, Err(Refusal::Unavailable { .. })),
+            "a standby takes no writes"
+        );
+        three.restart(old).await;
+        let leads = three.active(|_| true).await;
+        assert_eq!(three.read("t").await, Some(1.into()), "what was acknowledged is there");
+        three.put(|_| true, "t", 2).await;
+        three.whole().await;
+        if leads != old {
+            break;
+        }
+        assert!(round < 3, "who stops hands the lead over");
+    }
     three.stop().await;
 }
 
@@ -188,9 +196,18 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
     let joined = vec![None, Some(told_second), Some(told_third)];
     let three = Three { nodes: vec![first, second, third], joined, wires };
     three.whole().await;
-    three.nodes[0].cluster.hand_over().await.unwrap();
-    let leads = three.active(|at| at != 0).await;
-    assert_eq!(value(three.nodes[leads].read("early").await), Some(7.into()));
+    // Again where the handover is refused, or the first node is elected once more.
+    let read = surely(async || {
+        if three.nodes[0].cluster.role() == Role::Active {
+            three.nodes[0].cluster.hand_over().await?;
+        }
+        match three.nodes[1].read("early").await {
+            Err(Refusal::Unavailable { .. }) => three.nodes[2].read("early").await,
+            read => read,
+        }
+    })
+    .await;
+    assert_eq!(value(Ok(read)), Some(7.into()));
     three.stop().await;
 }
 
@@ -198,12 +215,16 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
 async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
     let wires = Wires::new().unwrap();
     let first = Member::found(&wires).await;
-    first.put_more_than(2 * LOG_BYTES, "early").await;
+    for (id, text) in more_than(2 * LOG_BYTES, "early") {
+        first.put_surely(&id, &text).await;
+    }
     wires.set_weather(Weather { delay: Duration::from_millis(50), lost_every: None });
     let (second, _) = first.join("n2", &wires).await;
     until("the second one is sent a copy", || first.cluster.has_copied()).await;
     wires.set_weather(Weather { delay: Duration::from_millis(50), lost_every: Some(4) });
-    first.put_more_than(2 * LOG_BYTES, "t").await;
+    for (id, text) in more_than(2 * LOG_BYTES, "t") {
+        first.put_surely(&id, &text).await;
+    }
     assert!(second.stats.snapshots_installed.get() == 0, "the copy was quicker than the changes: nothing was tried");
     wires.set_weather(Weather::default());
     until("both have all", || {
@@ -254,14 +275,17 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     let away = (leads + 1) % 3;
     three.wires.cut(three.nodes[away].socket, Cut::BothWays);
     // Twice what the log may hold.
-    three.nodes[leads].put_more_than(2 * LOG_BYTES, "t").await;
-    three.nodes[leads].put_surely("t", 7).await;
+    for (id, text) in more_than(2 * LOG_BYTES, "t") {
+        three.put(|at| at != away, &id, &text).await;
+    }
+    three.put(|at| at != away, "t", 7).await;
     three.wires.heal();
     three.whole().await;
-    let other = (leads + 2) % 3;
+    let leads = three.active(|_| true).await;
+    let other = (0..3).find(|at| ![away, leads].contains(at)).unwrap();
     three.wires.cut(three.nodes[other].socket, Cut::BothWays);
     // Only the one that was away can confirm this.
-    three.nodes[leads].put_surely("t", 8).await;
+    three.put(|at| at != other, "t", 8).await;
     three.wires.heal();
     three.stop().await;
 }

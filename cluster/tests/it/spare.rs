@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twin_cluster::limits::VOTE_MOVES_AFTER;
 use twin_cluster::membership::overview::{ClusterView, NodeState, NodeView};
@@ -12,7 +12,7 @@ use twin_core::numbers::WallTime;
 use twin_storage::DirectoryDisk;
 use twin_wires::{Cut, Wires};
 
-use super::nodes::{Member, PATIENCE, until};
+use super::nodes::{Member, active_of, found, prefer, surely, until};
 
 /// The system's clocks, which can be put forward.
 #[derive(Default)]
@@ -45,8 +45,12 @@ fn voters(view: &ClusterView) -> Vec<&str> {
 async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &Wires) -> Member {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
-    let active = nodes.iter().find(|node| node.cluster.role() == Role::Active).unwrap();
-    let (node, _) = active.join_by(clock.clone(), disk, directory, name, wires).await;
+    let (active, token) = surely(async || {
+        let active = active_of(nodes, |_| true).await;
+        nodes[active].try_invite().await.map(|token| (active, token))
+    })
+    .await;
+    let (node, _) = nodes[active].join_with(&token, clock.clone(), disk, directory, name, wires).await;
     until("it has caught up", || {
         let has_caught_up = |node: &NodeView| node.lag_entries == Some(0) && node.state != NodeState::Joining;
         seen(nodes).is_some_and(|view| view.nodes.iter().any(|node| node.name == name && has_caught_up(node)))
@@ -71,7 +75,8 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     wires.cut(nodes[lost].socket, Cut::BothWays);
     until("its loss is seen", || seen(&nodes).is_some_and(|view| view.nodes[lost].state == NodeState::Away)).await;
     nodes.push(joined(&nodes, &clock, "n4", &wires).await);
-    assert!(seen(&nodes).is_some_and(|view| voters(&view).contains(&&*lost_name)), "it may come back");
+    let view = found("one is active", || seen(&nodes)).await;
+    assert!(voters(&view).contains(&&*lost_name), "it may come back");
     // Long enough for the active one in any case, whenever it looks.
     until("the spare one votes in its place", || {
         clock.by_s.fetch_add(1, Ordering::Relaxed);
@@ -85,23 +90,15 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     let passed = clock.by_s.load(Ordering::Relaxed);
     assert!(passed >= VOTE_MOVES_AFTER.as_secs() / 2, "it was not waited for: {passed} s");
 
-    let active = nodes.iter().find(|node| node.cluster.role() == Role::Active).unwrap();
-    active.cluster.prefer_node("n4").await.unwrap();
+    prefer(&nodes, 3).await;
     wires.heal();
     until("the one that comes back follows a leader that it did not know, as the spare one", || {
         seen(&nodes).is_some_and(|view| view.nodes[lost].state == NodeState::Learner && view.losses_survived == Some(1))
     })
     .await;
 
-    // An operator wants it back all the same. Refused while it lacks something.
-    let begun = Instant::now();
-    while seen(&nodes).is_none_or(|view| view.nodes[lost].state != NodeState::Active) {
-        assert!(begun.elapsed() < PATIENCE, "it never leads");
-        if let Some(active) = nodes.iter().find(|node| node.cluster.role() == Role::Active) {
-            let _ = active.cluster.prefer_node(&lost_name).await;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    // An operator wants it back all the same.
+    prefer(&nodes, lost).await;
     until("it votes, and so many as before", || {
         seen(&nodes).is_some_and(|view| voters(&view).len() == 3 && voters(&view).contains(&&*lost_name))
     })

@@ -26,8 +26,7 @@ async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
     let (release, stuck) = channel::<()>();
     // Not awaited: it blocks the only thread, as no future should.
     drop(own.spawn(async move { stuck.recv() }));
-    let next = three.active(|at| at != 0).await;
-    three.nodes[next].put_surely("t", 1).await;
+    three.put(|at| at != 0, "t", 1).await;
     drop(release);
     three.whole().await;
     three.stop().await;

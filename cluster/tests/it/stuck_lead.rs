@@ -32,11 +32,11 @@ async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
     let old = three.active(|_| true).await;
     disks[old].hold();
     // The other two are a majority, so it is committed, and its own write never ends.
-    three.nodes[old].put_surely("t", 1).await;
-    let new = three.active(|at| at != old).await;
-    three.nodes[new].put_surely("t", 2).await;
+    three.put(|_| true, "t", 1).await;
+    three.put(|at| at != old, "t", 2).await;
     until("its disk is said to hang, and the others are needed", || {
-        three.nodes[new].cluster.overview().is_ok_and(|view| {
+        let new = (0..3).find(|at| *at != old && three.nodes[*at].cluster.is_ready());
+        new.and_then(|new| three.nodes[new].cluster.overview().ok()).is_some_and(|view| {
             let others_are_needed = (0..3).all(|at| view.nodes[at].needed == Some(at != old));
             view.nodes[old].disk == Some(DiskView::Hangs) && others_are_needed
         })
@@ -53,8 +53,7 @@ async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
     for (round, at) in [0, 1, 2, 0].into_iter().enumerate() {
         three.prefer(at).await;
         disks[at].leave_room(Some(0));
-        let next = three.active(|other| other != at).await;
-        three.nodes[next].put_surely("t", round).await;
+        three.put(|other| other != at, "t", round).await;
         disks[at].leave_room(None);
         three.whole().await;
     }
