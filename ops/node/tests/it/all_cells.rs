@@ -117,9 +117,9 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     }
 
     // What a node shows of its cells it shows of each.
-    let metrics = String::from_utf8(clients[0].send_bare("GET", "/metrics", &[], None).body).unwrap();
+    let metrics = || String::from_utf8(clients[0].send_bare("GET", "/metrics", &[], None).body).unwrap();
     for cell in ["first", "berlin"] {
-        assert!(metrics.contains(&format!("twinmesh_commands_total{{cell=\"{cell}\"}}")), "{metrics}");
+        until(metrics, |metrics| metrics.contains(&format!("twinmesh_commands_total{{cell=\"{cell}\"}}")));
     }
 
     // One backup has all of it, and one node can go on with that.
@@ -149,6 +149,7 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     alone.shutdown().await;
 
     // Without a majority no cell can say what holds now, and its name is told. The copy is there all the same.
+    until(|| pages(&clients[0], "twins?limit=100&consistency=stale", "twins"), |copied| *copied == by_site);
     for _ in 0..2 {
         nodes.pop().unwrap().shutdown().await;
         clients.pop();

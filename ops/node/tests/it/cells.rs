@@ -75,6 +75,19 @@ pub(super) fn refused(ask: impl Fn() -> Response, status: u16) -> Value {
     answered(ask, &[status])["code"].clone()
 }
 
+/// Adds the gateway `g1` to the site `store`. One whose credentials were lost with their answer is removed first.
+#[track_caller]
+pub(super) fn add_gateway(client: &Client) -> Credentials {
+    let add = || {
+        let made = client.post("sites/store/gateways", json!({"name": "g1"}));
+        if made.status == 409 {
+            answered(|| client.delete("sites/store/gateways/g1"), &[204, 404]);
+        }
+        made
+    };
+    Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
+}
+
 /// The node that leads a cell.
 #[track_caller]
 pub(super) fn leader(client: &Client, name: &str) -> String {
@@ -114,8 +127,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     assert_eq!(made["place"]["cell"], "berlin", "the first cell has the registry to itself");
 
     // Its gateway knows a node only that does not lead its cell.
-    let credentials = until(|| n1.post("sites/store/gateways", json!({"name": "g1"})), |made| made.status == 201);
-    let credentials = Credentials::from_json(&credentials.json().to_string()).unwrap();
+    let credentials = add_gateway(&n1);
     let state = tempfile::tempdir().unwrap();
     let node = nodes[other].quic_addr().to_string();
     let gateway = Gateway::open(Options::new(node, credentials, state.path())).unwrap();

@@ -47,7 +47,17 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
         ]
         .map(str::to_owned),
     );
-    let results = settled(&clients[2], "imports", &lines);
+    let import = || {
+        let results = send(&clients[2], "imports", &lines);
+        if results.iter().any(is_for_now) {
+            // Where the first line of one of these was refused, a later line may have made it in another site.
+            for id in ["t1", "t2", "t3"] {
+                answered(|| clients[2].delete(&format!("twins/{id}")), &[204, 404]);
+            }
+        }
+        results
+    };
+    let results = until(import, |results| !results.iter().any(is_for_now));
     for (n, result) in results[..200].iter().enumerate() {
         assert!(result["id"] == format!("t{n}") && result["status"].as_u64() < Some(300), "{n}: {result}");
     }

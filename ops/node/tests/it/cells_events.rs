@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options};
+use twin_gateway::{Gateway, Options};
 
-use crate::cells::{PATIENCE, answered, leader, put, refused, report, three};
+use crate::cells::{PATIENCE, add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_moves::move_to;
 use crate::http::{Client, Events};
 use crate::looks::until;
@@ -78,8 +78,7 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     let berlin = json!({"name": "berlin", "near": near, "preview": true});
     answered(|| clients[0].post("cells", berlin.clone()), &[201, 400]);
     put(&clients[0], "sites/store", &json!({"enrolment": "open", "place": {"cell": "berlin"}}));
-    let made = until(|| clients[0].post("sites/store/gateways", json!({"name": "g1"})), |made| made.status == 201);
-    let credentials = Credentials::from_json(&made.json().to_string()).unwrap();
+    let credentials = add_gateway(&clients[0]);
     let state = tempfile::tempdir().unwrap();
     let gateway = Gateway::open(Options::new(nodes[0].quic_addr().to_string(), credentials, state.path())).unwrap();
     report(&gateway, &TwinId::new("label").unwrap(), 1).await;
@@ -90,6 +89,8 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     while !of_only_cell.line().is_empty() {
         assert!(begun.elapsed() < PATIENCE, "a stream of the first cell alone goes on");
     }
+    // A node that has not heard of the new cell would give such a stream, too.
+    until(|| nodes.iter().all(|node| node.cluster().has_further_cells()), |all_know| *all_know);
     let mut live: Vec<Events> = clients.iter().map(|client| observe(client, "events", &old_id)).collect();
     let mut of_store = observe(&clients[1], "events?site=store", "");
     let mut of_label = observe(&clients[2], "twins/label/events", "");

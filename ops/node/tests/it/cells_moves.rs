@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
-use twin_gateway::{Credentials, Gateway, Options};
+use twin_gateway::{Gateway, Options};
 
-use crate::cells::{PATIENCE, answered, leader, put, three};
+use crate::cells::{PATIENCE, add_gateway, answered, leader, put, three};
 use crate::http::Client;
 use crate::looks::until;
 
@@ -16,12 +16,14 @@ use crate::looks::until;
 pub(super) fn move_to(client: &Client, cell: &str) {
     let asked = json!({"place": {"cell": cell, "reason": "a test"}});
     let place = || answered(|| client.get("sites/store"), &[200])["place"].clone();
+    let has_stayed = |place: &Value| place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));
     let moved = || {
         put(client, "sites/store", &asked);
-        until(place, |place| place["moving"].is_null())
+        // A further cell's leader shows the move only once its copy of the registry has it.
+        until(place, |place| place["moving"].is_null() && (place["cell"] == cell || has_stayed(place)))
     };
     // Again where a machine that does much else did nothing for the move in ten seconds.
-    let place = until(moved, |place| !place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: ")));
+    let place = until(moved, |place| !has_stayed(place));
     assert_eq!((&place["cell"], &place["reason"]), (&json!(cell), &json!("a test")), "{place}");
     assert!(place["since"].is_string() && place["node"].is_string(), "{place}");
 }
@@ -42,8 +44,7 @@ async fn a_gateway_goes_on_reporting_while_its_store_moves_and_each_report_count
     let berlin = json!({"name": "berlin", "near": near, "preview": true});
     answered(|| n1.post("cells", berlin.clone()), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
-    let credentials = until(|| n1.post("sites/store/gateways", json!({"name": "g1"})), |made| made.status == 201);
-    let credentials = Credentials::from_json(&credentials.json().to_string()).unwrap();
+    let credentials = add_gateway(n1);
     let state = tempfile::tempdir().unwrap();
     let options = Options::new(nodes[0].quic_addr().to_string(), credentials, state.path());
     let gateway = Arc::new(Gateway::open(options).unwrap());

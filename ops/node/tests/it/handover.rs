@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions};
 
+use crate::cells::answered;
 use crate::http::Client;
 use crate::looks::{PATIENCE, until};
 use crate::world::client_of;
@@ -25,15 +26,21 @@ async fn the_lead_is_handed_over_before_anything_ends() {
     nodes[0].ready().await;
     let client = client_of(&nodes[0]);
     for name in ["n2", "n3"] {
-        let at = client.get("nodes").expect(200).json()["nodes"][0]["peer"].as_str().unwrap().to_owned();
-        let token = client.post("nodes:invite", json!({})).expect(201).json()["token"].as_str().unwrap().to_owned();
+        let at = until(|| answered(|| client.get("nodes"), &[200])["nodes"][0]["peer"].clone(), Value::is_string);
+        let at = at.as_str().unwrap().to_owned();
+        let token = answered(|| client.post("nodes:invite", json!({})), &[201])["token"].as_str().unwrap().to_owned();
         nodes.push(start(folder.path(), name, Some(JoinOptions { at, token })).await);
     }
-    let whole = until(|| client.get("nodes").json(), |nodes| nodes["lossesSurvived"] == 1);
-    let active = whole["nodes"].as_array().unwrap().iter().position(|node| node["name"] == whole["active"]).unwrap();
+    let observed = || {
+        let whole = until(|| client.get("nodes").json(), |nodes| nodes["lossesSurvived"] == 1);
+        let active = whole["nodes"].as_array()?.iter().position(|node| node["name"] == whole["active"])?;
+        let events = Client { token: client.token.clone(), ..client_of(&nodes[active]) }.try_observe("events", "")?;
+        // The lead may have moved meanwhile.
+        nodes[active].cluster().is_ready().then_some((active, events))
+    };
+    let (active, mut events) = until(observed, Option::is_some).unwrap();
     let active = nodes.swap_remove(active);
     let cluster = active.cluster().clone();
-    let mut events = Client { token: client.token.clone(), ..client_of(&active) }.observe("events");
     let stopping = tokio::spawn(active.shutdown());
     while !events.line().is_empty() {}
     assert!(!cluster.is_ready(), "it ends what goes on while nobody else can take over");
