@@ -15,7 +15,7 @@ use super::{Task, TaskDone};
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, MoveStep, PlacedBy};
 use crate::directory::{ClaimRow, MoveAsked};
-use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
+use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE, QUESTION_TIMEOUT};
 use crate::service::cluster::Cluster;
 use crate::service::questions::Question;
 
@@ -51,8 +51,20 @@ impl Cluster {
     pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.begin_move(site, to, reason, by).await,
-            None => self.ask_leader(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await,
+            None => {
+                self.ask_leader::<()>(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await?;
+                self.hear_of_move().await;
+                Ok(())
+            }
         }
+    }
+
+    /// Waits until this node's copy of the registry has a move that was just begun, or the site's `place` would say here that it is over.
+    async fn hear_of_move(&self) {
+        let Some(first) = self.part_of(FIRST_CELL) else { return };
+        let Ok(raft) = first.raft() else { return };
+        // The move goes on in any case.
+        let _ = timeout(QUESTION_TIMEOUT, first.inner.route.catch_up(&raft)).await;
     }
 
     /// As the leader of the first cell.
