@@ -34,6 +34,7 @@ use twin_storage::{Applied, Budgets, ChainLink, EntryData, Family, LogBudget, Ro
 use super::chain::Chain;
 use super::lead::{CommitterHandle, Done, Epoch, Host, Lead, Work};
 use super::pace::Pace;
+use super::planted::PlantedBug;
 use super::reads::Reads;
 use crate::counters::Counters;
 use crate::group::is_sole_voter;
@@ -42,15 +43,6 @@ use crate::limits::{
     PROPOSALS_GATHERED_MAX, QUORUM_LOOK_INTERVAL, QUORUM_LOST_AFTER,
 };
 use crate::refusals::disk_full;
-
-/// A deliberate bug, so that the auditor can be shown to find it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlantedBug {
-    /// Answers from memory, and writes behind.
-    AckBeforeCommit,
-    /// Answers reads without asking the others whether this node still leads.
-    ReadWithoutProof,
-}
 
 /// When a barrier that was refused is tried again first.
 const BARRIER_PAUSE: Duration = Duration::from_millis(5);
@@ -116,7 +108,7 @@ impl<H: Host> Committer<H> {
     ) -> JoinHandle<()> {
         let (work, queue) = mpsc::unbounded_channel();
         let work = Arc::new(Mutex::new((work, Ticket::default())));
-        let reads = Reads::start(raft.clone(), planted == Some(PlantedBug::ReadWithoutProof), stop.clone());
+        let reads = Reads::start(raft.clone(), planted, stop.clone());
         let committer = Self {
             raft,
             host,
@@ -394,7 +386,7 @@ impl<H: Host> Committer<H> {
         self.last = *chain;
         // Without the directory's rows a node does not even start.
         let is_early =
-            self.planted == Some(PlantedBug::AckBeforeCommit) && rows.iter().any(|row| row.family == Family::TwinHot);
+            self.planted.is_some_and(PlantedBug::acks_early) && rows.iter().any(|row| row.family == Family::TwinHot);
         let entry = EntryData::batch(link, rows).map_err(|error| Broken::NotAccepted(error.to_string()))?;
         if is_early {
             for (events, done) in commits.drain(..) {

@@ -4,10 +4,11 @@ mod chain;
 mod committer;
 mod lead;
 mod pace;
+mod planted;
 mod reads;
 mod stall;
 
 pub(crate) use committer::Committer;
-pub use committer::PlantedBug;
 pub use lead::{Done, Epoch, Host, Lead, Permit, Writing};
+pub use planted::PlantedBug;
 pub use reads::read_index;

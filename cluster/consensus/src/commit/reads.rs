@@ -18,6 +18,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
 use super::lead::{Done, Epoch};
+use super::planted::PlantedBug;
 use crate::refusals::owner_changed;
 
 /// Answers that wait for a round.
@@ -28,8 +29,7 @@ type Waiting = (Epoch, Done);
 pub(crate) struct Reads {
     state: Arc<State>,
     waiting: mpsc::UnboundedSender<Waiting>,
-    /// The planted bug: answers leave without their proof.
-    skips_proof: bool,
+    planted: Option<PlantedBug>,
 }
 
 #[derive(Default)]
@@ -43,12 +43,12 @@ struct State {
 }
 
 impl Reads {
-    /// Starts the task that runs the rounds; it ends with `stop`. `skips_proof`: see [`crate::PlantedBug::ReadWithoutProof`].
-    pub(crate) fn start(raft: Raft, skips_proof: bool, stop: CancellationToken) -> Self {
+    /// Starts the task that runs the rounds; it ends with `stop`.
+    pub(crate) fn start(raft: Raft, planted: Option<PlantedBug>, stop: CancellationToken) -> Self {
         let (waiting, queue) = mpsc::unbounded_channel();
         let state = Arc::<State>::default();
         tokio::spawn(run(raft, Arc::clone(&state), queue, stop));
-        Self { state, waiting, skips_proof }
+        Self { state, waiting, planted }
     }
 
     /// An epoch begins.
@@ -77,7 +77,7 @@ impl Reads {
     ///
     /// The queue has no bound of its own: what waits in it was admitted by bytes before.
     pub(crate) fn prove(&self, epoch: Epoch, done: Done) {
-        if self.is_sole_voter() || self.skips_proof {
+        if self.is_sole_voter() || self.planted.is_some_and(PlantedBug::skips_proof) {
             return done.tell(self.state.verdict(epoch, None));
         }
         // If the task has stopped, `done` is dropped, and the caller gets a refusal.
