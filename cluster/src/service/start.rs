@@ -29,7 +29,7 @@ use super::options::{ClusterOptions, StartError};
 use super::questions::answer;
 use super::replica::{Replica, Stored};
 use crate::cell::Cell;
-use crate::directory::{ClusterRow, Roster};
+use crate::directory::{ClusterRow, Directory, Roster};
 use crate::events::SecurityEvent;
 use crate::limits::{PASSIVATION_INTERVAL, SCANS_MAX};
 use crate::membership::joining::Joining;
@@ -46,31 +46,24 @@ impl Cluster {
         let joined = options.peers.as_ref().and_then(|peers| peers.joined.clone());
         let number = joined.as_ref().map_or(FOUNDING_REPLICA, |joined| joined.replica);
         let roster = Arc::new(Roster::new(registry.clone(), joined));
-        let bound = options
-            .peers
-            .as_ref()
-            .map(|peers| {
-                Peers::bind(peers.addr, &peers.tls, peers.data_dir.clone(), FIRST_CELL, number, roster.clone())
-            })
-            .transpose();
-        let peers = bound.map_err(|error| StartError::group("peers", error))?;
+
+        // 1. The socket for other nodes, and their word on whether this disk may take part.
+        let peers = bind_peers(&options, number, &roster)?;
         let replicas = peers.as_ref().map(|peers| peers.of_group(FIRST_CELL));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         // A start that fails leaves nothing behind.
         let unwind = stop.clone().drop_guard();
-        let mut asked = false;
-        if let Some(peers) = &peers {
-            let serving = (peers.clone(), peers.clone().run(stop.clone()));
-            tasks.spawn(async move { serving.0.on_threads(serving.1).await });
-            // What was just recovered has no other members, and of two nodes one votes alone: both would go on at once.
-            if registry.is_new_lineage() || registry.members().is_ok_and(|members| members.len() == 2) {
-                may_stand(peers, &registry).await?;
-                asked = true;
-            }
-        }
+        let asked = match &peers {
+            Some(peers) => meet_peers(peers, &registry, &tasks, &stop).await?,
+            None => false,
+        };
+
+        // 2. The replica of the first cell, which applies its log again.
         let founders = (number == FOUNDING_REPLICA).then(|| BTreeSet::from([number]));
         let replica = Replica { number, founders, peers: replicas.clone() };
         let replicated = stored.start(replica, (storage.budgets(), &options), roster.clone()).await?;
+
+        // 3. What all cells of the node share.
         let route = Route::new(replicas, clock.clone());
         let own = OwnNode {
             given_name: options.node_name.clone(),
@@ -105,6 +98,8 @@ impl Cluster {
         });
         let cluster = Self::of(replicated.on(node, route));
         let _only_here = cluster.inner.node.first_cell.set(Arc::downgrade(&cluster.inner));
+
+        // 4. The cell serves: at once where the node is alone. Further cells are started by a task of `take_part`.
         cluster.serve(roster)?;
         if is_sole_voter(&cluster.raft_at_start()?).await {
             cluster.begin_alone(asked).await?;
@@ -252,6 +247,32 @@ impl Cluster {
         self.spawn_while_it_runs(self.clone().keep_sites_near());
         tasks.spawn(self.inner.route.clone().keep_copy_age(raft, stop.clone()));
     }
+}
+
+/// Binds the socket for other nodes, unless this node is to stay alone.
+fn bind_peers(options: &ClusterOptions, number: ReplicaId, roster: &Arc<Roster>) -> Result<Option<Peers>, StartError> {
+    let bound = options
+        .peers
+        .as_ref()
+        .map(|peers| Peers::bind(peers.addr, &peers.tls, peers.data_dir.clone(), FIRST_CELL, number, roster.clone()));
+    bound.transpose().map_err(|error| StartError::group("peers", error))
+}
+
+/// Begins to answer other nodes, and asks them first where this node could lead without them. `true`: they were asked.
+async fn meet_peers(
+    peers: &Peers,
+    registry: &Directory,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> Result<bool, StartError> {
+    let serving = (peers.clone(), peers.clone().run(stop.clone()));
+    tasks.spawn(async move { serving.0.on_threads(serving.1).await });
+    // What was just recovered has no other members, and of two nodes one votes alone: both would go on at once.
+    let must_ask = registry.is_new_lineage() || registry.members().is_ok_and(|members| members.len() == 2);
+    if must_ask {
+        may_stand(peers, registry).await?;
+    }
+    Ok(must_ask)
 }
 
 fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {

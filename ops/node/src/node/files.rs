@@ -1,0 +1,94 @@
+//! The first steps of a node's start: its data directory, the storage in it, and its certificates.
+
+use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use twin_storage::{OpenedFiles, Openings, Options as StorageOptions, SealOptions, StateKey, Storage};
+use twin_transports::tls::{AbsentCa, CA_KEY_FILE, CaOptions, KeySeal, NodeCertificates};
+
+use crate::addresses::tls_names;
+use crate::error::NodeError;
+use crate::options::NodeOptions;
+use crate::{identity, rejoin};
+
+/// Facts about a node's files, as its start found them.
+pub(super) struct FileFacts {
+    /// The node's id, which the files bear.
+    pub(super) id: String,
+    /// Time and bytes that opening took.
+    pub(super) openings: Openings,
+    /// A group has run on them before.
+    pub(super) is_used: bool,
+    /// They are encrypted.
+    pub(super) is_sealed: bool,
+}
+
+/// Makes the data directory, for its owner alone, unless it is there.
+pub(super) fn make_data_dir(path: &Path) -> Result<(), NodeError> {
+    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
+    made.map_err(|cause| NodeError::DataDir { path: path.to_owned(), cause })
+}
+
+/// Locks and opens the storage, or makes it.
+pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, FileFacts), NodeError> {
+    let data_dir = options.data_dir.clone();
+    let mut storage_options = options.storage();
+    storage_options.state_cache_bytes = options.state_cache_bytes;
+    let random = Arc::clone(&options.cluster.random);
+    let new_life = rejoin::begin(&data_dir, &*storage_options.disk)?;
+    let is_wanted = options.encrypt_state || new_life.is_sealed;
+    let begin_empty = options.begin_empty || new_life.begins;
+    storage_options.seal = options.state_key.clone().map(|key| SealOptions { key, is_wanted, random });
+    identity::check(&data_dir, &*storage_options.disk, begin_empty)?;
+    first_start_fits(&data_dir, &storage_options)?;
+    let opening = tokio::task::spawn_blocking(move || {
+        let mut files = OpenedFiles::open(storage_options)?;
+        let id = identity::load_or_create(&data_dir, begin_empty, files.node())?;
+        files.claim(&id)?;
+        let facts =
+            FileFacts { id, openings: files.openings(), is_used: files.have_groups(), is_sealed: files.are_sealed() };
+        Ok::<_, NodeError>((files.start()?, facts))
+    });
+    let opened = opening.await??;
+    rejoin::has_begun(&options.data_dir)?;
+    Ok(opened)
+}
+
+/// Opens the CA and the node's certificates, and makes them at a first start.
+pub(super) fn open_certificates(
+    options: &NodeOptions,
+    facts: &FileFacts,
+    seal: Option<KeySeal>,
+) -> Result<Arc<NodeCertificates>, NodeError> {
+    let absent = match (options.new_ca, facts.is_used) {
+        (true, _) => AbsentCa::IsGivenUp,
+        // Groups run only after the CA is there, durably: it was lost.
+        (false, true) => AbsentCa::IsRefused,
+        (false, false) => AbsentCa::IsMade,
+    };
+    let ca = CaOptions { absent, seal, own: Some(Arc::new(identity::CaOfNode::new(&options.data_dir))) };
+    let mut certificates = NodeCertificates::open(&options.data_dir, &options.server_name, &tls_names(options), ca)?;
+    if let Some(files) = options.rest_certificate.clone() {
+        certificates = certificates.with_rest_files(files)?;
+    }
+    Ok(Arc::new(certificates))
+}
+
+/// A first start is refused where the disk is too small to take its first write, also where one before was cut short, or a backup was
+/// restored; later ones do with what there is.
+fn first_start_fits(data_dir: &Path, options: &StorageOptions) -> Result<(), NodeError> {
+    let Some(needed_bytes) = options.first_start_bytes_left() else { return Ok(()) };
+    // A disk whose free space is not known is tried.
+    let free_bytes = options.disk.free_bytes().ok().flatten().unwrap_or(u64::MAX);
+    if free_bytes < needed_bytes {
+        return Err(NodeError::TooSmall { path: data_dir.to_owned(), free_bytes, needed_bytes });
+    }
+    Ok(())
+}
+
+/// Seals the CA's key, each time under a key derived for that alone.
+pub(crate) fn ca_seal(key: StateKey) -> KeySeal {
+    KeySeal::new(move |salt| key.derived(salt, CA_KEY_FILE))
+}

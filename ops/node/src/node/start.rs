@@ -1,0 +1,180 @@
+//! The order in which a node's parts start.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use twin_cluster::Cluster;
+use twin_core::ids::GatewayName;
+use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
+use twin_storage::{Openings, StorageStats};
+
+use super::Node;
+use super::files::{ca_seal, make_data_dir, open_certificates, open_storage};
+use super::listeners::{Listeners, NodeParts, RestSocket};
+use crate::audit::{Audit, Watch};
+use crate::error::NodeError;
+use crate::limits::AUDIT_WINDOW;
+use crate::member;
+use crate::options::NodeOptions;
+use crate::rest::{OtherNodes, answering};
+use crate::security_events::telling;
+use crate::token::TokenFile;
+
+impl Node {
+    /// Starts a node on the current tokio runtime. It serves when this returns; [`Node::ready`] says when a write would
+    /// commit.
+    pub async fn start(options: NodeOptions) -> Result<Self, NodeError> {
+        Self::start_among(options, None).await
+    }
+
+    /// Starts a node whose REST reaches others by `nodes`; `None`: as the cluster does.
+    pub(crate) async fn start_among(
+        options: NodeOptions,
+        nodes: Option<Arc<dyn OtherNodes>>,
+    ) -> Result<Self, NodeError> {
+        let disk = options.storage();
+        let started = Box::pin(Self::start_all(options, nodes)).await;
+        started.map_err(|error| {
+            let needed_bytes = disk.first_start_bytes_left().unwrap_or(disk.disk_reserve_bytes);
+            error.or_no_room(&*disk.disk, needed_bytes)
+        })
+    }
+
+    async fn start_all(options: NodeOptions, nodes: Option<Arc<dyn OtherNodes>>) -> Result<Self, NodeError> {
+        let (clock, data_dir) = (&options.clock, &options.data_dir);
+        let started = clock.monotonic();
+
+        // 1. The REST's port, before anything is written: a second node on the same address fails here.
+        make_data_dir(data_dir)?;
+        let listener =
+            TcpListener::bind(options.http).map_err(|cause| NodeError::Http { addr: options.http, cause })?;
+
+        // 2. The files. Their lock comes before the token and the CA: two nodes on one directory must not both make them.
+        let (storage, files) = open_storage(&options).await?;
+        let token = TokenFile::load(data_dir)?;
+        let audit = Audit::open(data_dir, options.audit_bytes_max, Arc::clone(clock))
+            .map_err(|cause| NodeError::Audit { path: data_dir.clone(), cause })?;
+        let watch = Watch::new(audit.clone());
+
+        // 3. Membership, and then certificates: a node that joins gets the CA from its cluster.
+        let seal = options.state_key.clone().map(ca_seal);
+        member::check_addresses(&options)?;
+        let joined = member::joined(&options, seal.as_ref(), files.is_sealed, (files.is_used, &storage)).await?;
+        let certificates = open_certificates(&options, &files, seal.clone())?;
+        let socket = RestSocket::new(listener, &options, &certificates)?;
+        let http_url = socket.url();
+
+        // 4. The groups. A full disk may keep one from leading: meanwhile requests are answered with the reason.
+        let mut cluster_options = options.cluster.clone();
+        cluster_options.on_security_event = Some(telling(watch.clone(), audit.clone()));
+        cluster_options.mqtt_gateway = GatewayName::new(GATEWAY_NAME).ok().map(|name| (name, PRODUCT_KEY));
+        if let Some(peer) = &options.peer {
+            let peers = member::peers(peer, data_dir, &certificates, seal.as_ref(), files.is_sealed, joined)?;
+            cluster_options.peers = Some(peers);
+        }
+        let (stats, budgets, failure, backups) =
+            (storage.stats(), storage.budgets(), storage.failure(), storage.backups());
+        let groups_started = clock.monotonic();
+        let groups = Box::pin(Cluster::start(storage, cluster_options, Arc::clone(clock)));
+        let cluster = answering(Arc::clone(&budgets), &socket.listener, socket.tls.clone(), groups).await?;
+        tell_of_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
+
+        // 5. The admin token, and the listeners of gateways, the REST and MQTT.
+        let closing = CancellationToken::new();
+        let parts = NodeParts {
+            files,
+            cluster,
+            stats,
+            budgets,
+            failure,
+            backups,
+            audit,
+            watch,
+            certificates,
+            closing,
+            started,
+        };
+        let served = async {
+            let token = Box::pin(hand_over(token, data_dir, &parts.cluster));
+            let token = answering(Arc::clone(&parts.budgets), &socket.listener, socket.tls.clone(), token).await?;
+            Ok::<_, NodeError>((token, Listeners::start(&options, &parts, socket, nodes).await?))
+        };
+        let served = served.await;
+        let NodeParts { files, cluster, budgets, failure, audit, watch, certificates, closing, .. } = parts;
+        let (token, Listeners { quic, mqtt, rest }) = match served {
+            Ok(served) => served,
+            Err(error) => {
+                cluster.shutdown().await;
+                audit.stop().await;
+                return Err(error);
+            }
+        };
+        tokio::spawn(gather(watch.clone(), closing.clone()));
+        let (took_ms, is_sealed) = (clock.monotonic().saturating_sub(started).as_millis() as u64, files.is_sealed);
+        tracing::info!(node = %files.id, http = %http_url, quic = %quic.local_addr(), took_ms, "node started");
+        Ok(Self {
+            cluster,
+            token,
+            audit,
+            watch,
+            certificates,
+            http_url,
+            quic,
+            mqtt,
+            rest,
+            closing,
+            budgets,
+            failure,
+            is_sealed,
+        })
+    }
+}
+
+/// Logs what startup spent its time on. After a clean stop there is little to log.
+fn tell_of_recovery(openings: &Openings, stats: &StorageStats, groups: Duration) {
+    let ms = |took: Duration| took.as_millis() as u64;
+    tracing::info!(
+        log_ms = ms(openings.log_took),
+        log_bytes = openings.log_bytes,
+        state_ms = ms(openings.state.took),
+        state_walked = openings.state.walked,
+        groups_ms = ms(groups),
+        entries_read_back = stats.log_disk_reads.get(),
+        rows_reapplied = stats.applied_rows.get(),
+        "storage opened, and the log behind the last checkpoint applied again"
+    );
+}
+
+/// Hands the data directory's token over to the cluster, and makes one where there is none at all; see [`crate::token`].
+async fn hand_over(
+    file: Option<TokenFile>,
+    data_dir: &Path,
+    cluster: &Cluster,
+) -> Result<Option<TokenFile>, NodeError> {
+    // A standby has tokens by its copy of the directory.
+    if !cluster.role().is_active() {
+        return Ok(file);
+    }
+    let file = match file {
+        Some(file) => file,
+        None if cluster.has_tokens()? => return Ok(None),
+        None => TokenFile::create(data_dir)?,
+    };
+    cluster.hand_over_token(file.as_str()).await?;
+    Ok(Some(file))
+}
+
+/// Writes, once in a while, what security events came after each first one.
+async fn gather(watch: Watch, stop: CancellationToken) {
+    // The first ends when it is over, not at once: what came first has its line already.
+    let mut windows = tokio::time::interval_at(tokio::time::Instant::now() + AUDIT_WINDOW, AUDIT_WINDOW);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = windows.tick() => watch.gather(),
+        }
+    }
+}
