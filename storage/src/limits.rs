@@ -90,6 +90,11 @@ pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
+/// Rows of a snapshot that are installed between two checkpoints of the other groups: some hundred milliseconds.
+pub const INSTALL_PART_ROWS: usize = 64 * 1024;
+/// Bytes of such a part, but for its last row.
+pub const INSTALL_PART_BYTES: usize = 8 * 1024 * 1024;
+
 /// Rows of a group that is gone which are deleted after each checkpoint: some ten milliseconds of its thread.
 pub const LEFTOVER_ROWS_DELETED: usize = 16 * 1024;
 

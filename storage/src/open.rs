@@ -229,6 +229,12 @@ pub(crate) fn raise_format(database: &Database, file: DataFile) -> Result<(), re
     Ok(())
 }
 
+/// Was the file's format [raised](raise_format), as it is for a second cell?
+pub(crate) fn has_raised_format(database: &Database, file: DataFile) -> Result<bool, redb::Error> {
+    let format = database.begin_read()?.open_table(FORMAT)?.get(kind(file))?;
+    Ok(format.is_some_and(|format| format.value() >= FORMAT_READ))
+}
+
 /// Raises the file's format within an open write transaction.
 pub(crate) fn raise_format_with(write: &redb::WriteTransaction, file: DataFile) -> Result<(), redb::Error> {
     write.open_table(FORMAT)?.insert(kind(file), FORMAT_READ)?;

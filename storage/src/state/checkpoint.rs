@@ -1,7 +1,6 @@
 //! The checkpointer: the only thread that writes `state.redb`.
 //!
-//! It also installs snapshots, so an installation never meets a running flush: there is none while the
-//! thread is busy with it.
+//! It also installs snapshots (`install`), so an installation never meets a running flush.
 
 use std::borrow::Cow;
 use std::io;
@@ -21,12 +20,12 @@ use super::base::Base;
 use super::dirty::DirtyRows;
 use super::group::{GroupState, GroupView, StateShared};
 use super::prefixes;
-use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
+use super::snapshot::SnapshotData;
 use super::tables::{Covered, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows};
 use crate::consensus::SnapshotMeta;
 use crate::failure::{DataFile, StorageFailure};
 use crate::families::Family;
-use crate::guard::{OpenDatabase, contradiction, guarded, quietly};
+use crate::guard::{OpenDatabase, guarded};
 use crate::limits::PACE_ROWS;
 use crate::open::raise_format;
 use crate::seal::Seal;
@@ -129,7 +128,7 @@ impl Checkpointer {
     }
 
     /// Freezes, writes, publishes. A failure is for good.
-    fn checkpoint(&self) -> Result<(), StorageFailure> {
+    pub(super) fn checkpoint(&self) -> Result<(), StorageFailure> {
         self.shared.failure.check()?;
         let watch = Stopwatch::start();
         let appended = self.shared.budgets.appended_bytes();
@@ -214,7 +213,7 @@ impl Checkpointer {
         self.open_base()
     }
 
-    fn open_base(&self) -> Result<Base, redb::Error> {
+    pub(super) fn open_base(&self) -> Result<Base, redb::Error> {
         Base::open(&self.database, self.seal.clone(), self.shared.failure.clone())
     }
 
@@ -287,44 +286,6 @@ impl Checkpointer {
             }
         }
     }
-
-    /// Replaces a group's rows by those of a snapshot, in one durable transaction, and drops what was
-    /// dirty. A stream that is not whole changes nothing.
-    fn install(&self, group: &GroupState, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
-        self.shared.failure.check()?;
-        let mut parser = SnapshotParser::new(snapshot);
-        let covered = parser.header()?;
-        if covered.applied != meta.last_log_id {
-            return Err(SnapshotError::Malformed("it covers something else than announced").into());
-        }
-        let failed = |error: redb::Error| io::Error::from(self.shared.failure.set_error(DataFile::State, &error));
-        let installed = quietly(|| {
-            let mut write = self.database.begin_write().map_err(|error| failed(error.into()))?;
-            write.set_quick_repair(true);
-            // Dropped without a commit, the transaction leaves no trace.
-            let prefix = group.view.read().prefix;
-            replace(&write, self.seal.as_deref(), (group.cell.get(), prefix), &covered, &mut parser)?;
-            write.commit().map_err(|error| failed(error.into()))?;
-            self.open_base().map_err(failed)
-        });
-        let base = Arc::new(installed.unwrap_or_else(|panic| Err(failed(contradiction(&*panic).into())))?);
-        {
-            let mut backup = self.shared.backup.lock();
-            if let Some(backup) = &mut *backup {
-                backup.replaced(group.cell);
-            }
-            let mut view = group.view.write();
-            *self.shared.base.write() = base;
-            let dirty = std::mem::take(&mut view.active);
-            self.shared.budgets.sub_dirty(dirty.bytes());
-            view.frozen = None;
-            view.covered = covered;
-            view.changed = false;
-        }
-        group.publish_durable(meta.last_log_id);
-        self.shared.stats.snapshots_installed.add(1);
-        Ok(())
-    }
 }
 
 /// The keys of a group's rows in every table.
@@ -339,38 +300,4 @@ pub(crate) fn sealed<'a>(seal: Option<&Seal>, family: Family, key: &[u8], value:
         None => Cow::Borrowed(value),
         Some(seal) => Cow::Owned(seal.seal(&[&[family.number()], key], value)),
     }
-}
-
-fn replace(
-    write: &WriteTransaction,
-    seal: Option<&Seal>,
-    (group, prefix): (u32, u32),
-    covered: &Covered,
-    parser: &mut SnapshotParser,
-) -> io::Result<()> {
-    for family in Family::ALL {
-        let range = group_range(prefix);
-        let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
-        table.retain_in(range.start.as_slice()..range.end.as_slice(), |_, _| false).map_err(io::Error::other)?;
-    }
-    let mut key = Vec::new();
-    let mut next = parser.row()?;
-    while let Some((family, _, _)) = next {
-        let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
-        while let Some((of, row, value)) = &next {
-            if *of != family {
-                break;
-            }
-            put_row_key(&mut key, prefix, row);
-            table.insert(key.as_slice(), &*sealed(seal, family, &key, value)).map_err(io::Error::other)?;
-            next = parser.row()?;
-        }
-    }
-    let covered = encode(covered).map_err(io::Error::other)?;
-    let mut groups = write.open_table(GROUPS).map_err(io::Error::other)?;
-    groups.insert(group, covered.as_slice()).map_err(io::Error::other)?;
-    if prefix != group {
-        prefixes::put_prefix(write, group, prefix).map_err(io::Error::other)?;
-    }
-    Ok(())
 }

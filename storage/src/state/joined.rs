@@ -97,11 +97,11 @@ impl GroupReader {
         debug_assert!(families.len() <= JOINED_FAMILIES_MAX && families.first() != Some(&Family::TwinHot));
         let mut limit = limit.clamp(1, SCAN_ROWS_MAX);
         loop {
-            let base = {
-                let _view = self.group.view.read();
-                Arc::clone(&self.shared.base.read())
+            let (base, number) = {
+                let view = self.group.view.read();
+                (Arc::clone(&self.shared.base.read()), view.prefix)
             };
-            let page = self.read_file(&base, families, prefix, after, limit)?;
+            let page = Self::read_file((&base, number), families, prefix, after, limit)?;
             let overlaid = {
                 let view = self.group.view.read();
                 let is_same = Arc::ptr_eq(&base, &self.shared.base.read());
@@ -110,7 +110,7 @@ impl GroupReader {
             if let Some((mut page, only_in_file)) = overlaid {
                 for (row, family) in only_in_file {
                     let JoinedRows { key, values } = &mut page.rows[row];
-                    let value = base.get(families[family], self.group.cell.get(), key, &mut Vec::new())?;
+                    let value = base.get(families[family], number, key, &mut Vec::new())?;
                     values[family] = value.map(RowBytes::from);
                 }
                 return Ok(page);
@@ -136,14 +136,12 @@ impl GroupReader {
     }
 
     fn read_file(
-        &self,
-        base: &Arc<Base>,
+        (base, group): (&Arc<Base>, u32),
         families: &[Family],
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
     ) -> Result<FilePage, ReadError> {
-        let group = self.group.cell.get();
         let start = row_key(group, after.filter(|after| *after >= prefix).unwrap_or(prefix));
         let whole_prefix = row_key(group, prefix);
         let ranges = families.iter().map(|family| Ok(base.range(*family, &start)?.peekable()));

@@ -9,6 +9,7 @@ mod base;
 mod checkpoint;
 mod dirty;
 mod group;
+mod install;
 mod joined;
 mod machine;
 mod merge;

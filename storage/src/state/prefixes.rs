@@ -1,7 +1,7 @@
 //! Under which numbers the file holds the groups' rows.
 //!
 //! A row's key on disk begins with four bytes: usually the number of its group. What was there under this number before may still be on its
-//! way out when the group begins anew; the new rows then get another number.
+//! way out when the group begins anew; the new rows then get another number, as do those of a snapshot that is installed in parts.
 //!
 //! **Invariant:** a number is either that of one group, or a leftover, whose rows nobody reads and which are deleted in parts. So there is
 //! never a moment at which a start would find half of what belongs together.
@@ -52,10 +52,28 @@ impl Prefixes {
         if !self.leftovers.contains(&group) {
             return group;
         }
-        let used = |number: &u32| self.leftovers.contains(number) || self.moved.values().any(|moved| moved == number);
-        let number = (FIRST_OTHER..=u32::MAX).find(|number| !used(number)).unwrap_or(group);
+        let number = self.unused().unwrap_or(group);
         self.moved.insert(group, number);
         number
+    }
+
+    fn unused(&self) -> Option<u32> {
+        let used = |number: &u32| self.leftovers.contains(number) || self.moved.values().any(|moved| moved == number);
+        (FIRST_OTHER..=u32::MAX).find(|number| !used(number))
+    }
+
+    /// A number without rows, which is a leftover until it has [replaced](Self::replaced) that of a group.
+    pub(super) fn spare(&mut self) -> Option<u32> {
+        let number = self.unused()?;
+        self.leftovers.insert(number);
+        Some(number)
+    }
+
+    /// The group's rows are under this number now, and those that it had are of no use any more.
+    pub(super) fn replaced(&mut self, group: u32, number: u32) {
+        self.dropped(group);
+        self.leftovers.remove(&number);
+        self.moved.insert(group, number);
     }
 
     /// A number whose rows are to be deleted.
@@ -105,11 +123,29 @@ pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> R
     raise_format_with(write, DataFile::State)
 }
 
+/// Lists a number whose rows a start is to delete.
+pub(super) fn put_leftover(write: &WriteTransaction, number: u32) -> Result<(), redb::Error> {
+    write.open_table(LEFTOVERS)?.insert(number, ())?;
+    Ok(())
+}
+
+/// Gives a group the rows of a leftover, and makes a leftover of those that it had.
+pub(super) fn replace_prefix(
+    write: &WriteTransaction,
+    group: u32,
+    before: u32,
+    number: u32,
+) -> Result<(), redb::Error> {
+    write.open_table(LEFTOVERS)?.remove(number)?;
+    put_leftover(write, before)?;
+    put_prefix(write, group, number)
+}
+
 /// Takes the group's state away, in one go: its rows are a leftover from here on. The log is to follow.
 pub(super) fn drop_group(write: &WriteTransaction, group: u32, number: u32) -> Result<(), redb::Error> {
     write.open_table(DROPPED)?.insert(group, ())?;
     write.open_table(GROUPS)?.remove(group)?;
-    write.open_table(LEFTOVERS)?.insert(number, ())?;
+    put_leftover(write, number)?;
     put_prefix(write, group, group)
 }
 

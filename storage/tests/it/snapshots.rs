@@ -2,9 +2,12 @@
 
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use twin_storage::consensus::openraft;
-use twin_storage::{Family, Group, SnapshotReceiver};
+use twin_storage::limits::INSTALL_PART_BYTES;
+use twin_storage::{Family, Group, RowChange, SnapshotReceiver};
 
-use crate::world::{CELL, OTHER, append, apply, barrier, batch, bytes, delete, fresh, link, log_id, open, put};
+use crate::world::{
+    CELL, OTHER, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, link, log_id, open, put,
+};
 
 #[tokio::test]
 async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
@@ -51,6 +54,56 @@ async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
     let target = open(directory.path());
     check(&target);
     assert_eq!(target.reader().get(OTHER, Family::TwinHot, b"kept").expect("readable"), Some(bytes("file")));
+}
+
+#[tokio::test]
+async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_others_have_checkpoints() {
+    let (_source_directory, source) = fresh();
+    let Group { state_machine: mut from, .. } = source.group(CELL);
+    let value = "v".repeat(16 * 1024);
+    let count = INSTALL_PART_BYTES / value.len() + 10;
+    let entry = |n: u64| batch(2, n, n, vec![put(&format!("twin-{n:04}"), &value)]);
+    apply(&mut from, std::iter::once(barrier(2, 0, 0)).chain((1..=count as u64).map(entry)).collect()).await;
+    let head = |key: &str| RowChange::put(Family::TwinHead, bytes(key), bytes("1"));
+    apply(&mut from, vec![batch(2, count as u64 + 1, count as u64 + 1, vec![head("a"), head("b")])]).await;
+    let snapshot = from.try_create_snapshot_builder(true).await.expect("forced").build_snapshot().await.expect("read");
+    let whole: Vec<u8> = snapshot.snapshot.into_chunks().map(|chunk| chunk.expect("read")).collect::<Vec<_>>().concat();
+
+    let (directory, target) = fresh();
+    let received = |stream: &[u8]| {
+        let mut receiver = SnapshotReceiver::create_in(directory.path()).expect("there is room");
+        receiver.push(stream).expect("there is room");
+        receiver.finish().expect("readable")
+    };
+    // Questions read the file by a way of their own.
+    let rows = |storage: &twin_storage::Storage| {
+        let group = storage.reader().group(CELL).expect("open");
+        let joined = group.join(&[Family::TwinHead], b"", None, 10).expect("readable").rows.len();
+        let has = |key: &str| group.get(Family::TwinHot, key.as_bytes()).expect("readable").is_some();
+        (joined, [has("mine"), has("twin-0001"), has(&format!("twin-{count:04}"))])
+    };
+    target.raise_format().await.expect("the disk works");
+    let Group { mut log, state_machine: mut to, .. } = target.group(CELL);
+    append(&mut log, vec![barrier(1, 0, 0)]).await;
+    apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("mine", "1"), head("mine")])]).await;
+    let Group { mut log, state_machine: mut neighbour, durable } = target.group(OTHER);
+    append(&mut log, vec![barrier(1, 0, 0)]).await;
+    apply(&mut neighbour, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("kept", "1")])]).await;
+
+    to.install_snapshot(&snapshot.meta, received(&whole[..whole.len() - 1])).await.expect_err("it is not whole");
+    assert_eq!(*durable.borrow(), Some(log_id(1, 1)), "the other group had a checkpoint behind the first part");
+    assert_eq!(rows(&target), (1, [true, false, false]));
+    let crashed = crash_copy(directory.path());
+    assert_eq!(rows(&open(crashed.path())), (1, [true, false, false]));
+
+    to.install_snapshot(&snapshot.meta, received(&whole)).await.expect("installed");
+    assert_eq!(rows(&target), (2, [false, true, true]));
+    // Each deletes some of what is left of the old rows, and of the first attempt.
+    for _ in 0..3 {
+        target.checkpoint().await.expect("the disk works");
+    }
+    target.shutdown().expect("clean");
+    assert_eq!(rows(&open(directory.path())), (2, [false, true, true]));
 }
 
 #[tokio::test]

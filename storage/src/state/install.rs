@@ -1,0 +1,164 @@
+//! Replaces a group's rows by those of a snapshot, on the checkpointer's thread.
+//!
+//! A node with one cell does so in one transaction. With several, that would keep the checkpoints of all others waiting, and soon their writes:
+//! the rows go in parts under a [number](super::prefixes) that the file lists as a leftover, with checkpoints in between, and the last part makes
+//! that number the group's.
+//!
+//! **Invariant:** a stream that is not whole, or a crash, leaves the group as it was.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use redb::WriteTransaction;
+
+use super::checkpoint::{Checkpointer, group_range, sealed};
+use super::group::GroupState;
+use super::prefixes;
+use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
+use super::tables::{Covered, GROUPS, encode, put_row_key, rows};
+use crate::consensus::SnapshotMeta;
+use crate::failure::DataFile;
+use crate::families::Family;
+use crate::guard::{contradiction, quietly};
+use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS};
+use crate::open::has_raised_format;
+
+/// The rows of a snapshot that are not written yet.
+struct Remaining {
+    parser: SnapshotParser,
+    /// `None`: all are written, and the stream was whole.
+    next: Option<(Family, Bytes, Bytes)>,
+}
+
+impl Checkpointer {
+    /// Replaces a group's rows by those of a snapshot, durably, and drops what was dirty.
+    pub(super) fn install(&self, group: &GroupState, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
+        self.shared.failure.check()?;
+        let mut parser = SnapshotParser::new(snapshot);
+        let covered = parser.header()?;
+        if covered.applied != meta.last_log_id {
+            return Err(SnapshotError::Malformed("it covers something else than announced").into());
+        }
+        let mut remaining = Remaining { next: parser.row()?, parser };
+        let (number, before) = (group.cell.get(), group.view.read().prefix);
+        let installed = quietly(|| {
+            let has_several_cells =
+                has_raised_format(&self.database, DataFile::State).map_err(|error| self.failed(error))?;
+            let prefix = if has_several_cells {
+                self.install_in_parts((number, before), &covered, &mut remaining)?
+            } else {
+                self.transact(|write| self.replace(write, (number, before), &covered, &mut remaining))?;
+                before
+            };
+            Ok::<_, io::Error>((self.open_base().map_err(|error| self.failed(error))?, prefix))
+        });
+        let (base, prefix) = installed.unwrap_or_else(|panic| Err(self.failed(contradiction(&*panic).into())))?;
+        {
+            let mut backup = self.shared.backup.lock();
+            if let Some(backup) = &mut *backup {
+                backup.replaced(group.cell);
+            }
+            let mut view = group.view.write();
+            *self.shared.base.write() = Arc::new(base);
+            let dirty = std::mem::take(&mut view.active);
+            self.shared.budgets.sub_dirty(dirty.bytes());
+            (view.frozen, view.prefix, view.covered, view.changed) = (None, prefix, covered, false);
+        }
+        group.publish_durable(meta.last_log_id);
+        self.shared.stats.snapshots_installed.add(1);
+        Ok(())
+    }
+
+    /// Writes the rows under a new number, which it returns.
+    fn install_in_parts(
+        &self,
+        (group, before): (u32, u32),
+        covered: &Covered,
+        remaining: &mut Remaining,
+    ) -> io::Result<u32> {
+        let prefix =
+            self.shared.prefixes.lock().spare().ok_or_else(|| io::Error::other("no number is free for the rows"))?;
+        loop {
+            self.transact(|write| {
+                self.insert(write, prefix, remaining, (INSTALL_PART_ROWS, INSTALL_PART_BYTES))?;
+                if remaining.next.is_some() {
+                    return prefixes::put_leftover(write, prefix).map_err(io::Error::other);
+                }
+                put_covered(write, group, covered)?;
+                prefixes::replace_prefix(write, group, before, prefix).map_err(io::Error::other)
+            })?;
+            if remaining.next.is_none() {
+                self.shared.prefixes.lock().replaced(group, prefix);
+                return Ok(prefix);
+            }
+            self.shared.space.look();
+            self.checkpoint()?;
+        }
+    }
+
+    /// Writes the rows in the place of the group's own.
+    fn replace(
+        &self,
+        write: &WriteTransaction,
+        (group, prefix): (u32, u32),
+        covered: &Covered,
+        remaining: &mut Remaining,
+    ) -> io::Result<()> {
+        for family in Family::ALL {
+            let range = group_range(prefix);
+            let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
+            table.retain_in(range.start.as_slice()..range.end.as_slice(), |_, _| false).map_err(io::Error::other)?;
+        }
+        self.insert(write, prefix, remaining, (usize::MAX, usize::MAX))?;
+        put_covered(write, group, covered)?;
+        if prefix != group {
+            prefixes::put_prefix(write, group, prefix).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Writes rows until there are none left, or so many rows or bytes are written.
+    fn insert(
+        &self,
+        write: &WriteTransaction,
+        prefix: u32,
+        remaining: &mut Remaining,
+        (rows_max, bytes_max): (usize, usize),
+    ) -> io::Result<()> {
+        let (mut key, mut count, mut bytes) = (Vec::new(), 0, 0);
+        while let Some((family, _, _)) = remaining.next {
+            let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
+            while let Some((_, row, value)) = remaining.next.as_ref().filter(|(of, _, _)| *of == family) {
+                if count >= rows_max || bytes >= bytes_max {
+                    return Ok(());
+                }
+                put_row_key(&mut key, prefix, row);
+                let value = sealed(self.seal.as_deref(), family, &key, value);
+                table.insert(key.as_slice(), &*value).map_err(io::Error::other)?;
+                (count, bytes) = (count + 1, bytes + key.len() + value.len());
+                remaining.next = remaining.parser.row()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes the file, durably. A change that fails leaves no trace, and is no failure of the storage: the stream may be at fault.
+    fn transact(&self, change: impl FnOnce(&WriteTransaction) -> io::Result<()>) -> io::Result<()> {
+        let mut write = self.database.begin_write().map_err(|error| self.failed(error.into()))?;
+        write.set_quick_repair(true);
+        change(&write)?;
+        write.commit().map_err(|error| self.failed(error.into()))
+    }
+
+    /// Notes that the file has failed for good.
+    fn failed(&self, error: redb::Error) -> io::Error {
+        self.shared.failure.set_error(DataFile::State, &error).into()
+    }
+}
+
+fn put_covered(write: &WriteTransaction, group: u32, covered: &Covered) -> io::Result<()> {
+    let covered = encode(covered).map_err(io::Error::other)?;
+    let mut groups = write.open_table(GROUPS).map_err(io::Error::other)?;
+    groups.insert(group, covered.as_slice()).map(drop).map_err(io::Error::other)
+}
