@@ -42,6 +42,8 @@ pub const PLACING_COUNT_LIFE: Duration = Duration::from_secs(5);
 pub const MOVE_PATIENCE: Duration = Duration::from_secs(10);
 /// How long the old cell keeps a site's rows for nodes of the new one that do not have them: some are away for days.
 pub const MOVE_SPREAD_PATIENCE: Duration = Duration::from_secs(5);
+/// Longest wait of a step of a move for its node's copy of the registry, which usually lags by a round trip.
+pub const MOVE_CATCH_UP_PATIENCE: Duration = Duration::from_secs(2);
 /// Pause before a step of a move is tried again.
 pub const MOVE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Interval between checks of a grain that is to be evicted: a turn takes microseconds, a commit some milliseconds.

@@ -15,7 +15,7 @@ use super::{Task, TaskDone};
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, MoveStep, PlacedBy};
 use crate::directory::{ClaimRow, MoveAsked};
-use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE, QUESTION_TIMEOUT};
+use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
 use crate::service::cluster::Cluster;
 use crate::service::questions::Question;
 
@@ -49,22 +49,13 @@ impl Cluster {
 
     /// Moves a site as [`Self::move_site`] does, which pins it. With [`PlacedBy::Default`] the rule of nearness judges it there as a new one.
     pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
-        match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
-            Some(first) => first.begin_move(site, to, reason, by).await,
-            None => {
-                self.ask_leader::<()>(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await?;
-                self.hear_of_move().await;
-                Ok(())
-            }
+        if let Some(first) = self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
+            return first.begin_move(site, to, reason, by).await;
         }
-    }
-
-    /// Waits until this node's copy of the registry has a move that was just begun, or the site's `place` would say here that it is over.
-    async fn hear_of_move(&self) {
-        let Some(first) = self.part_of(FIRST_CELL) else { return };
-        let Ok(raft) = first.raft() else { return };
-        // The move goes on in any case.
-        let _ = timeout(QUESTION_TIMEOUT, first.inner.route.catch_up(&raft)).await;
+        self.ask_leader::<()>(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await?;
+        // Otherwise the site's `place` could say here that the move is over.
+        self.catch_up_with_registry().await;
+        Ok(())
     }
 
     /// As the leader of the first cell.
@@ -228,6 +219,7 @@ impl Cluster {
     ) -> Result<(), Refusal> {
         self.have_done(row.to, site, row.number, Task::Open(row.epoch)).await?;
         self.at(MovePoint::Opened, drive).await;
+        self.have_done(row.from, site, row.number, Task::SendOn(row.to)).await?;
         self.have_done(row.to, site, row.number, Task::Spread).await?;
         self.have_done(row.from, site, row.number, Task::Leave(row.epoch, row.to)).await?;
         self.at(MovePoint::Left, drive).await;

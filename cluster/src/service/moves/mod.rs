@@ -7,7 +7,7 @@
 //! 2. The new cell copies the rows, part by part, into rows that nobody reads, and raises its floors (`new_cell`).
 //! 3. The registry gives the site to the new cell, at a higher epoch. Until then the move can be cancelled.
 //! 4. The new cell puts the rows in their places, the site's own last, and serves it.
-//! 5. The old cell sends the site's gateways on and deletes its rows. No observer hears of that: the twins live on.
+//! 5. The old cell sends the site's gateways on, and deletes its rows once all nodes of the new one have them. No observer hears of that: the twins live on.
 //!
 //! **Invariant:** what was acknowledged is in the copy. The seal stands behind all of it in the old cell's log, and the copy is read behind the
 //! seal.
@@ -28,8 +28,10 @@ use twin_storage::RowChange;
 
 use super::cluster::Cluster;
 use super::questions::Question;
+use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
 use crate::directory::moves::Outdated;
+use crate::limits::MOVE_CATCH_UP_PATIENCE;
 
 pub use driver::MovePoint;
 pub(in crate::service) use driver::Moves;
@@ -45,6 +47,8 @@ pub(in crate::service) enum Task {
     Copy(CellId),
     /// New cell: serve the site, at this epoch.
     Open(u64),
+    /// Old cell: send the site's gateways on to this cell.
+    SendOn(CellId),
     /// New cell: wait until all its nodes have the site.
     Spread,
     /// Old cell: forget the site, which has this epoch in that cell.
@@ -132,7 +136,9 @@ impl Cluster {
             // The group that it was recovered as serves the sites that the registry had there, whole, and has nothing of others.
             return match task {
                 Task::Seal | Task::Read(_) | Task::Copy(_) => Err(outdated(site)(Outdated)),
-                Task::Open(_) | Task::Spread | Task::Leave(..) | Task::Reopen | Task::StayAway => Ok(TaskDone::Done),
+                Task::Open(_) | Task::SendOn(_) | Task::Spread | Task::Leave(..) | Task::Reopen | Task::StayAway => {
+                    Ok(TaskDone::Done)
+                }
             };
         }
         match self.part_of(cell).filter(|part| part.role().is_active()) {
@@ -152,6 +158,7 @@ impl Cluster {
             Task::Read(_) => Err(owner_changed()),
             Task::Copy(from) => self.copy_site(site, number, from).await.map(TaskDone::Copied),
             Task::Open(epoch) => self.open_moved(site, number, epoch).await.map(|()| TaskDone::Done),
+            Task::SendOn(to) => self.send_site_on(site, number, to).await.map(|()| TaskDone::Done),
             Task::Spread => self.has_spread().await.map(|()| TaskDone::Done),
             Task::Leave(epoch, to) => self.leave_site(site, number, (epoch, to)).await.map(|()| TaskDone::Done),
             Task::Reopen => self.reopen_site(site, number).await.map(|()| TaskDone::Done),
@@ -161,13 +168,22 @@ impl Cluster {
 
     /// Refuses for a moment while this node's copy of the registry does not know that the site belongs to its new cell. From then on nobody is
     /// told here that there are no twins of its ids.
-    fn knows_of_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
-        let known = self.inner.directory.latest_move(site)?;
-        if known.is_some_and(|row| row.number > number || row.number == number && row.epoch > 0) {
-            Ok(())
-        } else {
-            Err(crate::directory::in_another_cell(format_args!("site {site}")))
+    async fn knows_of_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
+        let knows = || {
+            let known = self.inner.directory.latest_move(site)?;
+            Ok::<_, Refusal>(known.is_some_and(|row| row.number > number || row.number == number && row.epoch > 0))
+        };
+        if !knows()? {
+            self.catch_up_with_registry().await;
         }
+        if knows()? { Ok(()) } else { Err(crate::directory::in_another_cell(format_args!("site {site}"))) }
+    }
+
+    /// Waits until this node's copy of the registry has all that is committed there, or for a while where it cannot.
+    async fn catch_up_with_registry(&self) {
+        let Some(first) = self.part_of(FIRST_CELL) else { return };
+        let Ok(raft) = first.raft() else { return };
+        let _ = tokio::time::timeout(MOVE_CATCH_UP_PATIENCE, first.inner.route.catch_up(&raft)).await;
     }
 }
 

@@ -162,7 +162,7 @@ impl Cluster {
         let directory = &self.inner.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
-        self.knows_of_move(site, number)?;
+        self.knows_of_move(site, number).await?;
         if let Some(mark) = MarkRow::begin_opening(directory.mark(site)?, number).map_err(outdated(site))? {
             lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
         }

@@ -105,16 +105,19 @@ impl Cluster {
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Forgets a site that belongs to another cell, which serves it. Its gateways are sent there.
-    pub(super) async fn leave_site(&self, site: &SiteId, number: u64, to: (u64, CellId)) -> Result<(), Refusal> {
-        let directory = &self.inner.directory;
-        let lead = directory.lead()?;
-        lead.confirmed().await?;
-        self.knows_of_move(site, number)?;
-        let Some(gone) = MarkRow::leave(directory.mark(site)?, number, to.0).map_err(outdated(site))? else {
-            return Ok(());
-        };
-        let next = match self.role_in(to.1) {
+    /// Sends the gateways of a sealed site to the cell that serves it now.
+    pub(super) async fn send_site_on(&self, site: &SiteId, number: u64, to: CellId) -> Result<(), Refusal> {
+        self.inner.directory.lead()?;
+        self.knows_of_move(site, number).await?;
+        // A task that comes late finds the site gone, or back.
+        if self.inner.directory.mark(site)?.is_some_and(|mark| mark.number == number && mark.mark == Mark::Sealed) {
+            self.hand_on_sessions(site, to);
+        }
+        Ok(())
+    }
+
+    fn hand_on_sessions(&self, site: &SiteId, to: CellId) {
+        let next = match self.role_in(to) {
             Role::Active => Some(self.this_node()),
             Role::Standby { active } => active,
             Role::TakingOver => None,
@@ -123,6 +126,18 @@ impl Cluster {
             self.inner.methods.link_lost(&gateway);
         }
         self.inner.uplinks.forget(site);
+    }
+
+    /// Forgets a site that belongs to another cell, which serves it. Its gateways are sent there.
+    pub(super) async fn leave_site(&self, site: &SiteId, number: u64, to: (u64, CellId)) -> Result<(), Refusal> {
+        let directory = &self.inner.directory;
+        let lead = directory.lead()?;
+        lead.confirmed().await?;
+        self.knows_of_move(site, number).await?;
+        let Some(gone) = MarkRow::leave(directory.mark(site)?, number, to.0).map_err(outdated(site))? else {
+            return Ok(());
+        };
+        self.hand_on_sessions(site, to.1);
         loop {
             let (twins, next) = self.twins_behind(site, None).await?;
             for twins in twins.chunks(MOVE_PART_ROWS / KEYS_OF_TWIN) {
