@@ -25,6 +25,10 @@ pub const CELL_SITES_SHOWN_MAX: usize = 3;
 pub const RETRY_CELL_MS: u64 = 200;
 /// Retry time of a caller whose site is between two cells: a small site is there for less.
 pub const RETRY_MOVE_MS: u64 = 50;
+/// Longest time that a gateway's hello waits for its cell to elect a leader, which takes some 1.5 s.
+pub const GATEWAY_ELECTION_WAIT: Duration = Duration::from_secs(2);
+/// Interval at which such a hello looks who leads.
+pub const GATEWAY_ELECTION_LOOK_INTERVAL: Duration = Duration::from_millis(25);
 /// Longest reason for a site's place.
 pub const REASON_BYTES_MAX: usize = 256;
 /// Rows of a part of a site's copy, and of an entry that deletes them: some hundred twins. The site waits for one entry after the other, and so

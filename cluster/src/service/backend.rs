@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::refusals::owner_changed;
 use twin_core::command::Command;
 use twin_core::grain::Reply;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -25,6 +27,7 @@ use crate::FIRST_CELL;
 use crate::directory::{Enrolment, gateway_address};
 use crate::events::SecurityEvent;
 use crate::gateways::GatewayRow;
+use crate::limits::{GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
 use crate::routing::Role;
 
 impl Cluster {
@@ -126,6 +129,37 @@ impl Cluster {
         self.inner.gateways.get(gateway)
     }
 
+    /// Credential that a gateway must prove, from whichever node leads its cell. During an election the gateway waits here for the next leader:
+    /// a question to the one that is gone would last until the link to it ends.
+    async fn credential_in_any_cell(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
+        let until = Instant::now() + GATEWAY_ELECTION_WAIT;
+        loop {
+            let cell = self.cell_of_site(&gateway.site)?.unwrap_or(FIRST_CELL);
+            let role = self.role_in(cell);
+            let asked = async {
+                match (&role, self.part_of(cell)) {
+                    (Role::Active, Some(part)) => part.credential_row(gateway).await,
+                    (Role::Standby { active: Some(leader) }, _) => {
+                        self.ask_node(leader.replica, &Question::Credential(gateway.clone())).await
+                    }
+                    _ => {
+                        sleep_until(until).await;
+                        Err(owner_changed())
+                    }
+                }
+            };
+            let role_changed = async {
+                while self.role_in(cell) == role {
+                    sleep_until(Instant::now() + GATEWAY_ELECTION_LOOK_INTERVAL).await;
+                }
+            };
+            tokio::select! {
+                row = asked => return row,
+                () = role_changed => if Instant::now() >= until { return Err(owner_changed()) },
+            }
+        }
+    }
+
     /// The position of this owner of the site's twins.
     pub(super) async fn proven_owner(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         self.inner.directory.proven(|| self.owner_order(site)).await
@@ -157,13 +191,10 @@ impl Backend for Cluster {
     }
 
     async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
-        let row = if !self.has_further_cells() {
-            self.credential_row(gateway).await?
-        } else if let Some(cell) = self.leads_site(&gateway.site) {
-            cell.credential_row(gateway).await?
+        let row = if self.has_further_cells() {
+            self.credential_in_any_cell(gateway).await?
         } else {
-            let cell = self.cell_of_site(&gateway.site)?.unwrap_or(FIRST_CELL);
-            self.ask_leader(cell, &Question::Credential(gateway.clone())).await?
+            self.credential_row(gateway).await?
         };
         Ok(row.map(|row| row.credential(self.inner.node.clock.wall())))
     }
