@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use http::Method;
+use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
@@ -19,7 +21,7 @@ use crate::measure::{Arrivals, CpuWatch, Latencies, open_loop};
 use crate::ndjson::batch_update;
 use crate::output::{Figure, Target};
 use crate::plan::{Chain, DOCUMENT_BYTES};
-use crate::stage::Stage;
+use crate::stage::{SITE, Stage};
 use crate::thin::{ThinGateways, register};
 use crate::thin_devices::{Progress, serve};
 
@@ -34,7 +36,32 @@ const OTHER_DEVICES: u32 = 2_500;
 /// When attaching, or the change, counts as stuck.
 const PATIENCE: Duration = Duration::from_secs(600);
 
+/// The route by which the prices go in.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    /// `POST /twins:batchUpdate`, with a line for each twin.
+    Batch,
+    /// `POST /changes`, with a condition that all of them meet.
+    Change,
+}
+
+/// Measurements of one price change.
+pub(super) struct Measured {
+    /// Seconds until the last twin has applied it.
+    pub(super) applied_s: f64,
+    /// p99 of the other traffic meanwhile, in milliseconds.
+    pub(super) p99_ms: f64,
+    figures: Vec<Figure>,
+}
+
 pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let figures = change_prices(bench, Route::Batch)?.figures;
+    bench.figures.extend(figures);
+    Ok(())
+}
+
+/// Changes all prices on a new node.
+pub(super) fn change_prices(bench: &mut Bench, route: Route) -> anyhow::Result<Measured> {
     let documents = Documents::prepare(DOCUMENT_BYTES)?;
     let chain = bench.plan.changed;
     let stage = Stage::with(bench, 0, 1, OTHER_DEVICES, &documents)?;
@@ -69,8 +96,15 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let watch = CpuWatch::begin(&[stage.node()?.pid()])?;
     let (addr, token) = (stage.spec.http, stage.rest.token().to_owned());
     let begun = Instant::now();
+    if let Route::Change = route {
+        let change = json!({"id": "prices", "where": format!("site != '{SITE}'"), "desired": {"price": 2.49}});
+        stage.rest.patient().insist(&Method::POST, "/api/v1/changes", |_| Some(change.clone()))?;
+    }
     let change = stores.spawn(async move {
-        let done = batch_update(addr, &token, lines(chain)).await?;
+        let done = match route {
+            Route::Batch => batch_update(addr, &token, lines(chain)).await?,
+            Route::Change => twins,
+        };
         anyhow::Ok((done, begun.elapsed().as_secs_f64()))
     });
     let finished = AtomicBool::new(false);
@@ -93,7 +127,8 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     stores.shutdown_background();
 
     let Chain { stores, gateways, devices } = chain;
-    let mut put = |figure: Figure| bench.figures.push(figure);
+    let mut figures = Vec::new();
+    let mut put = |figure: Figure| figures.push(figure);
     let name = format!("{twins} desired changes, {} gateways, until the last is applied", stores * gateways);
     let figure = Figure::once("D1", name, "s", applied_s);
     put(if twins >= TWINS { figure.target(Target::AtMost(SECONDS_MAX)) } else { figure });
@@ -114,7 +149,8 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     put(Figure::once("D1", "p99 of other traffic before", "ms", alone.ms(0.99)));
     put(Figure::once("D1", "p99 of other traffic meanwhile", "ms", meanwhile.ms(0.99)));
     put(Figure::once("D1", "p50 of other traffic meanwhile", "ms", meanwhile.ms(0.5)));
-    stage.end(bench)
+    stage.end(bench)?;
+    Ok(Measured { applied_s, p99_ms: meanwhile.ms(0.99), figures })
 }
 
 fn twins(chain: Chain) -> u64 {

@@ -134,3 +134,9 @@ fn three_nodes_stand_beside_one() {
     }
     assert!(median(&report, "W3", "the machine stood still") >= 0.0, "{report}");
 }
+
+#[test]
+fn a_change_of_all_prices_stands_beside_the_same_as_a_batch() {
+    let (_, report, _) = tiny("D2");
+    assert!(median(&report, "D2", "until the last is applied, by a change / by a batch") > 0.0, "{report}");
+}
