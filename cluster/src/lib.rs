@@ -44,7 +44,7 @@ use twin_core::numbers::CellId;
 pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
-pub use changes::{ChangeMethod, ChangePlan, Hold, Job, Rule, Share, Tally, Targets, Wave};
+pub use changes::{ChangeMethod, ChangePlan, ChangeSample, Hold, Job, Rule, Share, Tally, Targets, Wave};
 pub use directory::CellChangeError;
 pub use directory::aws_certificates::Touch;
 pub use directory::aws_sessions::AwsSession;
@@ -58,8 +58,8 @@ pub use service::{
     AddressConflict, Answer, AnswerRow, Ask, AskError, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState,
     ChangeView, Cluster, ClusterOptions, ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged,
     ExportPage, ExportPlace, ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow,
-    MethodCall, MovePoint, MqttDevice, NewGateway, PartialAnswer, PlaceView, Removal, SiteAlarm, SiteCounts, SitePage,
-    SiteView, StartError, TwinPage, TwinQuery, UplinkLack, UplinkView,
+    MethodCall, MovePoint, MqttDevice, NewGateway, PartialAnswer, PlaceView, Removal, RoundTrip, SiteAlarm, SiteCounts,
+    SitePage, SiteView, StartError, TwinPage, TwinQuery, UplinkLack, UplinkView,
 };
 pub use twin_hash::twin_hash;
 

@@ -245,6 +245,8 @@ pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const CHANGE_COUNT_PAUSE_TIMES: u32 = 4;
 /// But counts are never older than this.
 pub const CHANGE_COUNTS_AGE_MAX: Duration = Duration::from_secs(10);
+/// Counts of a change that are kept for its picture over time: one for each few pixels, and some 10 KB in an answer.
+pub const CHANGE_SAMPLES_MAX: usize = 120;
 /// Interval at which the time that a wave's devices have had to answer is saved: a new leader repeats no more than that.
 pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
 /// How long the devices of a wave may take to answer, unless the change says otherwise: radio labels that sleep do so within minutes.

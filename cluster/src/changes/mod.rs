@@ -2,12 +2,14 @@
 //!
 //! - [`plan`] is what was asked for, [`rows`] what is stored;
 //! - [`waves`] decides which site is in which wave;
-//! - [`tally`] counts twins, and [`rule`] decides by that whether the next wave begins.
+//! - [`tally`] counts twins, and [`rule`] decides by that whether the next wave begins;
+//! - [`timeline`] keeps some counts for a picture over time.
 
 mod plan;
 mod rows;
 mod rule;
 mod tally;
+mod timeline;
 mod waves;
 
 pub use plan::{ChangeMethod, ChangePlan, Job, Rule, Targets, Wave};
@@ -16,4 +18,6 @@ pub use rows::{Hold, Share};
 pub(crate) use rule::{Moment, Verdict, judge};
 pub use tally::Tally;
 pub(crate) use tally::TwinState;
+pub use timeline::ChangeSample;
+pub(crate) use timeline::Timeline;
 pub(crate) use waves::assign;

@@ -71,6 +71,8 @@ pub(super) enum Question {
     PlaceCertificate(SiteId, [u8; 32]),
     /// The certificate stands for nothing of the site any more. To the leader of the first cell.
     ForgetCertificate(SiteId, [u8; 32]),
+    /// Asks a node for its round trips to the others.
+    RoundTrips,
 }
 
 /// Outcome of each claim of a question.
@@ -141,6 +143,7 @@ impl Cluster {
                 None => Err(owner_changed()),
             }),
             Question::Health(cell) => encoded(&self.health_of_cell(cell)),
+            Question::RoundTrips => encoded(&self.round_trips_from_here()),
             Question::Placement => encoded(&self.placement_here().await),
             Question::DeviceMasterKey => encoded(&self.make_device_master_key().await),
             Question::PlaceCertificate(site, sha256) => {

@@ -1,17 +1,22 @@
 //! O2: what ten open consoles do to acks.
 //!
 //! Updates at a fixed rate in an open loop on a node with many registered twins; in turn with nobody looking, and beside ten clients that ask
-//! what the console's screens ask, as often as those do. No browser runs: its work would be on another machine.
+//! what the console's screens ask, as often as those do by themselves, and hold their streams open. No browser runs: its work would be on
+//! another machine.
 
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use http::Method;
 use serde_json::Value;
+use twin_cluster::limits::RESUMABLE_FOR;
 
 use crate::bench::Bench;
 use crate::document::Documents;
+use crate::http::get_request;
 use crate::measure::{Arrivals, CpuWatch, Opened, open_loop};
 use crate::output::figure::ratios;
 use crate::output::{Figure, Target};
@@ -29,10 +34,11 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for the node to have counted its twins.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A screen of the console: what it asks below `/api/v1`, and how often.
+/// A screen of the console: what it asks below `/api/v1`, how often, and which events it follows.
 struct Screen {
     paths: Vec<String>,
     every: Duration,
+    events: Option<String>,
 }
 
 /// Stores, a store and a device.
@@ -40,11 +46,17 @@ fn screens(rest: &Rest) -> anyhow::Result<[Screen; 3]> {
     let page = format!("/twins?site={SITE}&limit=25");
     let listed = get(rest, &page)?;
     let twin = listed["twins"][0]["deviceId"].as_str().context("the site has no twin")?;
-    let screen = |seconds, paths| Screen { paths, every: Duration::from_secs(seconds) };
+    let screen = |paths, events| Screen { paths, every: Duration::from_secs(10), events };
     Ok([
-        screen(10, vec!["/sites:summary".to_owned()]),
-        screen(5, vec![format!("/sites/{SITE}"), format!("/sites:summary?site={SITE}"), page]),
-        screen(2, vec![format!("/twins/{twin}"), format!("/twins/{twin}/alarms")]),
+        screen(vec!["/sites:summary".to_owned()], None),
+        screen(
+            vec![format!("/sites/{SITE}"), format!("/sites:summary?site={SITE}"), page],
+            Some(format!("/events?site={SITE}&reports=false")),
+        ),
+        screen(
+            ["", "/alarms", "/history"].map(|part| format!("/twins/{twin}{part}")).into(),
+            Some(format!("/twins/{twin}/events")),
+        ),
     ])
 }
 
@@ -59,16 +71,20 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
         if repeat > 0 {
             bench.doing("the node ends its count of twins".to_owned());
             until_counted(&stage.rest)?;
+            // The node keeps events for observers that may come back, from the first one that nobody hears.
+            bench.doing("the node stops keeping events".to_owned());
+            bench.runtime.handle().clone().block_on(stage.fleet.report_all())?;
+            std::thread::sleep(RESUMABLE_FOR);
         }
         std::thread::sleep(bench.plan.settle);
         bench.doing(format!("updates that nobody looks at, repeat {}", repeat + 1));
         alone.push(updates(bench, &stage)?);
         bench.doing(format!("updates beside {CONSOLES} consoles, repeat {}", repeat + 1));
-        let (rest, finished) = (&stage.rest, &AtomicBool::new(false));
+        let (rest, http, finished) = (&stage.rest, stage.spec.http, &AtomicBool::new(false));
         std::thread::scope(|scope| {
             let consoles: Vec<_> = (0..CONSOLES)
                 .zip(screens.iter().cycle())
-                .map(|(number, screen)| scope.spawn(move || look(&rest.anew(), screen, number, finished)))
+                .map(|(number, screen)| scope.spawn(move || look(&rest.anew(), http, screen, number, finished)))
                 .collect();
             let opened = updates(bench, &stage);
             finished.store(true, Ordering::Relaxed);
@@ -108,9 +124,11 @@ fn updates(bench: &mut Bench, stage: &Stage) -> anyhow::Result<Opened> {
 }
 
 /// Asks as an open screen does, and gives the number of requests. The consoles begin one after the other, the first at once.
-fn look(rest: &Rest, screen: &Screen, number: u32, finished: &AtomicBool) -> anyhow::Result<usize> {
+fn look(rest: &Rest, http: SocketAddr, screen: &Screen, number: u32, finished: &AtomicBool) -> anyhow::Result<usize> {
     let (mut due, mut requests) = (Instant::now() + screen.every * number / CONSOLES, 0);
+    let mut stream = screen.events.as_ref().map(|path| observe(http, rest.token(), path)).transpose()?;
     loop {
+        stream.iter_mut().try_for_each(drain)?;
         if Instant::now() >= due {
             screen.paths.iter().try_for_each(|path| get(rest, path).map(drop))?;
             (due, requests) = (Instant::now() + screen.every, requests + screen.paths.len());
@@ -119,6 +137,24 @@ fn look(rest: &Rest, screen: &Screen, number: u32, finished: &AtomicBool) -> any
             return Ok(requests);
         }
         std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
+/// Opens a stream of events that can be read without waiting.
+fn observe(http: SocketAddr, token: &str, path: &str) -> anyhow::Result<TcpStream> {
+    let (mut stream, mut head) = (TcpStream::connect(http)?, [0; 12]);
+    stream.write_all(&get_request(http, &format!("/api/v1{path}"), token))?;
+    stream.read_exact(&mut head)?;
+    ensure!(&head == b"HTTP/1.1 200", "GET {path}: {}", String::from_utf8_lossy(&head));
+    stream.set_nonblocking(true)?;
+    Ok(stream)
+}
+
+/// Reads what has come.
+fn drain(stream: &mut TcpStream) -> anyhow::Result<()> {
+    match std::io::copy(stream, &mut std::io::sink()) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+        ended => bail!("a console's stream has ended: {ended:?}"),
     }
 }
 

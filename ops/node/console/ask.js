@@ -1,6 +1,6 @@
 // An answer: the devices behind a number, or behind any question.
 import { Refusal, ask, may, ownStore } from './node.js';
-import { asked, count, h, link, many, notice, section, table, to } from './parts.js';
+import { asked, count, h, link, many, notice, scrolling, section, table, to } from './parts.js';
 
 const ROWS_SHOWN = 50;
 /** Pages in which few devices fit are empty; after so many the command line goes on. */
@@ -71,7 +71,7 @@ export const answer = {
       sites && may('steer') && !ownStore() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
       sites && sites.length > 1 && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], sites.slice(0, ROWS_SHOWN).map(({ site, devices }) =>
         [link(to('store', site), site), link(asked(`site = '${site}' AND (${question})`), count(devices))]))),
-      section(sites ? 'Devices' : 'Answer', table('Answer', columns.map((column, at) => [column, at > 1 ? 'wide' : '']), rows.map(row => columns.map(column => cell(row, column))))),
+      section(sites ? 'Devices' : 'Answer', scrolling(table('Answer', columns.map((column, at) => [column, sites && at > 1 ? 'wide' : '']), rows.map(row => columns.map(column => cell(row, column)))))),
       more && h('p', { class: 'lead' }, `The first ${rows.length}. For all of them: `, h('code', `twinctl query "${isWhole(question) ? question : `SELECT * FROM devices WHERE ${question}`}" --csv`))];
   },
 };

@@ -2,6 +2,7 @@
 import { Refusal, ask, get, may, path } from './node.js';
 import { asked, confirm, count, facts, h, link, many, mark, meter, notice, percent, say, section, state, table, to, when } from './parts.js';
 import { properties } from './progress.js';
+import { timelineSection } from './timeline.js';
 
 const STORES_SHOWN = 12;
 const LATE_SHOWN = 12;
@@ -28,7 +29,7 @@ export const change = {
     }
   },
   draw({ id, data, query, again }) {
-    if (!data) return [h('h1', { class: 'id' }, `No change is called ${id}`), notice('What to do', link(to('changes'), 'Look through all changes'))];
+    if (!data) return [h('h1', `No change is called ${id}`), notice('What to do', link(to('changes'), 'Look through all changes'))];
     const { counts, sites = [], late = [], waves, method } = data, { done, all } = reached(counts);
     const open = sites.map(one => ({ ...one, ...reached(one.counts) })).filter(one => one.done < one.all).sort((a, b) => b.all - b.done - a.all + a.done);
     const shown = query.has('all') ? open : open.slice(0, STORES_SHOWN);
@@ -37,14 +38,15 @@ export const change = {
       : all ? `${percent(done, all)} of ${many(all, 'device')} ${all === 1 ? 'has' : 'have'} ${method ? `carried out ${method.name}` : 'it'}` : 'No device is left of it';
     return [
       h('h1', heading, data.begunAt && open.length > 0 && `; ${many(open.length, 'store')} not done`),
-      h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', states[data.state]), ` · ${id} by ${data.by} · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
+      h('div', { class: 'row' }, h('p', { class: 'lead' }, h('strong', states[data.state]), ` · ${id} by ${data.by}`, waves.length > 1 && ` · wave ${Math.min(data.wave, waves.length)} of ${waves.length}`,
         data.reverts && [' · sets back ', link(to('change', data.reverts), data.reverts)]), h('div', buttons(data, again))),
       data.why && h('div', { class: 'reason' }, mark('refused'), h('p', data.why)),
       data.begunAt && meter([['applied', counts.applied + counts.superseded], ['rejected', counts.rejected], ['failed', counts.failed ?? 0], ['unknown', counts.unknown ?? 0], ['delivered', counts.delivered], ['pending', counts.pending], ['waiting', counts.waiting]]),
       h('div', { class: 'split' },
         h('div',
+          timelineSection(data, all),
           section('Stores that are not done', open.length ? table('Stores that are not done, most devices first', [['Store'], ['Why', 'wide'], ['Left', 'n']], shown.map(one =>
-            [[link(to('store', one.site), one.site), h('small', `wave ${one.wave}`)], reason(one.counts), count(one.all - one.done)])) : h('p', { class: 'soft' }, 'None.'),
+            [[link(to('store', one.site), one.site), waves.length > 1 && h('small', `wave ${one.wave}`)], reason(one.counts), count(one.all - one.done)])) : h('p', { class: 'soft' }, 'None.'),
           open.length > shown.length && h('p', link(`${to('change', id)}?all`, `And ${count(open.length - shown.length)} more`))),
           late.length > 0 && section(lateTitle, table(lateTitle, [['Device'], ['State'], [method ? 'Store' : 'Gateway', 'wide']], late.slice(0, query.has('all') ? late.length : LATE_SHOWN).map(one =>
             [link(to('device', one.deviceId), one.deviceId), state(one.state, one.reason && `: ${one.reason}`), method ? one.site : one.gateway ?? 'none']))),

@@ -2,7 +2,7 @@
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { states } from './change.js';
-import { count, h, link, many, notice, section, table, to, when } from './parts.js';
+import { count, enable, h, link, many, notice, section, table, to, when } from './parts.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 
@@ -65,7 +65,7 @@ function beginning(where) {
       if (!(refusal instanceof Refusal)) throw refusal;
       wrong.textContent = refusal.message;
     } finally {
-      look.disabled = begin.disabled = false;
+      [look, begin].forEach(enable);
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: back },

@@ -3,6 +3,7 @@ import { Refusal, ask, get, path } from './node.js';
 import { backupSection, latestBackup } from './backup.js';
 import { cellsSection, cellsStopped } from './cells.js';
 import { count, h, many, mark, notice, say, section, table, when } from './parts.js';
+import { loadRoundTrips, waysSection } from './ways.js';
 
 /** What is wrong with a node's disk, and what to do. */
 const disks = {
@@ -10,14 +11,14 @@ const disks = {
   hangs: 'does not end a write. Look at the device and at the kernel’s log.',
 };
 
-/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], backup: Awaited<ReturnType<typeof latestBackup>> }>} */
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], trips: import('./types.d.ts').RoundTrip[] | null, backup: Awaited<ReturnType<typeof latestBackup>> }>} */
 export const cluster = {
   every: () => 3_000,
   async load({ data }) {
-    const [nodes, { cells }, backup] = await Promise.all([get('/nodes'), get('/cells'), latestBackup(data?.backup)]);
-    return { ...nodes, cells, backup };
+    const [nodes, { cells }, trips, backup] = await Promise.all([get('/nodes'), get('/cells'), loadRoundTrips(), latestBackup(data?.backup)]);
+    return { ...nodes, cells, trips, backup };
   },
-  draw({ data: { nodes, active, lossesSurvived, cells, backup }, again }) {
+  draw({ data: { nodes, active, lossesSurvived, cells, trips, backup }, again }) {
     const away = nodes.filter(node => node.state === 'away').map(node => node.name), unsafe = nodes.filter(node => verdict(node, nodes, cells)[0] === 'cut').map(node => node.name);
     const heading = nodes.length === 1 ? 'One node. While it restarts, everybody waits.'
       : away.length ? `${listed(away)} ${away.length === 1 ? 'is' : 'are'} away. ${unsafe.length ? `Do not restart ${listed(unsafe, 'or')} now.` : 'Writes go on.'}`
@@ -33,7 +34,7 @@ export const cluster = {
           h('span', { class: 'state' }, mark(node.state === 'active' ? 'active' : node.state === 'away' ? 'away' : 'standby'), node.state), node.disk ?? '–',
           node.lagEntries == null ? '–' : many(node.lagEntries, 'entry', 'entries'), node.gateways ? count(node.gateways.connected) : '–'];
       }))),
-      h('div', { class: 'even' }, cells.length > 1 && cellsSection(cells, nodes), backupSection(backup)),
+      h('div', { class: 'even' }, cells.length > 1 && cellsSection(cells, nodes), nodes.length > 1 && trips && waysSection(nodes, trips), backupSection(backup)),
       nodes.length === 1 && notice('Let stores go on while a node restarts', 'Three nodes do that: invite two more.', h('code', 'twinctl node invite --out n2.token')),
     ];
   },
@@ -73,6 +74,6 @@ function action(node, nodes, again) {
     }
     again();
   };
-  return node.draining ? h('button', { onclick: () => act('resume', `${node.name} may lead again.`) }, 'End the drain')
-    : h('button', { onclick: () => act('drain', `${node.name} is drained: restart it within an hour.`) }, 'Drain');
+  return node.draining ? h('button', { 'aria-label': `End the drain of ${node.name}`, onclick: () => act('resume', `${node.name} may lead again.`) }, 'End the drain')
+    : h('button', { 'aria-label': `Drain ${node.name}`, onclick: () => act('drain', `${node.name} is drained: restart it within an hour.`) }, 'Drain');
 }

@@ -1,7 +1,8 @@
 // A device: what it should have and what it has, side by side; its alarms; who changed it; and what can be done with it.
 import { historySection, loadHistory } from './history.js';
+import { isLive } from './live.js';
 import { Refusal, ask, get, may, path } from './node.js';
-import { facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
+import { enable, facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, plain, properties } from './progress.js';
 
@@ -19,10 +20,16 @@ const reasons = {
 
 /** @type {import('./types.d.ts').Screen<{ twin: import('./types.d.ts').Twin, alarms: import('./types.d.ts').Alarm[], history: import('./types.d.ts').HistoryEntry[] | null } | null>} */
 export const device = {
-  every: () => 2_000,
-  async load({ id }) {
+  // No event tells that a device was heard with nothing new, or that its gateway went.
+  every: () => isLive() ? 10_000 : 2_000,
+  stream: ({ id, data }) => data && path`/twins/${id}/events`,
+  concerns: ({ kind }) => kind !== 'event',
+  async load({ id, data }, heard) {
+    const kept = (/** @type {string[]} */ ...kinds) => heard && !['created', ...kinds].some(kind => heard.has(kind)) ? data : null;
     try {
-      const [twin, { alarms }, history] = await Promise.all([get(path`/twins/${id}`), get(path`/twins/${id}/alarms`), loadHistory(id)]);
+      const [twin, { alarms }, history] = await Promise.all([
+        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
+      ]);
       return { twin, alarms, history };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
@@ -32,7 +39,7 @@ export const device = {
   draw(visit) {
     const { id, data } = visit;
     if (!data) {
-      return [h('h1', { class: 'id' }, `No device is called ${id}`), notice('What to do', 'Look at the id again: upper and lower case count.',
+      return [h('h1', `No device is called ${id}`), notice('What to do', 'Look at the id again: upper and lower case count.',
         'If the device is new, its store may not admit it yet: see who may have a twin there.', may('operate') && h('code', 'twinctl site devices --help'))];
     }
     const { twin, alarms } = data, progress = new Map(convergence(twin).map(one => [one.pointer, one]));
@@ -41,10 +48,10 @@ export const device = {
     const pointers = [...new Set([...desired.keys(), ...reported.keys()])];
     const { tags } = twin;
     return [
-      h('h1', { class: 'id' }, typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id),
+      h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id),
       h('p', { class: 'lead' }, open.length ? `${many(open.length, 'property', 'properties')} of ${desired.size} not there yet. ${reasons[open[0].state] ?? ''} `
         : desired.size ? 'It has all that it should have. ' : 'Nothing is desired of it. ',
-        link(to('store', twin.site), twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
+        'In ', link(to('store', twin.site), twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
         twin.lastActivityTime ? `, last heard ${when(twin.lastActivityTime)}.` : ', and never heard.'),
       section('Should have, and has', pointers.length ? table('Desired and reported', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer);
@@ -77,17 +84,19 @@ function editor({ id, again }) {
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     if (fault(field.value)) return check();
+    const sent = field.value;
     save.disabled = true;
+    tell('');
     try {
-      const { version, properties: { desired } } = await ask('PATCH', path`/twins/${id}`, { desired: JSON.parse(field.value) });
-      field.value = '';
+      const { version, properties: { desired } } = await ask('PATCH', path`/twins/${id}`, { desired: JSON.parse(sent) });
+      if (field.value === sent) field.value = '';
       say(`Set: desired has version ${desired.$version ?? version}. The device gets it when it is heard.`);
       again();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
       tell(refusal.message);
     } finally {
-      save.disabled = false;
+      enable(save);
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit, oninput: check }, h('label', { for: 'patch' }, 'Only what should change'), field, wrong, save,
@@ -117,7 +126,7 @@ function caller({ id }) {
       if (!(refusal instanceof Refusal)) throw refusal;
       answer.textContent = refusal.message;
     } finally {
-      call.disabled = false;
+      enable(call);
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'method' }, 'Method'), method,

@@ -1,6 +1,7 @@
 // The frame: addresses, the top bar, and what is shown while a node does not answer.
 import { Refusal, may, ownStore, signOut, signedIn } from './node.js';
 import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
+import { follow, unfollow } from './live.js';
 import { search } from './search.js';
 import { openLink, signInForm } from './sign-in.js';
 import { stores } from './stores.js';
@@ -20,6 +21,8 @@ const STORE_SCREENS = ['store', 'device', 'ask'];
 const RETRY_MS = 1_000;
 /** A node takes over from another within some two seconds, which nobody needs to be told. */
 const SILENT_MS = 5_000;
+/** Least time from one answer to the next question that events cause. */
+const EVENTS_PAUSE_MS = 1_000;
 
 const page = /** @type {HTMLElement} */ (document.getElementById('page'));
 const nav = /** @type {HTMLElement} */ (document.getElementById('screens'));
@@ -35,11 +38,27 @@ let screen;
 let timer = 0;
 /** When the last answer came. */
 let answeredAt = Date.now();
+/** Since when questions go without an answer; 0: the last one had its. */
+let failingSince = 0;
+/** Number of the latest question, whose answer alone is drawn; and whether that is still awaited. */
+let asking = 0, isAsking = false;
+/** Kinds of the events that came since the latest question began. @type {Set<string>} */
+let heard = new Set();
 
 /** @param {import('./types.d.ts').Child[]} parts */
 function show(parts) {
   updateChildren(page, nodes(parts));
-  document.title = `${page.querySelector('h1')?.textContent ?? 'Console'} – Twinmesh`;
+  const heading = page.querySelector('h1')?.textContent ?? 'Console';
+  document.title = `${heading} – Twinmesh`;
+  // A screen reader says it when the page gets the focus.
+  page.setAttribute('aria-label', heading);
+}
+
+/** Shows the form that signs in, ready for typing. @param {string} [why] */
+function askForToken(why) {
+  page.replaceChildren();
+  show(signInForm(open, why));
+  page.querySelector('input')?.focus();
 }
 
 /** Draws the top bar. @param {string} name The screen that is open. */
@@ -59,64 +78,95 @@ function leave() {
 
 /** Shows what the address says. */
 async function open() {
-  clearTimeout(timer);
+  stop();
+  unfollow();
   const own = ownStore();
   if (own && /^(#\/?(stores(\?.*)?)?)?$/.test(location.hash)) history.replaceState(null, '', to('store', own));
   const [path, query] = location.hash.slice(2).split('?');
   const [name = '', id = ''] = path.split('/').map(part => { try { return decodeURIComponent(part); } catch { return part; } });
-  const opened = { id, query: new URLSearchParams(query), data: undefined, again: refresh };
+  const opened = { id, query: new URLSearchParams(query), data: undefined, again: () => refresh() };
   visit = opened;
   const isOutside = own && (!STORE_SCREENS.includes(name) || name === 'store' && id !== own);
   screen = isOutside || !Object.hasOwn(screens, name || 'stores') ? undefined : screens[name || 'stores'];
   bar(name || 'stores');
-  if (!signedIn()) return show(signInForm(open));
-  if (isOutside) return show([h('h1', { class: 'id' }, `This sign-in is for ${own} alone`), h('p', link(to('store', own), 'Go to the store'))]);
+  if (!signedIn()) return askForToken();
+  if (isOutside) return show([h('h1', `This sign-in is for ${own} alone`), h('p', link(to('store', own), 'Go to the store'))]);
   if (!screen) return show([h('h1', `There is no page “${name}”`), h('p', link('#/stores', 'Go to the stores'))]);
   page.replaceChildren(h('h1', { class: 'soft' }, 'Asking the node…'));
   await refresh();
   if (visit !== opened) return;
   scrollTo(0, 0);
-  page.focus({ preventScroll: true });
+  // Somebody may have begun to type while the node was asked.
+  if (!searching.contains(document.activeElement)) page.focus({ preventScroll: true });
 }
 
 /** Opens what the address says: a screen, or a link that signs in. */
 async function start() {
-  // A link within the page opens nothing.
-  if (visit && location.hash === `#${page.id}`) return;
   say('');
   const why = await openLink();
-  if (why && !signedIn()) return show(signInForm(open, why));
+  if (why && !signedIn()) return askForToken(why);
   await open();
   if (why) say(why);
 }
 
-/** Asks anew and draws what is different. Nothing is asked while nobody looks. */
-async function refresh() {
+/** Asks nothing more, and draws no answer that is on its way. */
+function stop() {
   clearTimeout(timer);
-  const asked = visit, shown = screen;
-  if (document.hidden || !shown || !signedIn()) return;
+  asking++;
+  isAsking = false;
+}
+
+/** Asks anew and draws what is different. Nothing is asked or followed while nobody looks. @param {Set<string> | null} [because] Kinds of events. */
+async function refresh(because = null) {
+  stop();
+  const asked = visit, shown = screen, number = asking;
+  if (document.hidden || !shown || !signedIn()) return unfollow();
   let next = shown.every(undefined);
+  heard = new Set();
+  isAsking = true;
   try {
-    const data = await shown.load(asked);
-    if (visit !== asked) return;
+    const data = await shown.load(asked, because?.has('reset') ? null : because);
+    if (asking !== number) return;
     asked.data = data;
     answeredAt = Date.now();
+    failingSince = 0;
     silent.replaceChildren();
+    const stream = shown.stream?.(asked);
+    if (stream) follow(stream, hear);
+    else unfollow();
     next = shown.every(data);
     show(shown.draw(asked));
   } catch (refusal) {
-    if (visit !== asked) return;
+    if (asking !== number) return;
     if (!(refusal instanceof Refusal)) throw refusal;
-    if (refusal.isPassing) next = RETRY_MS;
     if (refusal.status === 401) {
+      stop();
+      unfollow();
       signOut();
       bar('');
-      return show(signInForm(open, 'This sign-in has ended: the token was revoked, or its time is over.'));
+      return askForToken('This sign-in has ended: the token was revoked, or its time is over.');
     }
+    failingSince ||= Date.now();
+    if (refusal.isPassing) next = RETRY_MS;
     if (!refusal.isPassing) show([h('h1', 'This cannot be shown'), notice('Why', refusal.message)]);
-    else if (Date.now() - answeredAt > SILENT_MS) updateChildren(silent, [silence(refusal)]);
+    else if (Date.now() - failingSince >= SILENT_MS) updateChildren(silent, [silence(refusal)]);
   }
-  timer = setTimeout(refresh, next);
+  isAsking = false;
+  if (heard.size && !failingSince) askSoon();
+  else timer = setTimeout(refresh, next);
+}
+
+/** Has the screen ask anew where an event concerns it. Many events make one question. @param {import('./types.d.ts').StreamEvent} event */
+function hear(event) {
+  if (event.kind !== 'reset' && screen?.concerns?.(event, visit.data) === false) return;
+  const isFirst = heard.size === 0;
+  heard.add(event.kind);
+  if (isFirst && !isAsking && !failingSince) askSoon();
+}
+
+function askSoon() {
+  clearTimeout(timer);
+  timer = setTimeout(() => refresh(heard), answeredAt + EVENTS_PAUSE_MS - Date.now());
 }
 
 /** @param {Refusal} refusal */
@@ -127,6 +177,11 @@ const silence = refusal => notice(
     : `${refusal.message} This page tries again every second; twinctl doctor says what to do.`);
 
 search(searching);
+// The address goes on naming the screen.
+document.querySelector('.skip')?.addEventListener('click', event => {
+  event.preventDefault();
+  page.focus();
+});
 addEventListener('hashchange', start);
-document.addEventListener('visibilitychange', refresh);
+document.addEventListener('visibilitychange', () => refresh());
 start();

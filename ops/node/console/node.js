@@ -3,6 +3,8 @@
 const SCOPES = ['read', 'steer', 'operate'];
 /** Longer than a node takes that waits for another one to take over. */
 const ANSWER_TIMEOUT_MS = 15_000;
+/** Nothing of a request stays in the browser, and its token goes to no other address. @type {RequestInit} */
+const PRIVATE = { cache: 'no-store', credentials: 'omit', redirect: 'error' };
 
 let secret = '';
 /** @type {import('./types.d.ts').Token | null} */
@@ -43,7 +45,7 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
   try {
     answer = await fetch(address, {
       method, headers, body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
-      cache: 'no-store', credentials: 'omit', redirect: 'error', signal: AbortSignal.timeout(timeoutMs),
+      signal: AbortSignal.timeout(timeoutMs), ...PRIVATE,
     });
     text = await answer.text();
   } catch {
@@ -58,6 +60,17 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
     // A proxy in between says it in its own way.
   }
   throw new Refusal(answer.status, problem.code ?? 'unknown', problem.detail ?? `The node answered with ${answer.status}.`, problem.pointer);
+}
+
+/**
+ * Opens a stream of events below /api/v1, which goes on behind the one with `lastId` unless that is ''.
+ * @param {string} path @param {string} lastId @param {AbortSignal} signal
+ */
+export async function observe(path, lastId, signal) {
+  const headers = { Authorization: `Bearer ${secret}`, ...(lastId && { 'Last-Event-ID': lastId }) };
+  const answer = await fetch(`/api/v1${path}`, { headers, signal, ...PRIVATE });
+  if (!answer.ok || !answer.body) throw new Refusal(answer.status, 'unknown', `The node answered with ${answer.status}.`);
+  return answer.body;
 }
 
 /** @param {string} path */

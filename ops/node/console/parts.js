@@ -113,6 +113,8 @@ export const table = (name, columns, rows) => h('table', { 'aria-label': name },
   h('thead', h('tr', columns.map(([title, look]) => h('th', { scope: 'col', class: look }, title)))),
   h('tbody', rows.map(row => h('tr', row.map((cell, at) =>
     h(at ? 'td' : 'th', { class: columns[at][1], scope: at ? null : 'row' }, cell))))));
+/** Lets a table of any number of columns scroll sideways, by arrow keys too. @param {Element} wide */
+export const scrolling = wide => h('div', { class: 'scrolls', role: 'group', tabindex: 0, 'aria-label': wide.getAttribute('aria-label') }, wide);
 /** @param {Child[][]} list Name and value. */
 export const facts = list => h('dl', list.map(([name, ...value]) => h('div', h('dt', name), h('dd', ...value))));
 /** An empty or a broken state: what is so, and what to do. @param {string} title @param {...Child} what */
@@ -124,10 +126,16 @@ export function say(text) {
   said.textContent = text;
 }
 
+/** Enables a button after its work, and gives it back the focus that it lost when it was disabled. @param {HTMLButtonElement} button */
+export function enable(button) {
+  button.disabled = false;
+  if (document.activeElement === document.body) button.focus({ preventScroll: true });
+}
+
 /** Asks once, in words, what is about to happen. @param {string} title @param {string[]} what @param {string} yes @param {() => void} act */
 export function confirm(title, what, yes, act) {
   const box = h('dialog', { 'aria-label': title }, h('h2', title), what.map(one => h('p', one)),
-    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', 'Leave it as it is')));
+    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', { autofocus: true }, 'Leave it as it is')));
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();

@@ -1,10 +1,11 @@
 // One field for a store's or a gateway's title, a device's id or a question. It says what Enter will do before it is pressed.
-import { get, path } from './node.js';
+import { Refusal, get, path } from './node.js';
 import { asked, h, to } from './parts.js';
 
 const SHOWN_MAX = 7;
 /** Gateways are looked for by the node, once somebody has stopped typing for so long. */
 const TYPING_MS = 200;
+const RETRY_MS = 1_000;
 
 /** @param {HTMLFormElement} form */
 export function search(form) {
@@ -27,6 +28,7 @@ export function search(form) {
     close();
     field.value = '';
     gateways = [];
+    document.getElementById('page')?.focus({ preventScroll: true });
     location.hash = href;
   };
   const open = () => {
@@ -51,11 +53,22 @@ export function search(form) {
     at = 0;
     open();
   };
+  /** Asks for stores while that is wanted and the field has the focus. Without an answer there are still devices to go to. */
+  const summary = async (/** @type {string} */ address, isWanted = () => true) => {
+    while (isWanted() && document.activeElement === field) {
+      try {
+        return /** @type {import('./types.d.ts').Summary} */ (await get(address)).sites;
+      } catch (refusal) {
+        if (!(refusal instanceof Refusal && refusal.isPassing) || document.hidden) break;
+      }
+      await new Promise(resolve => setTimeout(resolve, RETRY_MS));
+    }
+    return null;
+  };
   const lookForGateways = async () => {
     const text = field.value.trim();
-    /** @type {import('./types.d.ts').SiteSummary[]} */
-    const holders = text ? (await get(path`/sites:summary?gatewayTitle=${text}`).catch(() => ({ sites: [] }))).sites : [];
-    if (!holders.length || text !== field.value.trim() || document.activeElement !== field) return;
+    const holders = text ? await summary(path`/sites:summary?gatewayTitle=${text}`, () => text === field.value.trim()) : null;
+    if (!holders?.length || text !== field.value.trim() || document.activeElement !== field) return;
     gateways = holders.flatMap(site => (site.gatewaysFound ?? []).map(({ name, title }) =>
       /** @type {[string, string, string]} */ (['Gateway', `${title}, ${name} in ${site.title ?? site.id}`, to('store', site.id)])));
     look();
@@ -67,8 +80,7 @@ export function search(form) {
     typing = setTimeout(lookForGateways, TYPING_MS);
   });
   field.addEventListener('focus', async () => {
-    // Without an answer there are still devices to go to.
-    sites = (await get('/sites:summary').catch(() => ({ sites }))).sites;
+    sites = await summary('/sites:summary') ?? sites;
     if (document.activeElement === field) look();
   });
   field.addEventListener('blur', close);

@@ -1,6 +1,6 @@
 // Signing in: with an admin token, or with the code of a link.
 import { Refusal, signIn, signInByCode } from './node.js';
-import { h, notice } from './parts.js';
+import { enable, h, notice } from './parts.js';
 
 /**
  * The form that takes a token.
@@ -22,7 +22,7 @@ export function signInForm(then, why) {
       if (!(refusal instanceof Refusal)) throw refusal;
       wrong.textContent = refusal.status === 401 ? 'No token of this cluster, or not any more.' : refusal.message;
     } finally {
-      button.disabled = false;
+      enable(button);
     }
   };
   return [

@@ -1,4 +1,5 @@
 // A store: its gateways, who holds the uplink and why, what waits where, and its devices.
+import { isLive } from './live.js';
 import { Refusal, get, may, path } from './node.js';
 import { picture } from './store-picture.js';
 import { asked, count, facts, h, link, mark, notice, section, state, table, to, when } from './parts.js';
@@ -26,7 +27,11 @@ const lacks = {
 
 /** @type {import('./types.d.ts').Screen<{ site: import('./types.d.ts').Site, summary: import('./types.d.ts').SiteSummary, twins: { twins: import('./types.d.ts').Twin[], next: string | null } } | null>} */
 export const store = {
-  every: () => 5_000,
+  // No event tells of backlogs, or that the devices were counted anew.
+  every: data => data?.summary.twins === null ? 1_000 : isLive() ? 10_000 : 5_000,
+  stream: ({ id, data }) => data && path`/events?site=${id}&reports=false`,
+  concerns: ({ kind, deviceId }, data) => kind === 'gateway' || kind === 'created' && !data?.twins.next
+    || kind !== 'event' && data?.twins.twins.some(twin => twin.deviceId === deviceId) === true,
   async load({ id, query }) {
     const after = query.get('after');
     try {
@@ -42,25 +47,26 @@ export const store = {
   },
   draw({ id, query, data }) {
     if (!data) {
-      return [h('h1', { class: 'id' }, `No store is called ${id}`), notice('What to do', link(to('stores'), 'Look through all stores'),
+      return [h('h1', `No store is called ${id}`), notice('What to do', link(to('stores'), 'Look through all stores'),
         may('operate') && ['Or make it: ', h('code', `twinctl site set ${id}`)])];
     }
     const { site, summary, twins } = data, { uplink, place } = site, counts = summary.twins;
     // What the node says of the gateways now, and of the devices some seconds ago.
     const { kind, says, todo, device } = trouble({ ...summary, gateways: site.gateways.length, connected: site.gateways.filter(gateway => gateway.connected).length });
     return [
-      h('h1', { class: 'id' }, name(summary), summary.title && [' ', h('small', id)]),
+      h('h1', name(summary), summary.title && [' ', h('small', id)]),
       kind ? h('div', { class: 'reason' }, mark(kind), h('div', h('p', h('strong', says)), h('p', todo), away(site), device && h('p', link(to('device', device), `Open ${device}`))))
-        : h('p', { class: 'lead' }, site.gateways.length ? 'All is well: every gateway is connected, and nothing waits for long.' : 'No gateway yet.'),
+        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateway yet.'
+          : counts ? 'All is well: every gateway is connected, and nothing waits for long.' : 'Every gateway is connected.'),
       site.gateways.length > 0 ? section('What waits where', picture(site, counts))
         : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Start it with that file, and it shows up here.'),
       h('div', { class: 'even' },
-        section('Devices', facts([
-          ['In this store', counts ? link(asked(`site = '${id}'`), count(counts.total)) : 'being counted'],
-          ['Lack something that they should have', count(counts?.unapplied ?? 0)],
-          ['Of them, for more than 15 minutes', leads(counts?.late, counts?.lateDeviceId)],
-          ['Refuse a value', leads(counts?.rejected, counts?.rejectedDeviceId)],
-          ['With an alarm in the last 24 hours', leads(counts?.alarms, counts?.latestAlarm?.deviceId)],
+        section('Devices', !counts ? h('p', { class: 'soft' }, 'They are being counted.') : facts([
+          ['In this store', link(asked(`site = '${id}'`), count(counts.total))],
+          ['Lack something that they should have', count(counts.unapplied)],
+          ['Of them, for more than 15 minutes', leads(counts.late, counts.lateDeviceId)],
+          ['Refuse a value', leads(counts.rejected, counts.rejectedDeviceId)],
+          ['With an alarm in the last 24 hours', leads(counts.alarms, counts.latestAlarm?.deviceId)],
         ])),
         section('Uplink', facts(uplink.mode === 'each' ? [
           ['Held by', 'each gateway for itself'], ['Links', count(uplink.connections)],
@@ -87,8 +93,8 @@ function away({ gateways }) {
   return names.length > 0 && names.length < gateways.length && h('p', `Away: ${names.join(', ')}.`);
 }
 
-/** A number of devices, with one of them. @param {number} [n] @param {string | null} [device] */
-const leads = (n = 0, device) => device ? [`${count(n)}: `, link(to('device', device), device), n > 1 && ' and others'] : count(n);
+/** A number of devices, with one of them. @param {number} n @param {string | null} [device] */
+const leads = (n, device) => device ? [`${count(n)}: `, link(to('device', device), device), n > 1 && ' and others'] : count(n);
 
 /** @param {string} id @param {URLSearchParams} query @param {{ twins: import('./types.d.ts').Twin[], next: string | null }} page */
 function devices(id, query, { twins, next }) {

@@ -7,6 +7,9 @@ const LISTED_MAX = 50;
 /** With store-2 before store-10. */
 const byName = new Intl.Collator('en', { numeric: true });
 
+/** Of equal troubles the older is worse, and one whose beginning is not known comes last. @param {string | number | null | undefined} since */
+const began = since => since ? new Date(since).getTime() : Number.MAX_SAFE_INTEGER;
+
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary>} */
 export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
@@ -19,7 +22,7 @@ export const stores = {
       return [h('h1', 'No store yet'), notice('Make the first one', h('code', 'twinctl site set store-1 --enrolment open'),
         'Then give its gateways credentials, and they show up here by themselves. To look around first, run twind demo.')];
     }
-    const troubled = sites.map(site => ({ site, ...trouble(site) })).filter(one => one.kind).sort((a, b) => b.weight - a.weight);
+    const troubled = sites.map(site => ({ site, ...trouble(site) })).filter(one => one.kind).sort((a, b) => b.weight - a.weight || began(a.since) - began(b.since));
     const why = query.get('why'), shown = troubled.filter(one => !why || one.kind === why), listed = query.has('all') ? shown : shown.slice(0, LISTED_MAX);
     const sum = (/** @type {'total' | 'unapplied' | 'rejected'} */ member) => sites.reduce((all, site) => all + (site.twins?.[member] ?? 0), 0), devices = sum('total');
     const rows = listed.map(({ site, kind, says, since }) => [
@@ -29,18 +32,17 @@ export const stores = {
     return [
       h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs somebody' : 'is well'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} somebody` : `All ${count(sites.length)} stores are well`),
       h('p', { class: 'lead' }, countedAt === null ? 'Devices are being counted. ' : devices ? `${percent(devices - sum('unapplied') - sum('rejected'), devices)} of ${many(devices, 'device')} have all that they should. ` : 'No device yet. ', `As of ${when(at)}.`),
+      h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
+        const n = troubled.filter(one => one.kind === kind).length;
+        return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));
+      }), sites.length > troubled.length && h('li', mark('fine'), `${count(sites.length - troubled.length)} fine`)),
       h('div', { class: 'split' },
         section(why ? `Only: ${kinds[why]?.name ?? why}` : 'Worst first',
           why && h('p', link(to('stores'), 'Show all that need somebody')),
           rows.length ? table('Stores that need somebody, worst first', [['Store and reason'], ['Since', 'n']], rows)
             : h('p', 'No store is cut off, late or has an alarm. A store shows up here once a device lacks for 15 minutes what it should have.'),
           shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `And ${count(shown.length - listed.length)} more`))),
-        section('All stores',
-          h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
-            const n = troubled.filter(one => one.kind === kind).length;
-            return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));
-          }), sites.length > troubled.length && h('li', mark('fine'), `${count(sites.length - troubled.length)} fine`)),
-          squares(sites, new Map(troubled.map(one => [one.site, one]))))),
+        section('All stores', squares(sites, new Map(troubled.map(one => [one.site, one]))))),
     ];
   },
 };

@@ -42,22 +42,28 @@ export type ClusterNode = {
   gateways: { connected: number } | null; disk: 'ok' | 'full' | 'hangs' | null;
 };
 export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvived: number | null };
+export type RoundTrip = { from: string; to: string; ms: number };
 export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number };
 
 export type ChangeCounts = {
   waiting: number; pending: number; delivered: number; applied: number; rejected: number; superseded: number; gone: number; away: number;
   failed?: number; unknown?: number;
 };
+export type ChangeSample = { at: string; wave: number; done: number; open: number; failed: number };
 export type Change = {
   id: string; state: string; why?: string; by: string; where?: string; reverts?: string; desired?: Section; tags?: Section; madeAt: string; startAt?: string;
   begunAt: string | null; endedAt: string | null; wave: number; waves: unknown[]; twins: number; counts: ChangeCounts;
   method?: { name: string; payload?: unknown; timeoutSeconds: number };
+  timeline?: ChangeSample[];
   sites?: { site: string; wave: number; twins: number; counts: ChangeCounts }[];
   late?: { deviceId: string; site: string; gateway: string | null; state: string; reason?: string }[];
 };
 
 /** An element, a text, or nothing; in lists of any depth. */
 export type Child = Node | string | number | null | undefined | false | Child[];
+
+/** An event of a stream. After a `reset` anything may have changed. */
+export type StreamEvent = { kind: string; deviceId?: string };
 
 /** What a screen is drawn from, until another address is opened. */
 export type Visit<Data> = {
@@ -70,7 +76,12 @@ export type Visit<Data> = {
 export type Screen<Data> = {
   /** Milliseconds from this answer to the next question. */
   every: (data: Data | undefined) => number;
-  load: (visit: Visit<Data>) => Promise<Data>;
+  /** `heard`: the kinds of the events because of which it is asked; null: anything may have changed. */
+  load: (visit: Visit<Data>, heard: Set<string> | null) => Promise<Data>;
+  /** The path of the stream that tells when to ask sooner; null: there is nothing to follow. */
+  stream?: (visit: Visit<Data>) => string | null;
+  /** Does this event change what is shown? Without it, each one does. */
+  concerns?: (event: StreamEvent, data: Data) => boolean;
   /** The first heading names the page. */
   draw: (visit: Visit<Data>) => Child[];
 };

@@ -11,7 +11,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::convergence::Convergence;
 use twin_core::fleet_change::Touched;
 use twin_core::ids::{ChangeId, GatewayId, GatewayName, SiteId, TwinId};
-use twin_core::numbers::CellId;
+use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, ViewError};
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
@@ -20,10 +20,10 @@ use super::super::cluster::Cluster;
 use super::stored::{Counted, about};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeCounts, ChangeError, LateTwin};
-use crate::changes::{ChangeRow, ChangeTwinRow, Share, Tally, TwinState};
+use crate::changes::{ChangeRow, ChangeSample, ChangeTwinRow, Share, Tally, TwinState};
 use crate::limits::{
-    CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, QUESTION_PAGE_TWINS, QUESTION_WAIT,
-    RETRY_BUSY_MS, SCANS_MAX,
+    CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
+    QUESTION_PAGE_TWINS, QUESTION_WAIT, RETRY_BUSY_MS, SCANS_MAX,
 };
 use crate::refusals::unreadable;
 
@@ -100,7 +100,36 @@ impl Cluster {
         counts.sites.sort_by(|one, other| one.0.cmp(&other.0));
         counts.late.sort_by(|one, other| (&one.site, &one.twin).cmp(&(&other.site, &other.twin)));
         counts.late.truncate(CHANGE_LATE_SHOWN_MAX);
+        self.note_in_timeline(row, wave, &counts);
         Ok(counts)
+    }
+
+    /// Earlier counts of a change, oldest first, as far as this node made them since it started.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotFound`].
+    pub fn change_timeline(&self, id: &ChangeId) -> Result<Vec<ChangeSample>, ChangeError> {
+        let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        let timelines = self.inner.changes.timelines.lock();
+        Ok(timelines.get(&row.number).map(|timeline| timeline.samples().to_vec()).unwrap_or_default())
+    }
+
+    /// Notes the counts of a wave, or of all, once the change has begun.
+    fn note_in_timeline(&self, row: &ChangeRow, wave: Option<u32>, counts: &ChangeCounts) {
+        if row.begun_at == WallTime::default() {
+            return;
+        }
+        // A wave may have no sites.
+        let counted = wave.map_or(0..=row.wave, |wave| wave..=wave);
+        let mut waves: BTreeMap<u32, Tally> = counted.map(|wave| (wave, Tally::default())).collect();
+        for (_, share, tally) in &counts.sites {
+            waves.entry(share.wave).or_default().add_all(tally);
+        }
+        let mut timelines = self.inner.changes.timelines.lock();
+        timelines.entry(row.number).or_default().note(self.inner.node.clock.wall(), row.wave, waves);
+        if timelines.len() > CHANGES_OPEN_MAX + CHANGES_ENDED_MAX {
+            timelines.pop_first();
+        }
     }
 
     /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.

@@ -1,6 +1,6 @@
 //! Rows of changes: read as they are applied here, and written by one at a time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use twin_storage::{RowChange, Scan};
 use super::super::cluster::Cluster;
 use super::call_slots::CallSlots;
 use super::view::ChangeCounts;
-use crate::changes::{ChangeRow, ChangeTwinRow, Share};
+use crate::changes::{ChangeRow, ChangeTwinRow, Share, Timeline};
 use crate::events::security::SecurityEvent;
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
@@ -39,6 +39,8 @@ pub(crate) struct Changes {
     pub(super) listed: Mutex<BTreeSet<ChangeId>>,
     /// Latest counts of each change.
     pub(super) counted: Mutex<HashMap<ChangeId, Counted>>,
+    /// Earlier counts, by the number of the change.
+    pub(super) timelines: Mutex<BTreeMap<u64, Timeline>>,
 }
 
 /// Counts, and what they cost.

@@ -72,6 +72,9 @@ async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
         "waiting": 0, "pending": 1, "delivered": 1, "applied": 2, "rejected": 1, "superseded": 0, "gone": 0, "away": 1,
     });
     assert_eq!((&change["counts"], &change["twins"]), (&expected, &json!(5)));
+    let timeline = change["timeline"].as_array().unwrap();
+    let is_now = |sample: &Value| ["done", "open", "failed"].map(|name| &sample[name]) == [2, 2, 1];
+    assert!(timeline.iter().any(is_now), "{timeline:?}");
     let sites: Vec<_> =
         change["sites"].as_array().unwrap().iter().map(|site| (&site["site"], &site["twins"])).collect();
     assert_eq!(sites, [(&json!("far"), &json!(1)), (&json!("store"), &json!(4))]);

@@ -245,6 +245,7 @@ fn expected(operation: &str) -> &'static str {
         "removeCell",
         "recoverCell",
         "listNodes",
+        "listRoundTrips",
         "inviteNode",
         "removeNode",
         "drainNode",

@@ -65,6 +65,7 @@ use crate::rest::routing::routes;
         events::of_twin, site_list::list, site_summary::get, sites::delete, sites::get, sites::put, gateways::delete, gateways::end_old_key,
         gateways::post, gateways::rotate, devices::list, devices::post, mqtt_devices::post, device_keys::rotate, aws_things::post,
         aws_things::revoke, cells::list, cells::post, cells::recover, cells::remove, nodes::drain, nodes::invite, nodes::list, nodes::prefer, nodes::remove, nodes::resume,
+        crate::rest::resources::round_trips::list,
         tokens::delete, tokens::list, tokens::post, tokens::shown, console_codes::invite, audit::list, certificates::reload, backup::post,
         changes::list, changes::post, changes::get, change_list::put, changes::pause, changes::resume, changes::cancel, changes::revert,
         gateways::patch, health::healthz, health::readyz, metrics::metrics, openapi_json,

@@ -40,6 +40,7 @@ const FILES: &[File] = &files! {
     "device.js": SCRIPT;
     "frame.js": SCRIPT;
     "history.js": SCRIPT;
+    "live.js": SCRIPT;
     "node.js": SCRIPT;
     "parts.js": SCRIPT;
     "price-list.js": SCRIPT;
@@ -51,7 +52,9 @@ const FILES: &[File] = &files! {
     "store-picture.js": SCRIPT;
     "store.js": SCRIPT;
     "stores.js": SCRIPT;
+    "timeline.js": SCRIPT;
     "trouble.js": SCRIPT;
+    "ways.js": SCRIPT;
 };
 
 /// The ETag of all files together: scripts of two releases never meet in a page.

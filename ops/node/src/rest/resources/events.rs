@@ -156,6 +156,7 @@ struct What<'a> {
         ("prefix" = Option<String>, Query, description = "Only twins whose id begins so", max_length = 128),
         ("where" = Option<String>, Query, description = "Only twins for which this condition holds when the event is sent, as behind `WHERE` of `POST /api/v1/query`; of `deviceId`, `site`, `gateway` and `tags` alone", max_length = 8192),
         ("path" = Option<String>, Query, description = "Only what concerns this place of the twin, as a JSON pointer: `/desired/price`, `/reported`", max_length = 4096, pattern = r"^(/(tags|desired|reported)(/[^~]*)?)?$"),
+        ("reports" = Option<bool>, Query, description = "`false`: without the events `reported`"),
         ("Last-Event-ID" = Option<String>, Header, description = "The id of the last event that the observer heard"),
     ),
     responses(
@@ -164,7 +165,8 @@ struct What<'a> {
     ),
 )]
 pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let filter = Filter::of_those(&Query::read(&request, &["site", "prefix", "path", "where"])?, &rest.cluster)?;
+    let filter =
+        Filter::of_those(&Query::read(&request, &["site", "prefix", "path", "where", "reports"])?, &rest.cluster)?;
     if rest.is_for_all_cells {
         let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
         return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;

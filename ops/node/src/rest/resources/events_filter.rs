@@ -23,6 +23,8 @@ pub(crate) struct Filter {
     pub(crate) twin: Option<TwinId>,
     prefix: Option<String>,
     place: Option<Place>,
+    /// Leaves out `reported`, which most events are.
+    skips_reports: bool,
     /// Must hold for the twin. [`Self::passes`] does not look at it, as that reads the twin.
     condition: Option<Condition>,
 }
@@ -63,7 +65,9 @@ impl Filter {
             );
             return Err(Problem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
         }
-        Ok(Self { site: query.get("site").map(parse_site).transpose()?, prefix, ..Self::of_twin(None, query)? })
+        let (site, skips_reports) =
+            (query.get("site").map(parse_site).transpose()?, query.flag("reports")? == Some(false));
+        Ok(Self { site, prefix, skips_reports, ..Self::of_twin(None, query)? })
     }
 
     /// Builds the filter from the query, limited to twins for which its condition holds.
@@ -126,7 +130,9 @@ impl Filter {
     }
 
     fn passes_twin(&self, event: &Outbound) -> bool {
-        self.names(&event.twin, &event.site) && self.place.as_ref().is_none_or(|place| place.concerns(&event.kind))
+        !(self.skips_reports && matches!(event.kind, OutboundKind::Reported { .. }))
+            && self.names(&event.twin, &event.site)
+            && self.place.as_ref().is_none_or(|place| place.concerns(&event.kind))
     }
 
     /// Do events and alarms of this twin pass, whatever is in them? They concern no place in it. Blocks where there is a condition.
@@ -192,7 +198,7 @@ mod tests {
 
     fn filter(query: &str) -> Result<Filter, &'static str> {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
-        let query = Query::read(&request, &["site", "prefix", "path"]).unwrap();
+        let query = Query::read(&request, &["site", "prefix", "path", "reports"]).unwrap();
         Filter::of_all(&query).map_err(|problem| problem.code())
     }
 
@@ -231,6 +237,13 @@ mod tests {
         let passes = |query| filter(query).unwrap().passes(&came);
         assert!(passes("") && passes("site=s"));
         assert!(!passes("site=t") && !passes("prefix=g") && !passes("path=/reported"));
+    }
+
+    #[test]
+    fn reports_can_be_left_out() {
+        assert!(!passes("reports=false", "t", reported("/a")) && passes("reports=true", "t", reported("/a")));
+        assert!(passes("reports=false", "t", OutboundKind::Applied { version: Version::new(1) }));
+        assert_eq!(filter("reports=no").unwrap_err(), "bad-flag");
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub(crate) mod metrics;
 pub(crate) mod mqtt_devices;
 pub(crate) mod nodes;
 pub(crate) mod questions;
+pub(crate) mod round_trips;
 pub(crate) mod sections;
 pub(crate) mod site_bodies;
 pub(crate) mod site_list;

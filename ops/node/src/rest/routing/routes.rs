@@ -30,6 +30,7 @@ use crate::rest::resources::metrics;
 use crate::rest::resources::mqtt_devices;
 use crate::rest::resources::nodes;
 use crate::rest::resources::questions;
+use crate::rest::resources::round_trips;
 use crate::rest::resources::sections;
 use crate::rest::resources::site_list;
 use crate::rest::resources::site_summary;
@@ -216,6 +217,7 @@ pub(crate) fn api() -> Vec<Endpoint> {
         Endpoint::at("/cells/{name}/recover").on(Method::POST, web::to(cells::recover)),
         Endpoint::at("/nodes").on(Method::GET, web::to(nodes::list)).read_by(Scope::Operate).with_copy(),
         Endpoint::at("/nodes:invite").on(Method::POST, web::to(nodes::invite)),
+        Endpoint::at("/nodes:roundTrips").on(Method::GET, web::to(round_trips::list)).read_by(Scope::Operate),
         Endpoint::at("/nodes/{name}").on(Method::DELETE, web::to(nodes::remove)),
         Endpoint::at("/nodes/{name}/drain").on(Method::POST, web::to(nodes::drain)).of_named_node(),
         Endpoint::at("/nodes/{name}/resume").on(Method::POST, web::to(nodes::resume)).of_named_node(),

@@ -88,7 +88,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
     let id = change_id(&request)?;
     let change = rest.cluster.change(&id).await?;
     let counts = rest.cluster.change_counts(&id).await?;
-    json(StatusCode::OK, &ChangeBody::new(change).counted(&counts, by_site))
+    json(StatusCode::OK, &ChangeBody::new(change).counted(&counts, rest.cluster.change_timeline(&id)?, by_site))
 }
 
 /// Reads a request that has nothing but a change's id.

@@ -1,7 +1,7 @@
 //! Changes as REST shows them.
 
 use serde::Serialize;
-use twin_cluster::{ChangeCounts, ChangeState, ChangeView, Hold, Share, Tally, Targets, Wave};
+use twin_cluster::{ChangeCounts, ChangeSample, ChangeState, ChangeView, Hold, Share, Tally, Targets, Wave};
 use twin_core::ids::SiteId;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -82,6 +82,33 @@ pub(crate) struct ChangeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
     late: Option<Vec<LateBody>>,
+    /// Up to 120 earlier counts, oldest first, each different from the one before. The active node has them in memory: they begin anew with
+    /// another one. Not in the list of all changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(required = false)]
+    timeline: Option<Vec<SampleBody>>,
+}
+
+/// The twins of a change at one time, without those that were `waiting` or `gone`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangeSample)]
+pub(crate) struct SampleBody {
+    #[schema(format = DateTime)]
+    at: String,
+    /// The wave at that time, from 1 on.
+    wave: u32,
+    /// `applied` or `superseded`.
+    done: u64,
+    /// `pending` or `delivered`.
+    open: u64,
+    /// `rejected`, `failed` or `unknown`.
+    failed: u64,
+}
+
+impl From<ChangeSample> for SampleBody {
+    fn from(ChangeSample { at, wave, done, open, failed }: ChangeSample) -> Self {
+        Self { at: rfc3339(at), wave: wave + 1, done, open, failed }
+    }
 }
 
 /// State of a change.
@@ -241,6 +268,7 @@ impl ChangeBody {
             counts: None,
             sites: None,
             late: None,
+            timeline: None,
         }
     }
 
@@ -254,7 +282,7 @@ impl ChangeBody {
     }
 
     /// With counts.
-    pub(super) fn counted(self, counts: &ChangeCounts, by_site: bool) -> Self {
+    pub(super) fn counted(self, counts: &ChangeCounts, timeline: Vec<ChangeSample>, by_site: bool) -> Self {
         let late = counts.late.iter().map(|late| LateBody {
             device_id: late.twin.to_string(),
             site: late.site.to_string(),
@@ -273,6 +301,7 @@ impl ChangeBody {
             counts: Some(TallyBody::new(&counts.total, calls)),
             sites: by_site.then(|| counts.sites.iter().map(site).collect()),
             late: Some(late.collect()),
+            timeline: Some(timeline.into_iter().map(Into::into).collect()),
             ..self
         }
     }

@@ -1,0 +1,107 @@
+//! A change over time: a bounded number of its counts, in memory.
+
+use std::collections::BTreeMap;
+
+use twin_core::numbers::WallTime;
+
+use super::Tally;
+use crate::limits::CHANGE_SAMPLES_MAX;
+
+/// The twins of a change at one time. Those whose wave has not come are in none of the numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangeSample {
+    /// When they were counted.
+    pub at: WallTime,
+    /// The wave at that time, from 0 on.
+    pub wave: u32,
+    /// Twins whose device has the change, or that others changed since.
+    pub done: u64,
+    /// Twins whose device has not answered.
+    pub open: u64,
+    /// Twins whose device refuses the change, or whose call has failed or has an unknown outcome.
+    pub failed: u64,
+}
+
+/// The samples of a change. A leader counts the present wave alone, so earlier waves stand in a sample as they were counted last.
+#[derive(Debug, Default)]
+pub(crate) struct Timeline {
+    /// Latest tally of each wave.
+    waves: BTreeMap<u32, Tally>,
+    samples: Vec<ChangeSample>,
+}
+
+impl Timeline {
+    /// Takes the tallies of some waves. Makes a sample where all up to the `present` one are known, and a number has changed.
+    pub(crate) fn note(&mut self, at: WallTime, present: u32, waves: BTreeMap<u32, Tally>) {
+        self.waves.extend(waves);
+        let mut all = Tally::default();
+        for wave in 0..=present {
+            let Some(tally) = self.waves.get(&wave) else { return };
+            all.add_all(tally);
+        }
+        let (done, failed) = (all.applied + all.superseded, all.rejected + all.failed + all.unknown);
+        let sample = ChangeSample { at, wave: present, done, open: all.open(), failed };
+        // A count that began before the wave did may end after the first one of that wave.
+        let is_stale = |last: &ChangeSample| last.wave > present || ChangeSample { at, ..*last } == sample;
+        if self.samples.last().is_some_and(is_stale) {
+            return;
+        }
+        self.samples.push(sample);
+        if self.samples.len() > CHANGE_SAMPLES_MAX {
+            // The sample that leaves the shortest gap goes: never the first or the last, and the beginning of a wave as late as can be.
+            let cost = |index: &usize| {
+                let [before, sample, after] = [index - 1, *index, index + 1].map(|index| self.samples[index]);
+                (before.wave != sample.wave, after.at.get().abs_diff(before.at.get()))
+            };
+            if let Some(index) = (1..self.samples.len() - 1).min_by_key(cost) {
+                self.samples.remove(index);
+            }
+        }
+    }
+
+    /// Forgets the tallies of the waves, which another leader may bring further, and keeps the samples.
+    pub(crate) fn forget_waves(&mut self) {
+        self.waves.clear();
+    }
+
+    /// The samples, oldest first.
+    pub(crate) fn samples(&self) -> &[ChangeSample] {
+        &self.samples
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn note(timeline: &mut Timeline, at: u64, wave: u32, applied: u64) {
+        timeline.note(WallTime::new(at), wave, [(wave, Tally { applied, ..Tally::default() })].into());
+    }
+
+    fn done(timeline: &Timeline) -> Vec<(u64, u64)> {
+        timeline.samples().iter().map(|sample| (sample.at.get(), sample.done)).collect()
+    }
+
+    #[test]
+    fn a_sample_sums_all_waves_so_far_and_is_left_out_where_one_is_unknown_or_nothing_changed() {
+        let mut timeline = Timeline::default();
+        note(&mut timeline, 1, 0, 5);
+        note(&mut timeline, 2, 0, 5);
+        note(&mut timeline, 3, 1, 20);
+        timeline.forget_waves();
+        note(&mut timeline, 4, 1, 30);
+        assert_eq!(done(&timeline), [(1, 5), (3, 25)]);
+    }
+
+    #[test]
+    fn samples_are_bounded_and_cover_the_whole_time() {
+        let mut timeline = Timeline::default();
+        for at in 0..5_000 {
+            note(&mut timeline, at, u32::from(at >= 1_234), at);
+        }
+        let times: Vec<u64> = done(&timeline).into_iter().map(|(at, _)| at).collect();
+        assert_eq!((times.len(), times[0], times[times.len() - 1]), (CHANGE_SAMPLES_MAX, 0, 4_999));
+        assert!(times.contains(&1_234), "the beginning of a wave stays");
+        assert!(times.windows(2).all(|pair| pair[1] - pair[0] <= 3 * 5_000 / CHANGE_SAMPLES_MAX as u64), "{times:?}");
+    }
+}

@@ -1,0 +1,62 @@
+//! Round trips between all nodes, as QUIC measures them on the connections that carry Raft.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use twin_core::refusal::Refusal;
+
+use super::cluster::Cluster;
+use super::questions::Question;
+use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
+
+/// The round trip from one node to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoundTrip {
+    /// Name of the node that measured it.
+    pub from: String,
+    /// Name of the other node.
+    pub to: String,
+    /// The usual time there and back.
+    pub time: Duration,
+}
+
+impl Cluster {
+    /// Asks each node for its round trips. A node that does not answer, or is of a release that does not tell, gives none.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
+    pub async fn round_trips(&self) -> Result<Vec<RoundTrip>, Refusal> {
+        let Some(peers) = &self.inner.node.peers else { return Ok(Vec::new()) };
+        let (members, silences) = (self.inner.node.registry.members()?, peers.silences());
+        let mut asked = Vec::new();
+        for member in &members {
+            let is_here = member.replica == peers.replica();
+            let is_heard = silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER);
+            asked.push(async move {
+                if is_here {
+                    self.round_trips_from_here().ok()
+                } else if is_heard {
+                    timeout(CELL_HEALTH_TIMEOUT, self.ask_node(member.replica, &Question::RoundTrips)).await.ok()?.ok()
+                } else {
+                    None
+                }
+            });
+        }
+        let answers = members.iter().zip(join_all(asked).await);
+        let trips = answers.flat_map(|(member, trips)| {
+            trips.into_iter().flatten().map(|(to, time)| RoundTrip { from: member.name.clone(), to, time })
+        });
+        Ok(trips.collect())
+    }
+
+    /// This node's round trips, by the other node's name. A connection outlives its node for a while, so silent nodes are left out.
+    pub(super) fn round_trips_from_here(&self) -> Result<Vec<(String, Duration)>, Refusal> {
+        let Some(peers) = &self.inner.node.peers else { return Ok(Vec::new()) };
+        let (members, silences) = (self.inner.node.registry.members()?, peers.silences());
+        let heard = members
+            .into_iter()
+            .filter(|member| silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER));
+        Ok(heard.filter_map(|member| Some((member.name, peers.round_trip(member.replica)?))).collect())
+    }
+}

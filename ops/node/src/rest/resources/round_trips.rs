@@ -1,0 +1,46 @@
+//! `/api/v1/nodes:roundTrips`.
+
+use actix_web::http::StatusCode;
+use actix_web::web::Data;
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_cluster::RoundTrip;
+use utoipa::ToSchema;
+
+use crate::rest::Rest;
+use crate::rest::request::document::json;
+use crate::rest::request::problem::Problem;
+use crate::rest::request::query::Query;
+
+/// The round trips between nodes.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = RoundTrips)]
+pub(crate) struct RoundTripsBody {
+    round_trips: Vec<RoundTripBody>,
+}
+
+/// The round trip from one node to another.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RoundTrip)]
+pub(crate) struct RoundTripBody {
+    /// Name of the node that measured it.
+    from: String,
+    /// Name of the other node.
+    to: String,
+    /// The usual time there and back, in milliseconds.
+    ms: f64,
+}
+
+#[utoipa::path(
+    get, path = "/api/v1/nodes:roundTrips", tag = "nodes", operation_id = "listRoundTrips", summary = "The round trips between nodes",
+    description = "As QUIC measures them on the connections that carry Raft. A pair is missing where one node does not hear the other, or \
+                   where the first does not answer the active node.",
+    responses((status = 200, description = "One for each ordered pair of nodes", body = RoundTripsBody)),
+)]
+pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+    Query::read(&request, &[])?;
+    let body = |RoundTrip { from, to, time }| RoundTripBody { from, to, ms: time.as_micros() as f64 / 1000.0 };
+    let round_trips = rest.cluster.round_trips().await?.into_iter().map(body).collect();
+    json(StatusCode::OK, &RoundTripsBody { round_trips })
+}
