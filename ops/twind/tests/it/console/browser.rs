@@ -1,4 +1,6 @@
-//! A headless Chromium, driven by WebDriver as a person would use it: it clicks, types and reads.
+//! A headless Chromium, driven by WebDriver as a person would use it: it types and reads.
+//!
+//! Links and buttons get the focus and Enter, not a click: a click lands beside them where the page moves meanwhile, and nothing tells.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -15,8 +17,8 @@ use crate::cluster::three::until;
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 /// Longer than Chromium takes to start on a machine that does much else.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Width of a phone's screen.
-const PHONE_PIXELS: u64 = 390;
+/// WebDriver's character for the key Enter.
+const ENTER: &str = "\u{e007}";
 
 /// A browser with one window.
 pub struct Browser {
@@ -53,7 +55,9 @@ impl Browser {
         if geteuid().is_root() {
             arguments.push("--no-sandbox".to_owned());
         }
-        let options = json!({ "browserName": "chrome", "goog:chromeOptions": { "args": arguments } });
+        let ms = TIMEOUT.as_millis() as u64;
+        let chrome = json!({ "args": arguments, "browserStartupTimeout": ms });
+        let options = json!({ "browserName": "chrome", "goog:chromeOptions": chrome, "timeouts": { "script": ms } });
         let opened = browser.ask("", Some(json!({ "capabilities": { "alwaysMatch": options } }))).unwrap();
         browser.session = format!("{}/{}", browser.session, opened["sessionId"].as_str().unwrap());
         Some(browser)
@@ -90,42 +94,61 @@ impl Browser {
         until(&format!("the page shows {text:?}"), || self.text(), |shown| shown.contains(text));
     }
 
-    /// Does something with an element, once there is one that lets it be done.
-    fn with(&self, (strategy, wanted): (&str, &str), what: &str, body: &Value) {
-        let act = || {
-            let found = self.ask("/element", Some(json!({ "using": strategy, "value": wanted })))?;
-            let element = found[ELEMENT].as_str().unwrap_or_default();
-            self.ask(&format!("/element/{element}/{what}"), Some(body.clone()))
-        };
-        until(&format!("{wanted}: {what}"), act, Result::is_ok).unwrap();
+    /// Types into an element. An error: there is none, or it is hidden or disabled.
+    fn try_keys(&self, (strategy, wanted): (&str, &str), keys: &str) -> Result<Value, String> {
+        let found = self.ask("/element", Some(json!({ "using": strategy, "value": wanted })))?;
+        let element = found[ELEMENT].as_str().unwrap_or_default();
+        self.ask(&format!("/element/{element}/value"), Some(json!({ "text": keys })))
     }
 
-    /// Clicks a link by its text.
+    /// Types into an element, once there is one that takes it.
+    pub fn keys(&self, element: (&str, &str), keys: &str) {
+        until(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
+    }
+
+    /// Follows a link by its text.
     pub fn follow(&self, text: &str) {
-        self.with(("partial link text", text), "click", &json!({}));
+        self.keys(("partial link text", text), ENTER);
     }
 
-    /// Clicks the button that says this.
+    /// Presses the button that says this.
     pub fn press(&self, text: &str) {
-        self.with(("xpath", &format!("//button[normalize-space()='{text}']")), "click", &json!({}));
+        self.keys(("xpath", &button(text)), ENTER);
     }
 
-    /// Waits until nothing of the page is wider than a phone's screen, and goes back to a desk's.
-    pub fn fits_a_phone(&self) {
-        let emulate = |cmd: &str, params: Value| {
-            self.ask("/goog/cdp/execute", Some(json!({ "cmd": cmd, "params": params }))).unwrap()
+    /// Presses a button until the page shows this: a busy cluster may refuse a request, or answer too late.
+    pub fn press_until(&self, text: &str, shown: &str) {
+        let look = || {
+            let page = self.text();
+            if !page.contains(shown) {
+                // Fails while the button waits for its answer.
+                let _ = self.try_keys(("xpath", &button(text)), ENTER);
+            }
+            page
         };
-        let phone = json!({ "width": PHONE_PIXELS, "height": 800, "deviceScaleFactor": 1, "mobile": false });
-        emulate("Emulation.setDeviceMetricsOverride", phone);
-        let width = || self.run("return document.documentElement.scrollWidth");
-        until("the page fits a phone", width, |width| width.as_u64().is_some_and(|width| width <= PHONE_PIXELS));
-        emulate("Emulation.clearDeviceMetricsOverride", json!({}));
+        until(&format!("{text:?} shows {shown:?}"), look, |page| page.contains(shown));
     }
 
     /// Types into the field with this id.
     pub fn write(&self, id: &str, text: &str) {
-        self.with(("css selector", &format!("#{id}")), "value", &json!({ "text": text }));
+        self.keys(("css selector", &format!("#{id}")), text);
     }
+
+    /// Signs in on the form that the page shows.
+    pub fn sign_in(&self, token: &str) {
+        self.write("token", token);
+        self.press_until("Sign in", "Sign out");
+    }
+
+    /// Sends a command of Chromium's DevTools protocol.
+    pub fn devtools(&self, command: &str, params: &Value) -> Value {
+        self.ask("/goog/cdp/execute", Some(json!({ "cmd": command, "params": params }))).unwrap()
+    }
+}
+
+/// The XPath of the button that says this, while it can be pressed.
+fn button(text: &str) -> String {
+    format!("//button[normalize-space()='{text}' and not(@disabled)]")
 }
 
 /// Chromium ends with its session, and then there is nothing left to drive.

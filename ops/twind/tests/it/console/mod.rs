@@ -1,6 +1,8 @@
 //! The console, in a browser, against a running cluster.
 
+mod accessible;
 mod browser;
+mod live;
 mod price_list;
 
 use std::process::Command;
@@ -15,6 +17,19 @@ use crate::simulator::built;
 /// Text that would do something if it were taken for markup.
 const MARKUP: &str = "<img src=x onerror=window.hit=1>";
 
+/// A script after which the page is told that three devices of `lyon` are late, which really takes a quarter of an hour.
+const LYON_IS_LATE: &str = "
+    const { fetch } = window;
+    window.fetch = async (address, options) => {
+        const answer = await fetch(address, options);
+        if (!answer.ok || !address.endsWith('/sites:summary')) return answer;
+        const summary = await answer.json(), lyon = summary.sites.find(site => site.id === 'lyon');
+        lyon.twins = { ...lyon.twins, total: 3, unapplied: 3, late: 3 };
+        return Response.json(summary);
+    }";
+/// WebDriver's character for the key with the arrow to the right.
+const ARROW_RIGHT: &str = "\u{e014}";
+
 /// Makes a store whose only gateway is away, with a device, and one without any gateway.
 fn furnish(three: &Three) {
     let put = |method: &str, path: &str, body| {
@@ -23,7 +38,10 @@ fn furnish(three: &Three) {
     };
     put("PUT", "sites/kassel", json!({ "enrolment": "open" }));
     put("PUT", "sites/lyon", json!({ "enrolment": "open" }));
-    put("POST", "sites/kassel/gateways", json!({ "name": "gw-01", "title": "above aisle 6" }));
+    let gateway = json!({ "name": "gw-01", "title": "above aisle 6" });
+    let (status, said) = answer(three.any(), "POST", "sites/kassel/gateways", Some(gateway));
+    // 409: it was added, and the answer was lost.
+    assert!(matches!(status, 201 | 409), "{said}");
     let tags = json!({ "title": MARKUP, "aisle": MARKUP });
     put(
         "PUT",
@@ -41,14 +59,15 @@ fn link_of(node: &Twind, token: &str) -> String {
     String::from_utf8(twinctl.output().unwrap().stdout).unwrap().trim().to_owned()
 }
 
-/// Opens links until one signs in: on a busy machine a code may be over before the page has loaded.
-fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) {
+/// Opens links until one signs in: on a busy machine a code may be over before the page has loaded. Gives that link.
+fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) -> String {
     let sign_in = || {
+        let link = link_of(node, token);
         browser.open("about:blank");
-        browser.open(&link_of(node, token));
-        until("the page is there", || browser.text(), |text| text.contains("Sign "))
+        browser.open(&link);
+        (link, until("the page is there", || browser.text(), |text| text.contains("Sign ")))
     };
-    until("a link signs in", sign_in, |text| text.contains("Sign out"));
+    until("a link signs in", sign_in, |(_, text)| text.contains("Sign out")).0
 }
 
 #[test]
@@ -62,30 +81,35 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
 
     browser.open(&address);
     browser.write("token", "not-a-token-of-this-cluster");
-    browser.press("Sign in");
-    browser.shows("No token of this cluster");
+    browser.press_until("Sign in", "No token of this cluster");
+    browser.is_accessible();
     browser.run("document.getElementById('token').value = ''");
-    browser.write("token", &three.token);
-    browser.press("Sign in");
+    browser.sign_in(&three.token);
 
     browser.shows("1 of 2 stores needs somebody");
-    browser.fits_a_phone();
+    browser.is_accessible();
+    browser.keys(("css selector", ".squares a"), ARROW_RIGHT);
+    assert_eq!(browser.run("return document.activeElement.ariaLabel"), "lyon: fine");
     browser.follow("kassel");
-    browser.shows("Its only gateway is away");
+    browser.shows("the router, the line or the power is off");
+    browser.run(LYON_IS_LATE);
     browser.follow("Stores");
+    browser.follow("1 late");
+    browser.shows("Only: late");
+    browser.shows("3 devices lack what they should have for more than 15 minutes");
     browser.write("field", "Aisle 6");
     browser.shows("above aisle 6, gw-01 in kassel");
     browser.write("field", "\n");
     browser.shows("What waits where");
     browser.shows("above aisle 6");
-    browser.fits_a_phone();
+    browser.is_accessible();
     browser.follow("label-1");
     browser.shows("2 properties of 2 not there yet");
-    browser.fits_a_phone();
+    browser.is_accessible();
     let text = browser.text();
-    assert_eq!(
-        text.matches(MARKUP).count(),
-        4 + 3,
+    // A request that was sent twice may stand twice in the history.
+    assert!(
+        text.matches(MARKUP).count() >= 4 + 3,
         "title, tags and value are shown as they are, and in the history: {text}"
     );
     assert_eq!(browser.run("return [document.images.length, window.hit ?? null]"), json!([0, null]));
@@ -94,21 +118,14 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.shows("has a dot, a $ or a space");
     browser.run("document.getElementById('patch').value = ''");
     browser.write("patch", r#"{"price": 2.49}"#);
-    browser.press("Set it");
-    browser.shows("Set: desired has version");
+    browser.press_until("Set it", "Set: desired has version");
     let price = || answer(three.any(), "GET", "twins/label-1/desired/price", None).1;
     assert_eq!(price(), 2.49);
 
     three.members[active].kill();
+    browser.run("document.getElementById('patch').value = ''");
     browser.write("patch", r#"{"price": 3.49}"#);
-    until(
-        "a price is set with another node",
-        || {
-            browser.press("Set it");
-            browser.text()
-        },
-        |text| text.contains("3.49") && text.contains("pending"),
-    );
+    browser.press_until("Set it", "to 3.49");
     assert_eq!(answer(three.members[standby].process(), "GET", "twins/label-1/desired/price", None).1, 3.49);
 
     let kept = browser.run("return [localStorage.length, sessionStorage.length, document.cookie, location.href]");
@@ -134,15 +151,18 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     until("a store is in it", placed, |status| matches!(status, 200 | 201));
 
     browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
-    browser.write("token", &three.token);
-    browser.press("Sign in");
+    browser.sign_in(&three.token);
     browser.shows("berlin, led by");
     browser.follow("berlin");
     browser.shows("cell berlin (1 store). Drain it first");
     browser.shows("The audit log has none");
-    browser.fits_a_phone();
+    let ways =
+        || browser.run("return document.querySelector('[aria-label^=Round]')?.innerText.match(/\\d ms/g)?.length");
+    until("each node has a way to each other one", ways, |ways| *ways == 6);
+    browser.is_accessible();
     three.members[2].kill();
     browser.shows("is away. Do not restart");
+    until("the ways to the lost node are gone", ways, |ways| *ways == 2);
 }
 
 #[test]
@@ -152,15 +172,13 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
     let node = Twind::start(&dir.path().join("data"));
     assert_eq!(node.request("PUT", "twins/lamp", Some(json!({ "desired": { "price": 1 } }))).0, 201);
     let (_, desk) = node.request("POST", "tokens", Some(json!({ "name": "desk", "scope": "read" })));
-    let link = link_of(&node, desk["token"].as_str().unwrap());
 
-    browser.open(&link);
+    let link = sign_in_by_link(&browser, &node, desk["token"].as_str().unwrap());
     browser.shows("The store is well");
     assert_eq!(browser.run("return location.hash"), "#/stores", "the address forgets the code");
     assert!(!browser.text().contains("Cluster"), "{}", browser.text());
-    browser.run("document.querySelector('.skip').click()");
-    assert_eq!(browser.run("return location.hash"), "#page");
-    browser.shows("The store is well");
+    browser.run("document.querySelector('.skip').focus(); document.activeElement.click()");
+    assert_eq!(browser.run("return [document.activeElement.id, location.hash]"), json!(["page", "#/stores"]));
     browser.run("location.hash = '#/device/lamp'");
     browser.shows("1 property of 1 not there yet");
     browser.shows("desired/price from none to 1");
@@ -172,7 +190,7 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
 }
 
 #[test]
-fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
+fn the_link_of_a_stores_token_opens_that_store_alone_and_follows_its_events() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));
@@ -187,8 +205,7 @@ fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
     sign_in_by_link(&browser, &node, token.as_str().unwrap());
     browser.follow("label-kassel");
     browser.write("patch", r#"{"price": 2.49}"#);
-    browser.press("Set it");
-    browser.shows("1 property of 1 not there yet");
+    browser.press_until("Set it", "1 property of 1 not there yet");
     browser.write("field", "tags.kind = 'label'\n");
     browser.shows("1 device in 1 store");
     let text = browser.text();
@@ -200,6 +217,10 @@ fn the_link_of_a_stores_token_opens_that_store_and_offers_nothing_of_others() {
     browser.follow("My store");
     browser.shows("Its devices");
     assert_eq!(browser.run("return location.hash"), "#/store/kassel");
+
+    browser.run("location.hash = '#/ask'");
+    browser.shows("What would you like to know?");
+    live::screens_follow_their_events(&browser, &node);
 }
 
 #[test]
@@ -212,19 +233,21 @@ fn a_change_of_many_devices_is_begun_watched_and_reverted() {
     let level = || node.request("GET", "twins/lamp/desired/level", None).1;
 
     browser.open(node.ready["http"].as_str().unwrap());
-    browser.write("token", std::fs::read_to_string(dir.path().join("data/admin.token")).unwrap().trim());
-    browser.press("Sign in");
+    browser.sign_in(&node.token);
     browser.write("field", "tags.kind = 'lamp'\n");
     browser.shows("1 device in 1 store");
     browser.follow("Change this device");
     browser.write("set", r#"{"level": 7}"#);
     browser.write("change-id", "brighter");
-    browser.press("See whom it reaches");
-    browser.shows("1 device in 1 store would get it");
+    browser.press_until("See whom it reaches", "1 device in 1 store would get it");
     assert_eq!(level(), 1, "so far nothing was changed");
     browser.press("Begin");
     browser.shows("0.0 % of 1 device has it; 1 store not done");
-    assert_eq!(level(), 7);
+    until("the lamp has its new level", level, |level| *level == 7);
+    browser.shows("No answer yet");
+    let picture = browser.run("return document.querySelector('.timeline svg').ariaLabel");
+    assert!(picture.as_str().unwrap().starts_with("Have it: from 0.0 %"), "{picture}");
+    browser.is_accessible();
     browser.press("Revert");
     browser.press("Revert it");
     browser.shows("sets back brighter");

@@ -29,7 +29,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     sign_in_by_link(&browser, &node, std::fs::read_to_string(dir.path().join("data/admin.token")).unwrap().trim());
     browser.follow("Changes");
     browser.shows("from a price list");
-    browser.fits_a_phone();
+    browser.is_accessible();
 
     let rows = read(&browser, "Prices\nid,price,unit.per,ean\n\"a\",\"1,234.5\",\"\"\"big\"\"\nbox\",007\nb,,,\nc,2,,");
     let first = json!({ "desired": { "price": 1234.5, "unit": { "per": "\"big\"\nbox" }, "ean": "007" } });
@@ -56,8 +56,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     .unwrap();
     browser.write("list", list.to_str().unwrap());
     browser.write("list-id", "prices");
-    browser.press("Read the list");
-    browser.shows("Line 3: no device has default 1");
+    browser.press_until("Read the list", "Line 3: no device has default 1");
     browser.press("Send the list");
     browser.shows("Line 4: ");
     assert_eq!(desired("milk", "price"), 1, "so far nothing was changed");
@@ -67,5 +66,5 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     browser.press("Pause");
     browser.press("Resume");
     browser.shows("It goes on.");
-    browser.fits_a_phone();
+    browser.is_accessible();
 }

@@ -1,0 +1,53 @@
+//! Checks that a screen can be used on a phone, by a screen reader, in the dark and on paper.
+
+use serde_json::{Value, json};
+
+use super::browser::Browser;
+use crate::cluster::three::until;
+
+/// Width of a phone's screen.
+const PHONE_PIXELS: u64 = 390;
+/// Roles of which a screen reader can say nothing without a name.
+const NAMED_ROLES: [&str; 7] = ["button", "combobox", "heading", "image", "link", "table", "textbox"];
+
+/// A script for the texts whose contrast with what is behind them is below WCAG's 4.5, and for whether the page's text is dark.
+const CONTRAST: &str = r"
+    const light = colour => colour.match(/[\d.]+/g).slice(0, 3).map(c => c / 255)
+        .map(c => c <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4).reduce((sum, c, i) => sum + c * [.2126, .7152, .0722][i], .05);
+    const behind = element => !element ? 'rgb(255, 255, 255)'
+        : getComputedStyle(element).backgroundColor.replace('rgba(0, 0, 0, 0)', '') || behind(element.parentElement);
+    const faint = [...document.querySelectorAll('body *')]
+        .filter(element => element.checkVisibility() && [...element.childNodes].some(child => child.data?.trim()))
+        .filter(element => Math.abs(Math.log(light(getComputedStyle(element).color) / light(behind(element)))) < Math.log(4.5));
+    return { faint: faint.map(element => element.textContent), isInkDark: light(getComputedStyle(document.body).color) < .5 }";
+
+impl Browser {
+    /// Checks the screen that is open, and leaves it as on a desk.
+    pub fn is_accessible(&self) {
+        let phone = json!({ "width": PHONE_PIXELS, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.devtools("Emulation.setDeviceMetricsOverride", &phone);
+        let width = || self.run("return document.documentElement.scrollWidth");
+        until("the page fits a phone", width, |width| width.as_u64().is_some_and(|width| width <= PHONE_PIXELS));
+        self.devtools("Emulation.clearDeviceMetricsOverride", &json!({}));
+
+        until("all that a screen reader meets has a name", || self.nameless(), Vec::is_empty);
+
+        for (media, scheme, is_ink_dark) in [("screen", "dark", false), ("print", "dark", true), ("", "light", true)] {
+            let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
+            self.devtools("Emulation.setEmulatedMedia", &json!({ "media": media, "features": features }));
+            let readable = json!({ "faint": [], "isInkDark": is_ink_dark });
+            until(&format!("texts can be read: {media} {scheme}"), || self.run(CONTRAST), |seen| *seen == readable);
+        }
+    }
+
+    /// Nodes of the accessibility tree that need a name and have none.
+    fn nameless(&self) -> Vec<Value> {
+        let tree = self.devtools("Accessibility.getFullAXTree", &json!({}));
+        let is_nameless = |node: &&Value| {
+            NAMED_ROLES.iter().any(|role| node["role"]["value"] == *role)
+                && node["ignored"] == false
+                && node["name"]["value"].as_str().is_none_or(str::is_empty)
+        };
+        tree["nodes"].as_array().unwrap().iter().filter(is_nameless).cloned().collect()
+    }
+}
