@@ -6,7 +6,7 @@ import { count, h, percent, s, section, table, when } from './parts.js';
 const WIDTH = 1000, HEIGHT = 100;
 /** A change that took less is told with seconds. */
 const SHORT_MS = 10 * 60_000;
-/** Room behind the last count of a change that is over, so that its step is seen. */
+/** Share of the width that the eye notices: the room behind the last count, and a gap before the first that needs a word. */
 const TAIL = 0.08;
 const seconds = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });
 
@@ -37,7 +37,7 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method },
       s('path', { class: 'rule', d: `M0 ${HEIGHT / 2}H${WIDTH}` }), firsts.slice(1).map(sample => s('path', { class: 'wave', d: `M${x(at(sample))} 0V${HEIGHT}` }))),
       h('div', { class: 'times', 'aria-hidden': 'true' }, [from, (from + until) / 2, until].map(ms => h('span', time(ms))))),
     h('ul', { class: 'legend' }, key('done', names[0]), samples.some(sample => sample.failed) && key('failed', names[1]), key('open', names[2]), firsts.length > 1 && key('wave', 'A wave begins')),
-    at(samples[0]) - from > SHORT_MS && h('p', { class: 'soft' }, `Nothing is known of the time before ${time(at(samples[0]))}: the active node counts since then.`),
+    at(samples[0]) - from > (until - from) * TAIL && h('p', { class: 'soft' }, `The active node has no count from before ${time(at(samples[0]))}.`),
     h('div', { class: 'hear' }, table('The change over time', [['When'], ['Wave'], ...names.map(name => /** @type {[string]} */ ([name]))],
       [...new Set([...firsts, last])].map(sample => [time(at(sample)), sample.wave, count(sample.done), count(sample.failed), count(sample.open)]))));
 }

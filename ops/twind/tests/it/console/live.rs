@@ -53,6 +53,8 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
 
     // A stream that was closed for long begins anew, and a busy machine may take that long.
     let show_again = || {
+        let is_live = || browser.run("return import('/console/live.js').then(live => live.isLive())");
+        until("the stream has begun", is_live, |is_live| *is_live == true);
         hide(browser, true);
         follows(browser, &[]);
         hide(browser, false);
