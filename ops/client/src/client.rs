@@ -1,0 +1,121 @@
+//! The client, and the calls that send any request.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::key::Safety;
+use crate::nodes::Nodes;
+use crate::options::Options;
+use crate::request::Request;
+use crate::response::{Response, Stream};
+use crate::retry::{Backoff, Next, Tries, may_repeat};
+use crate::transport::Transport;
+use crate::urls::Urls;
+
+/// Asks the nodes of one cluster. Clones share their connections, and may be used by many threads.
+#[derive(Clone, Debug)]
+pub struct Client {
+    transport: Arc<Transport>,
+    nodes: Arc<Nodes>,
+    pub(crate) retry_for: Duration,
+}
+
+impl Client {
+    /// Checks the options, and asks nothing yet. Fails with [`Error::Invalid`].
+    pub fn new(options: Options) -> Result<Self, Error> {
+        if options.urls.any_https() && options.ca.is_none() {
+            return Err(Error::Invalid("https needs a CA: `ca.pem` in a node's data directory".to_owned()));
+        }
+        if !options.token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            // What it is instead is not shown: it may be another secret.
+            return Err(Error::Invalid("the token is not one line of visible ASCII".to_owned()));
+        }
+        let (nodes, retry_for) = (Arc::new(Nodes::new(options.urls.clone())), options.retry_for);
+        Ok(Self { transport: Arc::new(Transport::new(options)), nodes, retry_for })
+    }
+
+    /// A client of these nodes of the same cluster, with the same token, CA and connections.
+    pub fn at(&self, urls: Urls) -> Self {
+        Self { nodes: Arc::new(Nodes::new(urls)), ..self.clone() }
+    }
+
+    /// A client with another [`Options::retry_for`], and the same connections.
+    pub fn retrying_for(&self, retry_for: Duration) -> Self {
+        Self { retry_for, ..self.clone() }
+    }
+
+    /// A client like this one with connections of its own.
+    pub fn with_own_connections(&self) -> Self {
+        Self { transport: Arc::new(Transport::new(self.transport.options.clone())), ..self.clone() }
+    }
+
+    /// The addresses of all nodes.
+    pub fn urls(&self) -> &Urls {
+        &self.nodes.urls
+    }
+
+    /// The address that is asked first: as a rule the one that answered last.
+    pub fn current_url(&self) -> &str {
+        self.nodes.current()
+    }
+
+    /// Sends a request and reads the whole answer. A status outside 200 to 299 is [`Error::Refused`], and tried again where that may help.
+    pub fn send(&self, request: &Request) -> Result<Response, Error> {
+        self.retry(request, |base, request| self.transport.exchange(base, request)?.success())
+    }
+
+    /// Sends a request and reads the whole answer, whatever its status: a 503 is an answer, and is not tried again.
+    pub fn exchange(&self, request: &Request) -> Result<Response, Error> {
+        self.retry(request, |base, request| self.transport.exchange(base, request))
+    }
+
+    /// As [`Self::send`], for a long answer of this media type, such as an export or a backup. Retries end when the answer begins.
+    pub fn open(&self, request: Request, media_type: &str) -> Result<Response<Stream>, Error> {
+        let request = request.header("accept", media_type);
+        self.retry(&request, |base, request| self.transport.open(base, request, media_type))
+    }
+
+    /// As [`Self::exchange`], with a body that is read as it comes.
+    pub fn exchange_stream(&self, request: &Request) -> Result<Response<Stream>, Error> {
+        self.retry(request, |base, request| self.transport.begin(base, request))
+    }
+
+    /// Has the next request begin at another node, if this error speaks against the present one.
+    pub(crate) fn avoid(&self, error: &Error) {
+        if matches!(error, Error::Unreachable { .. }) || error.problem().is_some_and(|problem| problem.status >= 500) {
+            self.nodes.rotate();
+        }
+    }
+
+    /// Goes round the nodes until one answers, another try would be unsafe or useless, or the time is over.
+    fn retry<T>(&self, request: &Request, send: impl Fn(&str, &Request) -> Result<T, Error>) -> Result<T, Error> {
+        let mut backoff = Backoff::begin(self.retry_for);
+        let mut tries = Tries::new(request.safety.clone());
+        let mut request = Cow::Borrowed(request);
+        let reads = request.safety == Safety::Reads;
+        loop {
+            let round = self.nodes.ask(
+                reads,
+                || may_repeat(&request.safety, backoff.elapsed()),
+                |base| {
+                    send(base, &request)
+                        .inspect_err(|error| tries.is_in_doubt |= !reads && error.may_have_taken_effect())
+                },
+            );
+            let error = match round {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            if !self.retry_for.is_zero() {
+                self.avoid(&error);
+            }
+            match tries.failed(&error, backoff.elapsed()) {
+                Next::WithoutKey => request.to_mut().safety = Safety::Unsafe,
+                Next::Pause(asked) if backoff.pause(asked) => {}
+                Next::Pause(_) | Next::GiveUp => return Err(tries.outcome(error)),
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The events of one connection.
+
+use std::collections::VecDeque;
+use std::io::{ErrorKind, Read as _};
+
+use super::Event;
+use super::parser::Parser;
+use crate::api_path::ApiPath;
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::Request;
+use crate::response::Stream;
+
+/// Bytes read at once.
+const READ_BYTES: usize = 16 * 1024;
+
+/// One connection's events, for a caller that chooses by itself where and when to go on. Others take [`Client::events`].
+#[derive(Debug)]
+pub struct EventConnection {
+    stream: Stream,
+    parser: Parser,
+    buffer: Vec<u8>,
+    /// Parsed, and not yet handed out.
+    ready: VecDeque<Event>,
+    last_id: Option<String>,
+    /// The node has sent something. A connection that is accepted and dropped does not show that it is well.
+    pub(super) has_carried: bool,
+}
+
+/// Why a connection has no more events.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Disconnected(pub String);
+
+impl EventConnection {
+    /// Connects to a route of events. All that is committed after the call is heard, and with an id also what came after that id.
+    pub fn open(client: &Client, route: ApiPath, after: Option<&str>) -> Result<Self, Error> {
+        let mut request = Request::get(route);
+        if let Some(id) = after {
+            request = request.header("last-event-id", id);
+        }
+        Ok(Self {
+            stream: client.open(request, "text/event-stream")?.body,
+            parser: Parser::default(),
+            buffer: vec![0; READ_BYTES],
+            ready: VecDeque::new(),
+            last_id: after.map(str::to_owned),
+            has_carried: false,
+        })
+    }
+
+    /// Waits for the next event, `reset` and `lagged` among them.
+    pub fn next_event(&mut self) -> Result<Event, Disconnected> {
+        loop {
+            if let Some(event) = self.ready.pop_front() {
+                if event.id.is_some() {
+                    self.last_id.clone_from(&event.id);
+                }
+                return Ok(event);
+            }
+            // Also an id by itself: so the node says where the stream is while it has no event to send.
+            if let Some(id) = self.parser.last_id() {
+                self.last_id = Some(id.to_owned());
+            }
+            let read = match self.stream.read(&mut self.buffer) {
+                Ok(0) => return Err(Disconnected("the stream ended".to_owned())),
+                Ok(read) => read,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(Disconnected(format!("the stream broke off: {error}"))),
+            };
+            self.has_carried = true;
+            self.ready =
+                self.parser.push(&self.buffer[..read]).map_err(|error| Disconnected(error.to_string()))?.into();
+        }
+    }
+
+    /// The id to go on after. **Invariant:** it is never past an event that was not handed out.
+    pub fn last_id(&self) -> Option<&str> {
+        self.last_id.as_deref()
+    }
+}

@@ -1,0 +1,10 @@
+//! Server-sent events: [`EventConnection`] reads one connection, and [`Events`] makes one stream of many.
+
+mod connection;
+mod event;
+mod parser;
+mod stream;
+
+pub use connection::{Disconnected, EventConnection};
+pub use event::{Event, EventFilter, Gap, Notice};
+pub use stream::Events;

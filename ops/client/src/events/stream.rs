@@ -1,0 +1,119 @@
+//! A stream of events over as many connections as it takes.
+
+use std::thread;
+use std::time::Duration;
+
+use super::{EventConnection, EventFilter, Gap, Notice};
+use crate::api_path::ApiPath;
+use crate::client::Client;
+use crate::error::Error;
+use crate::limits::{RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
+use crate::problem::Problem;
+use crate::retry::may_pass;
+
+/// An endless stream of events, which connects again to any node and goes on after its last id.
+///
+/// An error is its last item: a refusal that will not pass, such as of a token that was revoked, or no node at the very first try.
+#[derive(Debug)]
+pub struct Events {
+    /// Has no retries of its own: each failure is a [`Notice::Reconnecting`].
+    client: Client,
+    route: ApiPath,
+    state: State,
+    /// The position while there is no connection.
+    last_id: Option<String>,
+    delay: Duration,
+    was_connected: bool,
+}
+
+#[derive(Debug)]
+enum State {
+    /// The next try comes after this pause.
+    Waiting(Duration),
+    Connected(Box<EventConnection>),
+    Ended,
+}
+
+impl Client {
+    /// Opens a stream of events: all that is committed after the call is heard, or a [`Notice::Gap`] says that some is missing.
+    /// `after`: an earlier stream's [`Events::last_id`], to go on from there.
+    pub fn events(&self, filter: &EventFilter, after: Option<&str>) -> Result<Events, Error> {
+        let state = State::Connected(Box::new(EventConnection::open(self, filter.route(), after)?));
+        Ok(Events { state, was_connected: true, ..Events::lazy(self, filter.route(), after) })
+    }
+}
+
+impl Events {
+    /// A stream of any route of events, which connects when its first item is asked for.
+    pub fn lazy(client: &Client, route: ApiPath, after: Option<&str>) -> Self {
+        Self {
+            client: client.retrying_for(Duration::ZERO),
+            route,
+            state: State::Waiting(Duration::ZERO),
+            last_id: after.map(str::to_owned),
+            delay: RETRY_DELAY_FIRST,
+            was_connected: false,
+        }
+    }
+
+    /// The position behind the last item. Store it once that is handled, to go on from there after a restart.
+    pub fn last_id(&self) -> Option<&str> {
+        match &self.state {
+            State::Connected(connection) => connection.last_id(),
+            State::Waiting(_) | State::Ended => self.last_id.as_deref(),
+        }
+    }
+
+    /// Tries to connect. `None`: connected, and there is nothing to tell.
+    fn connect(&mut self) -> Option<Result<Notice, Error>> {
+        match EventConnection::open(&self.client, self.route.clone(), self.last_id.as_deref()) {
+            Ok(connection) => {
+                self.state = State::Connected(Box::new(connection));
+                // Without an id the node takes this for a new observer, and says nothing of what was missed.
+                let is_gap = std::mem::replace(&mut self.was_connected, true) && self.last_id.is_none();
+                let gap = || Gap { reason: "no-position".to_owned(), events_follow: false, event: None };
+                is_gap.then(|| Ok(Notice::Gap(gap())))
+            }
+            Err(ref error @ Error::Refused(ref problem)) if may_pass(error) => {
+                self.client.avoid(error);
+                Some(Ok(self.reconnect(problem.to_string(), Some(problem.clone()))))
+            }
+            Err(Error::Unreachable { reason, .. }) if self.was_connected => Some(Ok(self.reconnect(reason, None))),
+            Err(error) => {
+                self.state = State::Ended;
+                Some(Err(error))
+            }
+        }
+    }
+
+    fn reconnect(&mut self, reason: String, problem: Option<Box<Problem>>) -> Notice {
+        let after = self.delay.max(problem.as_deref().map_or(Duration::ZERO, Problem::retry_after));
+        self.state = State::Waiting(after);
+        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        Notice::Reconnecting { reason, problem, after }
+    }
+}
+
+impl Iterator for Events {
+    type Item = Result<Notice, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let State::Waiting(pause) = self.state {
+            thread::sleep(pause);
+            if let Some(item) = self.connect() {
+                return Some(item);
+            }
+        }
+        let State::Connected(connection) = &mut self.state else { return None };
+        match connection.next_event() {
+            Ok(event) => Some(Ok(event.into())),
+            Err(lost) => {
+                self.last_id = connection.last_id().map(str::to_owned);
+                if connection.has_carried {
+                    self.delay = RETRY_DELAY_FIRST;
+                }
+                Some(Ok(self.reconnect(lost.0, None)))
+            }
+        }
+    }
+}

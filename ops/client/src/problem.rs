@@ -1,0 +1,148 @@
+//! Problem bodies (RFC 9457): what a refusal says, and whether it is worth another try.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::limits::EXCERPT_CHARS_MAX;
+
+/// The code of a node that does not lead and knows of no other that does.
+pub const NO_ACTIVE_NODE: &str = "no-active-node";
+/// The code of a twin or a site that remembers as many idempotency keys as it can.
+pub(crate) const KEYS_USED_UP: &str = "idempotency-keys-used-up";
+/// The codes of status 503 that promise that nothing was changed.
+const NOTHING_CHANGED: [&str; 5] =
+    [NO_ACTIVE_NODE, "node-unreachable", "audit-unavailable", "staleness-unknown", "not-ready"];
+
+/// A refusal as the server words it.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct Problem {
+    /// HTTP status; the one of the status line, whatever the body says.
+    pub status: u16,
+    /// The kind of problem, for people.
+    pub title: Option<String>,
+    /// The explanation for this particular request.
+    pub detail: Option<String>,
+    /// The kind of problem, for programs.
+    pub code: Option<String>,
+    /// The document rule that was broken.
+    pub rule: Option<String>,
+    /// JSON pointer to what is wrong.
+    pub pointer: Option<String>,
+    /// The limit that was broken.
+    pub limit: Option<Value>,
+    /// The `Retry-After` header, in seconds.
+    #[serde(skip)]
+    pub retry_after_s: Option<u64>,
+    /// The wait that the body asks for, in milliseconds. Items of a batch have no header.
+    #[serde(rename = "retryAfterMs")]
+    pub retry_after_ms: Option<u64>,
+    /// An earlier try of the same change got no clear answer, and may have taken effect in spite of this refusal.
+    #[serde(skip)]
+    pub follows_unknown_outcome: bool,
+}
+
+impl Problem {
+    /// Reads an answer's body. One that isn't a problem body (a proxy's HTML page, say) is shown as an excerpt.
+    pub fn read(status: u16, retry_after_s: Option<u64>, body: &[u8]) -> Self {
+        let mut problem: Self = serde_json::from_slice(body).unwrap_or_else(|_| {
+            let text = String::from_utf8_lossy(body);
+            let excerpt: String = text.trim().chars().take(EXCERPT_CHARS_MAX).collect();
+            Self { detail: (!excerpt.is_empty()).then_some(excerpt), ..Self::default() }
+        });
+        problem.status = status;
+        problem.retry_after_s = retry_after_s;
+        problem
+    }
+
+    /// Does trying again later make sense? Not where the node's storage failed: started anew it meets the same.
+    pub fn is_transient(&self) -> bool {
+        matches!(self.status, 429 | 503) && self.code.as_deref() != Some("storage-failed")
+    }
+
+    /// Is this the problem's `code`?
+    pub fn is(&self, code: &str) -> bool {
+        self.code.as_deref() == Some(code)
+    }
+
+    /// The wait before another try that the server asks for; zero where it names none.
+    pub fn retry_after(&self) -> Duration {
+        let header = Duration::from_secs(self.retry_after_s.unwrap_or(0));
+        header.max(Duration::from_millis(self.retry_after_ms.unwrap_or(0)))
+    }
+
+    /// May a change have been made in spite of the refusal? A server error that promises nothing else counts, such as a proxy's.
+    pub fn may_have_taken_effect(&self) -> bool {
+        let is_unclear = self.status >= 500 && !NOTHING_CHANGED.iter().any(|code| self.is(code));
+        // The twin went after the change, while the request waited for the device.
+        self.follows_unknown_outcome || is_unclear || self.is("twin-deleted")
+    }
+}
+
+/// The text without control characters, by which a server could steer a terminal or forge lines of a log.
+fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }).collect()
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "refused: {}", self.status)?;
+        if let Some(title) = &self.title {
+            write!(f, " {}", printable(title))?;
+        }
+        if let Some(code) = &self.code {
+            let rule = self.rule.as_ref().map(|rule| format!(": {}", printable(rule))).unwrap_or_default();
+            write!(f, " [{}{rule}]", printable(code))?;
+        }
+        if let Some(detail) = &self.detail {
+            write!(f, "\n  {}", printable(detail))?;
+        }
+        if let Some(pointer) = self.pointer.as_deref().filter(|pointer| !pointer.is_empty()) {
+            write!(f, "\n  at     {}", printable(pointer))?;
+        }
+        if let Some(limit) = &self.limit {
+            write!(f, "\n  limit  {}", printable(&limit.to_string()))?;
+        }
+        if let Some(seconds) = self.retry_after_s {
+            write!(f, "\n  retry  after {seconds} s")?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_shows_what_where_and_by_how_much() {
+        let body = br#"{"type":"about:blank","title":"Document rule","status":422,"code":"document-rule",
+            "rule":"depth","detail":"nested 11 deep","pointer":"/desired/a","limit":10,"later":"unknown"}"#;
+        assert_eq!(
+            Problem::read(422, None, body).to_string(),
+            "refused: 422 Document rule [document-rule: depth]\n  nested 11 deep\n  at     /desired/a\n  limit  10"
+        );
+    }
+
+    #[test]
+    fn a_wait_is_shown_in_seconds() {
+        let problem = Problem::read(429, Some(2), br#"{"title":"Too Many Requests","code":"busy"}"#);
+        assert_eq!(problem.to_string(), "refused: 429 Too Many Requests [busy]\n  retry  after 2 s");
+        assert!(problem.is_transient());
+    }
+
+    #[test]
+    fn a_body_that_is_no_problem_is_shown_without_its_control_characters() {
+        let problem = Problem::read(502, None, b"<h1>Bad\x1b[31m Gateway</h1>\n");
+        assert_eq!(problem.to_string(), "refused: 502\n  <h1>Bad\u{fffd}[31m Gateway</h1>");
+        assert_eq!(Problem::read(500, None, b"").to_string(), "refused: 500");
+    }
+
+    #[test]
+    fn the_status_line_wins_over_the_body() {
+        assert_eq!(Problem::read(409, None, br#"{"status":200}"#).status, 409);
+    }
+}

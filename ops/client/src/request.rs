@@ -1,0 +1,85 @@
+//! A request to any route.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use ureq::http::Method;
+
+use crate::api_path::ApiPath;
+use crate::key::{Key, Safety};
+
+/// A request to any route, for [`Client::send`](crate::Client::send).
+///
+/// Only a GET is sent again after a lost answer, unless [`Self::key`], [`Self::only_reads`] or [`Self::repeatable`] says why that is safe.
+#[derive(Clone, Debug)]
+pub struct Request {
+    pub(crate) method: Method,
+    pub(crate) path: ApiPath,
+    pub(crate) headers: Vec<(String, String)>,
+    pub(crate) body: Vec<u8>,
+    pub(crate) safety: Safety,
+    /// Replaces the client's timeout for answers.
+    pub(crate) timeout: Option<Duration>,
+    /// Added to that timeout.
+    pub(crate) longer: Duration,
+}
+
+impl Request {
+    /// A request without a body.
+    pub fn new(method: Method, path: ApiPath) -> Self {
+        let safety = if method == Method::GET { Safety::Reads } else { Safety::Unsafe };
+        Self { method, path, headers: Vec::new(), body: Vec::new(), safety, timeout: None, longer: Duration::ZERO }
+    }
+
+    /// A GET.
+    pub fn get(path: ApiPath) -> Self {
+        Self::new(Method::GET, path)
+    }
+
+    /// Sends JSON: a `serde_json::Value`, or a text that is JSON already.
+    pub fn json(self, body: impl Display) -> Self {
+        self.body("application/json", body.to_string())
+    }
+
+    /// Sends a body of this media type.
+    pub fn body(mut self, media_type: &str, body: impl Into<Vec<u8>>) -> Self {
+        self.body = body.into();
+        self.header("content-type", media_type)
+    }
+
+    /// Adds a header.
+    pub fn header(mut self, name: impl AsRef<str>, value: impl Into<String>) -> Self {
+        self.headers.push((name.as_ref().to_owned(), value.into()));
+        self
+    }
+
+    /// Sends an `Idempotency-Key`, for routes that take one. [`Key::Generated`] is drawn here, and is the same whenever this request is sent.
+    pub fn key(mut self, key: &Key) -> Self {
+        self.safety = key.into();
+        self
+    }
+
+    /// Marks a request that changes nothing, though it is no GET.
+    pub fn only_reads(mut self) -> Self {
+        self.safety = Safety::Reads;
+        self
+    }
+
+    /// Marks a change that does no harm if it arrives twice. Replaces a [`Self::key`].
+    pub fn repeatable(mut self) -> Self {
+        self.safety = Safety::Repeatable;
+        self
+    }
+
+    /// Waits this long for the answer, in place of [`Options::answer_timeout`](crate::Options::answer_timeout).
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
+        self
+    }
+
+    /// Waits this much longer for the answer than for others.
+    pub fn wait_longer(mut self, by: Duration) -> Self {
+        self.longer = by;
+        self
+    }
+}

@@ -1,0 +1,228 @@
+//! Reading and changing many twins, each with a result of its own.
+//!
+//! Items go in slices, each a request that is small enough to be sent before its results are read. Results come in the order of the items, so
+//! after a broken answer it is known which ones lack theirs.
+//!
+//! **Invariant:** items of one twin take effect in their order: a slice has each twin once, and has all its results before the next one is sent.
+
+use std::collections::HashSet;
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::iter::Peekable;
+use std::time::Duration;
+use std::{fmt, vec};
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use ureq::http::Method;
+
+use super::{Twin, Update};
+use crate::key::Safety;
+use crate::limits::{BATCH_BYTES_MAX, BATCH_LINE_BYTES_MAX, BATCH_READS_MAX, BATCH_UPDATES_MAX};
+use crate::retry::{Backoff, Next, Tries};
+use crate::transport::broken_off;
+use crate::{ApiPath, Client, Error, Problem, Request, Response, Stream};
+
+const NDJSON: &str = "application/x-ndjson";
+
+/// The outcome of an update of a batch.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Updated {
+    /// The twin's version after the change.
+    pub version: u64,
+    /// The version of `desired` after the change.
+    pub desired_version: u64,
+    /// The twin's etag after the change.
+    pub etag: String,
+    /// An earlier try, or an earlier call with the same key, had made the change.
+    #[serde(default)]
+    pub replayed: bool,
+}
+
+/// The results of a batch: each item's id and outcome, in the order of the items. Items are sent as their results are asked for, so memory is
+/// bounded. A refused item does not end the batch, nor does a cluster that is gone: stop at an error that you do not expect.
+#[must_use = "nothing is sent until the results are read"]
+pub struct Batch<'a, T> {
+    client: Client,
+    route: &'static str,
+    items_max: usize,
+    read: fn(Value) -> serde_json::Result<T>,
+    items: Peekable<Box<dyn Iterator<Item = Item> + 'a>>,
+    results: vec::IntoIter<(String, Result<T, Error>)>,
+}
+
+struct Item {
+    id: String,
+    /// A JSON object, without the key.
+    line: String,
+    tries: Tries,
+}
+
+impl Item {
+    fn new(id: String, mut members: Map<String, Value>, safety: Safety) -> Self {
+        members.insert("id".to_owned(), id.clone().into());
+        Self { id, line: Value::Object(members).to_string(), tries: Tries::new(safety) }
+    }
+
+    fn write(&self, body: &mut String) {
+        match self.tries.safety.key().zip(self.line.strip_suffix('}')) {
+            Some((key, open)) => body.extend([open, ",\"idempotencyKey\":", &Value::from(key).to_string(), "}\n"]),
+            None => body.extend([&self.line, "\n"]),
+        }
+    }
+}
+
+impl Client {
+    /// Merges a patch into each of many twins. Each item has its own key and its own retries, as in [`Self::patch_twin`].
+    pub fn batch_update<'a>(&self, updates: impl IntoIterator<Item = (String, Update)> + 'a) -> Batch<'a, Updated> {
+        let items = updates.into_iter().map(|(id, update)| {
+            let mut members = update.sections();
+            members.extend(update.if_match.map(|etag| ("ifMatch".to_owned(), etag.into())));
+            Item::new(id, members, (&update.key).into())
+        });
+        Batch::new(self, "twins:batchUpdate", BATCH_UPDATES_MAX, serde_json::from_value, Box::new(items))
+    }
+
+    /// Reads many twins. One that is not there is refused with `twin-not-found`.
+    pub fn batch_get<'a>(&self, ids: impl IntoIterator<Item = String> + 'a) -> Batch<'a, Twin> {
+        let items = ids.into_iter().map(|id| Item::new(id, Map::new(), Safety::Reads));
+        let read = |mut result: Value| serde_json::from_value(result["twin"].take());
+        Batch::new(self, "twins:batchGet", BATCH_READS_MAX, read, Box::new(items))
+    }
+}
+
+impl<'a, T> Batch<'a, T> {
+    fn new(
+        client: &Client,
+        route: &'static str,
+        items_max: usize,
+        read: fn(Value) -> serde_json::Result<T>,
+        items: Box<dyn Iterator<Item = Item> + 'a>,
+    ) -> Self {
+        Self {
+            client: client.clone(),
+            route,
+            items_max,
+            read,
+            items: items.peekable(),
+            results: Vec::new().into_iter(),
+        }
+    }
+
+    fn next_slice(&mut self) -> Vec<Item> {
+        let (mut slice, mut twins, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        while slice.len() < self.items_max
+            && bytes < BATCH_BYTES_MAX
+            && let Some(item) = self.items.next_if(|item| twins.insert(item.id.clone()))
+        {
+            bytes += item.line.len();
+            slice.push(item);
+        }
+        slice
+    }
+
+    /// Sends a slice, and again what failed and may be repeated, until each item has its outcome.
+    fn finish(&self, slice: Vec<Item>) -> Vec<(String, Result<T, Error>)> {
+        let mut backoff = Backoff::begin(self.client.retry_for);
+        let mut outcomes = Vec::with_capacity(slice.len());
+        let mut waiting: Vec<(usize, Item)> = slice.into_iter().enumerate().collect();
+        while !waiting.is_empty() {
+            let (mut again, mut pause) = (Vec::new(), None);
+            let results = self.send(&waiting);
+            for ((place, mut item), result) in waiting.drain(..).zip(results) {
+                let Err(error) = result else {
+                    outcomes.push((place, item.id, result));
+                    continue;
+                };
+                let elapsed = backoff.elapsed();
+                match item.tries.failed(&error, elapsed) {
+                    Next::WithoutKey => again.push((place, item, error)),
+                    // An item that is to wait beyond the time for retries does not take that time from the others.
+                    Next::Pause(asked) if elapsed.saturating_add(asked) < self.client.retry_for => {
+                        pause = pause.max(Some(asked));
+                        again.push((place, item, error));
+                    }
+                    Next::Pause(_) | Next::GiveUp => outcomes.push((place, item.id, Err(item.tries.outcome(error)))),
+                }
+            }
+            let goes_on = pause.is_none_or(|asked| backoff.pause(asked));
+            for (place, item, error) in again {
+                if goes_on && item.tries.may_send(backoff.elapsed()) {
+                    waiting.push((place, item));
+                } else {
+                    outcomes.push((place, item.id, Err(item.tries.outcome(error))));
+                }
+            }
+        }
+        outcomes.sort_unstable_by_key(|(place, ..)| *place);
+        outcomes.into_iter().map(|(_, id, outcome)| (id, outcome)).collect()
+    }
+
+    /// One try: a result for each item. Those behind a break get the break's error.
+    fn send(&self, items: &[(usize, Item)]) -> Vec<Result<T, Error>> {
+        let mut body = String::new();
+        for (_, item) in items {
+            item.write(&mut body);
+        }
+        let mut request = Request::new(Method::POST, ApiPath::new(self.route)).body(NDJSON, body);
+        if items.iter().all(|(_, item)| item.tries.safety == Safety::Reads) {
+            request = request.only_reads();
+        }
+        let mut results = Vec::with_capacity(items.len());
+        let response = self.client.retrying_for(Duration::ZERO).open(request, NDJSON);
+        if let Err(error) = response.and_then(|response| self.read_results(response, items.len(), &mut results)) {
+            self.client.avoid(&error);
+            results.resize_with(items.len(), || Err(error.clone()));
+        }
+        results
+    }
+
+    fn read_results(
+        &self,
+        Response { url, body, .. }: Response<Stream>,
+        count: usize,
+        results: &mut Vec<Result<T, Error>>,
+    ) -> Result<(), Error> {
+        let odd = |reason: String| Error::Answer { url: url.clone(), reason };
+        let (mut reader, mut line) = (BufReader::new(body), Vec::new());
+        while results.len() < count {
+            line.clear();
+            let read = (&mut reader).take(BATCH_LINE_BYTES_MAX).read_until(b'\n', &mut line);
+            match read.map_err(|error| broken_off(url.clone(), error, ""))? as u64 {
+                _ if line.ends_with(b"\n") => {}
+                BATCH_LINE_BYTES_MAX => {
+                    return Err(odd(format!("a result has more than {BATCH_LINE_BYTES_MAX} bytes")));
+                }
+                _ => return Err(broken_off(url, io::ErrorKind::UnexpectedEof.into(), "")),
+            }
+            let result: Value = serde_json::from_slice(&line).map_err(|error| odd(error.to_string()))?;
+            results.push(match result["status"].as_u64().and_then(|status| u16::try_from(status).ok()) {
+                Some(200..=299) => (self.read)(result).map_err(|error| odd(error.to_string())),
+                Some(status) => Err(Problem::read(status, None, &line).into()),
+                None => return Err(odd("a result has no status".to_owned())),
+            });
+        }
+        // Reading the end frees the connection for the next slice. All results are there, whatever comes of it.
+        let _ = reader.fill_buf();
+        Ok(())
+    }
+}
+
+impl<T> Iterator for Batch<'_, T> {
+    type Item = (String, Result<T, Error>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.results.len() == 0 {
+            let slice = self.next_slice();
+            self.results = self.finish(slice).into_iter();
+        }
+        self.results.next()
+    }
+}
+
+impl<T> fmt::Debug for Batch<'_, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batch").field("route", &self.route).finish_non_exhaustive()
+    }
+}

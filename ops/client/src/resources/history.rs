@@ -1,0 +1,70 @@
+//! The last changes of a twin, and who made them.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::twins;
+use crate::{Client, Error, Request};
+
+/// A change of a twin's `tags` or `desired`.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct HistoryEntry {
+    /// The twin's version after the change.
+    pub version: u64,
+    /// The active node's time, in RFC 3339.
+    pub at: String,
+    /// The author.
+    pub by: Author,
+    /// The change of `tags`, if they changed.
+    pub tags: Option<SectionDiff>,
+    /// The change of `desired`, if it changed.
+    pub desired: Option<SectionDiff>,
+}
+
+/// The author of a change.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Author {
+    /// The admin token's name.
+    pub token: Option<String>,
+    /// The admin token behind a console's token.
+    pub parent: Option<String>,
+    /// The id of a change of many twins.
+    pub change: Option<String>,
+    /// The name of the policy, for Azure's service REST.
+    pub policy: Option<String>,
+    /// The id that a client of AWS's shadows chose.
+    pub client: Option<String>,
+    /// The SHA-256 of that client's public key.
+    pub certificate: Option<String>,
+}
+
+/// The change of one section.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct SectionDiff {
+    /// The section's version after the change.
+    pub version: u64,
+    /// A merge patch of what changed.
+    pub patch: Value,
+    /// The merge patch that leads back.
+    pub before: Value,
+    /// The change was too large to be kept whole.
+    #[serde(default)]
+    pub shortened: bool,
+    /// Names of top-level properties that a shortened change lacks.
+    #[serde(default)]
+    pub omitted: Vec<String>,
+}
+
+impl Client {
+    /// Reads the last 32 changes of a twin at most, the oldest first.
+    pub fn history(&self, id: &str) -> Result<Vec<HistoryEntry>, Error> {
+        #[derive(Deserialize)]
+        struct Body {
+            history: Vec<HistoryEntry>,
+        }
+        Ok(self.send(&Request::get(twins::path(id)?.segment("history")?))?.json::<Body>()?.history)
+    }
+}

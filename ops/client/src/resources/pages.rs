@@ -1,0 +1,106 @@
+//! Lists and questions, which come in pages.
+
+use std::{fmt, vec};
+
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use ureq::http::Method;
+
+use super::Twin;
+use crate::limits::QUESTION_TIMEOUT;
+use crate::{ApiPath, Client, Error, Request};
+
+/// The choice of twins of a list. The default is all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TwinFilter {
+    /// Only of this site.
+    pub site: Option<String>,
+    /// Only those for which this condition holds: `tags.kind = 'label'`.
+    pub condition: Option<String>,
+    /// Twins asked for at once, 1 to 1,000. The node's default is 100.
+    pub page_size: Option<u32>,
+}
+
+/// Makes the request for the page at a cursor.
+type PageRequest = Box<dyn Fn(Option<&str>) -> Request + Send>;
+
+/// The items of all pages of a list, each page asked for when it is needed. An error is the last item.
+pub struct Pages<T> {
+    client: Client,
+    request: PageRequest,
+    /// The member of an answer that has the items.
+    member: &'static str,
+    page: vec::IntoIter<T>,
+    cursor: Option<String>,
+    has_ended: bool,
+}
+
+impl<T: DeserializeOwned> Pages<T> {
+    pub(super) fn new(
+        client: &Client,
+        member: &'static str,
+        request: impl Fn(Option<&str>) -> Request + Send + 'static,
+    ) -> Self {
+        let (request, page) = (Box::new(request), Vec::new().into_iter());
+        Self { client: client.clone(), request, member, page, cursor: None, has_ended: false }
+    }
+
+    fn fetch(&mut self) -> Result<(), Error> {
+        let response = self.client.send(&(self.request)(self.cursor.as_deref()))?;
+        let mut body: Value = response.json()?;
+        let next = body["next"].as_str().map(str::to_owned);
+        if next.is_some() && next == self.cursor {
+            return Err(response.not_understood("its next page is itself"));
+        }
+        let items = body.get_mut(self.member).map(Value::take).unwrap_or_default();
+        let items: Vec<T> = serde_json::from_value(items).map_err(|error| response.not_understood(error))?;
+        (self.page, self.has_ended, self.cursor) = (items.into_iter(), next.is_none(), next);
+        Ok(())
+    }
+}
+
+impl<T: DeserializeOwned> Iterator for Pages<T> {
+    type Item = Result<T, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        // A page may be empty, and not be the last.
+        while self.page.len() == 0 && !self.has_ended {
+            if let Err(error) = self.fetch() {
+                self.has_ended = true;
+                return Some(Err(error));
+            }
+        }
+        self.page.next().map(Ok)
+    }
+}
+
+impl<T> fmt::Debug for Pages<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pages").field("of", &self.member).field("cursor", &self.cursor).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Lists twins.
+    pub fn twins(&self, filter: &TwinFilter) -> Pages<Twin> {
+        let path = ApiPath::new("twins")
+            .query_if("site", filter.site.as_deref())
+            .query_if("where", filter.condition.as_deref())
+            .query_if("limit", filter.page_size.map(|size| size.to_string()).as_deref());
+        Pages::new(self, "twins", move |cursor| {
+            Request::get(path.clone().query_if("cursor", cursor)).wait_longer(QUESTION_TIMEOUT)
+        })
+    }
+
+    /// Asks a question of the fleet. Each row is read as a `T`: a struct of the columns, a `serde_json::Value`, or for `SELECT *` a [`Twin`].
+    pub fn query<T: DeserializeOwned>(&self, question: &str) -> Pages<T> {
+        let question = question.to_owned();
+        Pages::new(self, "items", move |cursor| {
+            let mut body = json!({ "query": question });
+            if let Some(cursor) = cursor {
+                body["cursor"] = cursor.into();
+            }
+            Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT)
+        })
+    }
+}

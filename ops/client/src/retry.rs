@@ -1,0 +1,189 @@
+//! The rules of retries: whether a request is sent again, and when.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::error::{Cause, Error};
+use crate::key::{Safety, random};
+use crate::limits::{KEY_LIFE, RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
+use crate::problem::{KEYS_USED_UP, Problem};
+
+/// The state of one request, or of one item of a batch, over its tries.
+#[derive(Debug)]
+pub(crate) struct Tries {
+    pub(crate) safety: Safety,
+    /// A try of a change may have taken effect.
+    pub(crate) is_in_doubt: bool,
+}
+
+/// The step after a try that failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// The error is the outcome.
+    GiveUp,
+    /// Send it again after a pause of at least this.
+    Pause(Duration),
+    /// Send it again at once: it has lost its key.
+    WithoutKey,
+}
+
+impl Tries {
+    pub(crate) fn new(safety: Safety) -> Self {
+        Self { safety, is_in_doubt: false }
+    }
+
+    /// Takes the error of a try, which ended `elapsed` after the first one began.
+    pub(crate) fn failed(&mut self, error: &Error, elapsed: Duration) -> Next {
+        self.is_in_doubt |= self.safety != Safety::Reads && error.may_have_taken_effect();
+        // A try that is in doubt may still arrive: only its key keeps it apart from the next one.
+        if error.is(KEYS_USED_UP)
+            && !self.is_in_doubt
+            && matches!(self.safety, Safety::Keyed { is_generated: true, .. })
+        {
+            self.safety = Safety::Unsafe;
+            return Next::WithoutKey;
+        }
+        let asked = error.problem().map_or(Duration::ZERO, Problem::retry_after);
+        let sent_by = elapsed.saturating_add(asked.max(RETRY_DELAY_MAX));
+        if may_pass(error) && self.may_send(sent_by) { Next::Pause(asked) } else { Next::GiveUp }
+    }
+
+    /// Is another try safe, this long after the first one began?
+    pub(crate) fn may_send(&self, elapsed: Duration) -> bool {
+        !self.is_in_doubt || may_repeat(&self.safety, elapsed)
+    }
+
+    /// The last try's error, which also tells of earlier tries that may have taken effect.
+    pub(crate) fn outcome(&self, mut error: Error) -> Error {
+        if self.is_in_doubt && !error.may_have_taken_effect() {
+            match &mut error {
+                Error::Refused(problem) => problem.follows_unknown_outcome = true,
+                Error::Unreachable { was_sent, reason, .. } => {
+                    *was_sent = true;
+                    reason.push_str("; an earlier try may have made the change");
+                }
+                Error::Invalid(_) | Error::Answer { .. } => {}
+            }
+        }
+        error
+    }
+}
+
+/// Is a repeat safe, this long after the first try began?
+pub(crate) fn may_repeat(safety: &Safety, elapsed: Duration) -> bool {
+    match safety {
+        Safety::Reads | Safety::Repeatable => true,
+        Safety::Keyed { .. } => elapsed < KEY_LIFE,
+        Safety::Unsafe => false,
+    }
+}
+
+/// Might another try end better?
+pub(crate) fn may_pass(error: &Error) -> bool {
+    match error {
+        // A node or a proxy lost the one behind it. A device that did not answer in time is the call's outcome.
+        Error::Refused(problem) => {
+            problem.is_transient() || (matches!(problem.status, 502 | 504) && !problem.is("method-timed-out"))
+        }
+        Error::Unreachable { cause, .. } => matches!(cause, Cause::Connection | Cause::Timeout),
+        Error::Invalid(_) | Error::Answer { .. } => false,
+    }
+}
+
+/// Pauses that double, within the time that a call has for its retries.
+#[derive(Debug)]
+pub(crate) struct Backoff {
+    begun: Instant,
+    retry_for: Duration,
+    delay: Duration,
+}
+
+impl Backoff {
+    #[allow(clippy::disallowed_methods, reason = "the caller waits in real time, and no node's decision rests on it")]
+    pub(crate) fn begin(retry_for: Duration) -> Self {
+        Self { begun: Instant::now(), retry_for, delay: RETRY_DELAY_FIRST }
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
+    /// Sleeps for `asked` at least. `false`, at once: the next try would be too late.
+    pub(crate) fn pause(&mut self, asked: Duration) -> bool {
+        self.next_pause(asked, self.elapsed()).map(thread::sleep).is_some()
+    }
+
+    fn next_pause(&mut self, asked: Duration, elapsed: Duration) -> Option<Duration> {
+        // Half of it by chance: clients that lost the same node do not come back together.
+        let pause = self.delay.mul_f64(0.5 + (random() % 1024) as f64 / 2048.0).max(asked);
+        self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
+        (elapsed.saturating_add(pause) < self.retry_for).then_some(pause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::Key;
+
+    const NOW: Duration = Duration::ZERO;
+
+    fn refused(status: u16, code: &str) -> Error {
+        Problem { status, code: Some(code.to_owned()), ..Problem::default() }.into()
+    }
+
+    fn unreachable(cause: Cause, was_sent: bool) -> Error {
+        Error::Unreachable { url: String::new(), reason: String::new(), cause, was_sent }
+    }
+
+    #[test]
+    fn a_change_without_a_key_is_sent_again_only_where_nothing_was_changed() {
+        for (error, without_key, with_key) in [
+            (unreachable(Cause::Connection, false), true, true),
+            (refused(429, "busy"), true, true),
+            (refused(503, "no-active-node"), true, true),
+            (unreachable(Cause::Timeout, true), false, true),
+            (refused(503, "unavailable"), false, true),
+            (refused(503, "of-a-later-release"), false, true),
+            (refused(502, ""), false, true),
+            (refused(504, "outcome-unknown"), false, true),
+            (refused(504, "method-timed-out"), false, false),
+            (refused(503, "storage-failed"), false, false),
+            (refused(412, "precondition-failed"), false, false),
+            (unreachable(Cause::Untrusted, false), false, false),
+        ] {
+            let is_sent_again = |key: Key| Tries::new((&key).into()).failed(&error, NOW) != Next::GiveUp;
+            assert_eq!((is_sent_again(Key::None), is_sent_again(Key::Generated)), (without_key, with_key), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_the_node_may_have_forgotten_allows_no_repeat() {
+        let lost = unreachable(Cause::Timeout, true);
+        assert_eq!(Tries::new((&Key::Generated).into()).failed(&lost, KEY_LIFE), Next::GiveUp);
+        assert_eq!(Tries::new(Safety::Reads).failed(&lost, KEY_LIFE), Next::Pause(NOW));
+    }
+
+    #[test]
+    fn only_a_generated_key_of_a_change_that_is_not_in_doubt_is_left_out() {
+        let used_up = refused(429, KEYS_USED_UP);
+        assert_eq!(Tries::new((&Key::Generated).into()).failed(&used_up, NOW), Next::WithoutKey);
+        assert_eq!(Tries::new((&Key::Given("k".to_owned())).into()).failed(&used_up, NOW), Next::Pause(NOW));
+        let mut tries = Tries::new((&Key::Generated).into());
+        tries.failed(&unreachable(Cause::Timeout, true), NOW);
+        assert_eq!(tries.failed(&used_up, NOW), Next::Pause(NOW));
+        assert!(tries.outcome(used_up).may_have_taken_effect());
+    }
+
+    #[test]
+    fn pauses_grow_are_as_long_as_asked_and_end_with_the_time_for_retries() {
+        let minute = Duration::from_secs(60);
+        let mut backoff = Backoff::begin(minute);
+        let pauses: Vec<Duration> = (0..10).map(|_| backoff.next_pause(NOW, NOW).unwrap()).collect();
+        assert!(pauses[0] <= RETRY_DELAY_FIRST && (RETRY_DELAY_MAX / 2..=RETRY_DELAY_MAX).contains(&pauses[9]));
+        assert_eq!(backoff.next_pause(minute / 2, NOW), Some(minute / 2));
+        assert_eq!(backoff.next_pause(minute / 2, minute / 2), None);
+        assert_eq!(backoff.next_pause(Duration::MAX, minute), None);
+        assert_eq!(Backoff::begin(NOW).next_pause(NOW, NOW), None);
+    }
+}

@@ -1,0 +1,151 @@
+//! One try of a request at one node.
+
+use std::io::{self, Read as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ureq::http::{self, Method, StatusCode, header};
+use ureq::tls::{RootCerts, TlsConfig};
+use ureq::{Agent, AsSendBody, Body};
+
+use crate::error::{Cause, Error};
+use crate::key::Safety;
+use crate::options::Options;
+use crate::request::Request;
+use crate::response::{Response, Stream};
+
+/// A pool of connections, and the settings of each request.
+#[derive(Debug)]
+pub(crate) struct Transport {
+    agent: Agent,
+    pub(crate) options: Options,
+}
+
+impl Transport {
+    /// Trusts the CA alone, and takes no proxy and no redirection: the token is for the given addresses only.
+    pub(crate) fn new(options: Options) -> Self {
+        let roots = options.ca.as_ref().map_or(&[][..], |ca| &ca.0);
+        let tls = TlsConfig::builder()
+            .root_certs(RootCerts::new_with_certs(roots))
+            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .build();
+        let agent = Agent::config_builder()
+            .tls_config(tls)
+            .http_status_as_error(false)
+            .max_redirects(0)
+            .proxy(None)
+            .user_agent(&options.user_agent)
+            .timeout_connect(Some(options.connect_timeout))
+            .build()
+            .new_agent();
+        Self { agent, options }
+    }
+
+    /// Reads the whole answer, whatever its status.
+    pub(crate) fn exchange(&self, base: &str, request: &Request) -> Result<Response, Error> {
+        let Response { url, status, headers, body } = self.run(base, request, None)?;
+        let mut bytes = Vec::new();
+        match body.into_with_config().limit(self.options.answer_bytes_max).reader().read_to_end(&mut bytes) {
+            Ok(_) => Ok(Response { url, status, headers, body: bytes }),
+            Err(error) => Err(broken_off(url, error, unknown_outcome(request))),
+        }
+    }
+
+    /// Reads the head of the answer, whatever its status.
+    pub(crate) fn begin(&self, base: &str, request: &Request) -> Result<Response<Stream>, Error> {
+        let Response { url, status, headers, body } = self.run(base, request, Some(self.options.stream_silence_max))?;
+        Ok(Response { url, status, headers, body: Stream(body.into_reader()) })
+    }
+
+    /// Reads the head of an answer that must be a 200 of this media type.
+    pub(crate) fn open(&self, base: &str, request: &Request, wanted: &str) -> Result<Response<Stream>, Error> {
+        let mut response = self.begin(base, request)?;
+        if response.status != StatusCode::OK {
+            let mut bytes = Vec::new();
+            // A body that breaks off still leaves the status to report.
+            let _ = (&mut response.body).take(self.options.answer_bytes_max).read_to_end(&mut bytes);
+            return Err(response.refusal(&bytes));
+        }
+        let media_type = response.header("content-type").unwrap_or("none");
+        if !media_type.starts_with(wanted) {
+            return Err(response.not_understood(format!("it has content type {media_type}, not {wanted}")));
+        }
+        Ok(response)
+    }
+
+    fn run(&self, base: &str, request: &Request, silence: Option<Duration>) -> Result<Response<Body>, Error> {
+        let url = format!("{base}{}", request.path.as_str());
+        let mut builder = http::Request::builder().method(request.method.clone()).uri(&url);
+        if !self.options.token.is_empty() {
+            builder = builder.header(header::AUTHORIZATION, format!("Bearer {}", self.options.token));
+        }
+        if let Some(key) = request.safety.key() {
+            builder = builder.header("idempotency-key", format!("\"{key}\""));
+        }
+        for (name, value) in &request.headers {
+            builder = builder.header(name, value);
+        }
+        let unsendable = |reason: &dyn std::fmt::Display| Error::Invalid(format!("{url} can't be asked: {reason}"));
+        let timeout = request.timeout.unwrap_or(self.options.answer_timeout).saturating_add(request.longer);
+        let result = if !matches!(request.method, Method::GET | Method::HEAD | Method::DELETE) {
+            self.run_within(builder.body(&request.body[..]).map_err(|error| unsendable(&error))?, timeout, silence)
+        } else if request.body.is_empty() {
+            self.run_within(builder.body(()).map_err(|error| unsendable(&error))?, timeout, silence)
+        } else {
+            return Err(unsendable(&format!("a {} has no body", request.method)));
+        };
+        match result.map(http::Response::into_parts) {
+            Ok((head, body)) => Ok(Response { url, status: head.status, headers: head.headers, body }),
+            Err(error) => {
+                let was_sent = !never_sent(&error);
+                let note = if was_sent { unknown_outcome(request) } else { "" };
+                Err(Error::Unreachable { url, reason: format!("{error}{note}"), cause: cause(&error), was_sent })
+            }
+        }
+    }
+
+    fn run_within(
+        &self,
+        request: http::Request<impl AsSendBody>,
+        timeout: Duration,
+        silence: Option<Duration>,
+    ) -> Result<http::Response<Body>, ureq::Error> {
+        let config = self.agent.configure_request(request).timeout_recv_response(Some(timeout));
+        let config = config.timeout_per_write(Some(timeout.max(self.options.stream_silence_max)));
+        self.agent.run(config.timeout_per_read(Some(silence.unwrap_or(timeout))).build())
+    }
+}
+
+/// The error of a body that could not be read to its end.
+pub(crate) fn broken_off(url: String, error: io::Error, note: &str) -> Error {
+    let reason = format!("the answer broke off: {error}{note}");
+    Error::Unreachable { url, reason, cause: cause(&error.into()), was_sent: true }
+}
+
+/// The remark for a lost answer: none for a read; a change may or may not have been made.
+fn unknown_outcome(request: &Request) -> &'static str {
+    if request.safety == Safety::Reads { "" } else { "; whether the change was made is unknown" }
+}
+
+/// Did it fail before the request went out?
+fn never_sent(error: &ureq::Error) -> bool {
+    match error {
+        ureq::Error::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,
+        ureq::Error::Timeout(phase) => matches!(phase, ureq::Timeout::Resolve | ureq::Timeout::Connect),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed | ureq::Error::Rustls(_) | ureq::Error::Tls(_) => {
+            true
+        }
+        _ => false,
+    }
+}
+
+fn cause(error: &ureq::Error) -> Cause {
+    let of_tls = match error {
+        ureq::Error::Timeout(_) => return Cause::Timeout,
+        ureq::Error::BodyExceedsLimit(_) => return Cause::TooLarge,
+        ureq::Error::Rustls(error) => Some(error),
+        ureq::Error::Io(error) => error.get_ref().and_then(|inner| inner.downcast_ref()),
+        _ => None,
+    };
+    if matches!(of_tls, Some(rustls::Error::InvalidCertificate(_))) { Cause::Untrusted } else { Cause::Connection }
+}

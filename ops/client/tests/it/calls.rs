@@ -1,0 +1,149 @@
+//! Each typed call, as the node takes and answers it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_client::limits::BATCH_READS_MAX;
+use twin_client::{
+    Ca, Cause, ChangeMethod, ChangePlan, ChangeState, Client, ConvergenceState, Enrolment, Error, Options,
+    SiteSettings, Twin, TwinFilter, Update, WaitFor, Wave,
+};
+use twin_gateway::{Credentials, Gateway, MethodAnswer, TwinId};
+
+use crate::proxy::{Fault, Proxy};
+use crate::world::{TIMEOUT, World, price, until};
+
+#[test]
+fn a_twin_is_made_changed_under_a_condition_looked_back_on_and_deleted() {
+    let (world, id) = (World::start(), "50%#?");
+    let client = world.client();
+    assert_eq!(client.twin(id).unwrap(), None);
+    let made = client.put_twin(id, None, &Update { tags: Some(json!({"aisle": 7})), ..price(1) }).unwrap().twin;
+    assert_eq!((made.device_id.as_str(), &made.tags["aisle"]), (id, &json!(7)));
+    assert_eq!(made.convergence["/price"].state, ConvergenceState::Pending);
+
+    let conditional = |amount| Update { if_match: Some(made.etag.clone()), ..price(amount) };
+    client.patch_twin(id, &conditional(2)).unwrap();
+    let stale = client.patch_twin(id, &conditional(3)).unwrap_err();
+    assert!(stale.is("precondition-failed") && !stale.may_have_taken_effect(), "{stale}");
+    assert!(client.delete_twin(id, Some(&made.etag)).unwrap_err().is("precondition-failed"));
+
+    let last = client.history(id).unwrap().pop().unwrap();
+    assert_eq!((last.by.token.as_deref(), last.desired.unwrap().before), (Some("admin"), json!({"price": 1})));
+    for _ in 0..2 {
+        client.delete_twin(id, None).unwrap();
+    }
+    assert_eq!(client.twin(id).unwrap(), None);
+}
+
+#[test]
+fn lists_questions_and_batches_go_through_all_their_parts() {
+    let world = World::start();
+    let (client, ids) = (world.client(), ["a", "b", "c", "d", "e"]);
+    world.register(&ids);
+    let filter = TwinFilter { condition: Some("deviceId != 'b'".to_owned()), page_size: Some(2), site: None };
+    let listed: Vec<String> = client.twins(&filter).map(|twin| twin.unwrap().device_id).collect();
+    assert_eq!(listed, ["a", "c", "d", "e"]);
+    assert_eq!(client.query::<Twin>("SELECT * FROM devices").map(Result::unwrap).count(), 5);
+    let mut wrong = client.query::<Value>("SELECT FROM");
+    assert!(wrong.next().unwrap().unwrap_err().is("bad-question") && wrong.next().is_none());
+
+    let wanted = (0..BATCH_READS_MAX).map(|number| format!("none-{number}")).chain(["e".to_owned()]);
+    let mut results: Vec<_> = client.batch_get(wanted).collect();
+    assert_eq!(results.pop().unwrap().1.unwrap().device_id, "e");
+    assert_eq!(results.iter().filter(|(_, result)| result.as_ref().unwrap_err().is("twin-not-found")).count(), 100);
+}
+
+#[test]
+fn a_change_of_many_twins_is_begun_followed_and_steered() {
+    let world = World::start();
+    world.register(&["a", "b"]);
+    let client = world.client();
+    let plan = ChangePlan {
+        id: "prices".to_owned(),
+        condition: Some("site = 'default'".to_owned()),
+        desired: Some(json!({"price": 2})),
+        start_at: Some("2020-01-01T00:00:00Z".to_owned()),
+        waves: vec![Wave::Sites(vec!["default".to_owned()]), Wave::Percent(100.0)],
+        next_applied_percent: Some(98.0),
+        halt_rejected_percent: Some(2.0),
+        at_least: Some(1),
+        settle: Some(Duration::from_secs(3600)),
+        ..ChangePlan::default()
+    };
+    client.start_change(&plan).unwrap();
+    let change = until(|| client.change("prices").unwrap().filter(|change| change.counts.unwrap().pending == 2));
+    assert_eq!((change.sites[0].counts.away, change.late.len()), (2, 2));
+    assert_eq!(client.pause_change("prices").unwrap().state, ChangeState::Paused);
+    assert_eq!(client.resume_change("prices").unwrap().state, ChangeState::Running);
+    assert_eq!(client.revert_change("prices").unwrap().id, "prices-revert");
+
+    client.start_change(&ChangePlan { id: "list".to_owned(), list: true, ..ChangePlan::default() }).unwrap();
+    let listed = client.put_change_list("list", ["a", "none"].map(|id| (id.to_owned(), price(3)))).unwrap();
+    assert_eq!((listed.refused, listed.faults[0].line), (1, 2));
+    assert_eq!(client.cancel_change("list").unwrap().state, ChangeState::Cancelled);
+
+    let method = Some(ChangeMethod { name: "blink".to_owned(), payload: json!(3), timeout: Duration::from_secs(5) });
+    client.start_change(&ChangePlan { id: "calls".to_owned(), method, desired: None, settle: None, ..plan }).unwrap();
+    assert_eq!((client.changes().unwrap().len(), client.change("none").unwrap()), (4, None));
+}
+
+#[test]
+fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_lost() {
+    let world = World::start();
+    let client = world.client();
+    let settings = SiteSettings { title: Some("Main Street".to_owned()), enrolment: Some(Enrolment::Open) };
+    assert_eq!(client.put_site("store", &settings).unwrap().enrolment, Enrolment::Open);
+    assert!(client.sites().any(|site| site.unwrap().title == settings.title));
+    let credentials = Credentials::from_json(&client.add_gateway("store", "gw").unwrap()).unwrap();
+
+    let runtime = world.runtime.enter();
+    let (quic, state) = (world.node.quic_addr().to_string(), world.dir.path().join("gateway"));
+    let gateway = Gateway::open(twin_gateway::Options::new(quic.as_str(), credentials, state)).unwrap();
+    let calls = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&calls);
+    gateway.on_method("blink", move |_| {
+        counted.fetch_add(1, Ordering::SeqCst);
+        async { MethodAnswer::new(200, "blinked") }
+    });
+    gateway.attach(&TwinId::new("t").unwrap()).unwrap();
+    drop(runtime);
+    until(|| client.twin("t").unwrap().filter(|twin| twin.connection_state == "Connected"));
+
+    let written = client.patch_twin_and_wait("t", &price(2), WaitFor::Delivered, TIMEOUT).unwrap();
+    assert_eq!(written.reached, Some(ConvergenceState::Delivered));
+    let proxy = Proxy::start(world.address(), [Fault::LoseAnswer]);
+    let answer = world.client_at(&proxy.url).call_method("t", "blink", &Value::Null, TIMEOUT).unwrap();
+    assert_eq!((answer.status, answer.payload, calls.load(Ordering::SeqCst)), (200, json!("blinked"), 1));
+
+    assert_eq!(client.site("store").unwrap().unwrap().gateways[0].name, "gw");
+    client.remove_gateway("store", "gw").unwrap();
+    assert!(client.delete_site("store", false).unwrap_err().is("site-not-empty"));
+    until(|| client.delete_site("store", true).unwrap().then_some(()));
+    assert_eq!(client.site("store").unwrap(), None);
+}
+
+#[test]
+fn over_tls_only_the_given_ca_is_trusted() {
+    let (world, other) = (World::listening("0.0.0.0:0"), World::start());
+    let options = world.options(&format!("https://127.0.0.1:{}", world.address().port()));
+    assert!(matches!(Client::new(options.clone()), Err(Error::Invalid(_))));
+    let trusting = |world: &World| {
+        let ca = Some(Ca::from_pem(world.node.ca_pem().as_bytes()).unwrap());
+        Client::new(Options { ca, ..options.clone() }).unwrap()
+    };
+    trusting(&world).put_twin("t", None, &price(1)).unwrap();
+    let error = trusting(&other).twin("t").unwrap_err();
+    assert!(matches!(error, Error::Unreachable { cause: Cause::Untrusted, .. }), "{error:?}");
+}
+
+#[test]
+fn an_answer_past_its_bound_is_an_error_and_a_token_is_never_shown() {
+    let world = World::start();
+    world.register(&["t"]);
+    let client = Client::new(Options { answer_bytes_max: 50, ..world.options(world.node.http_url()) }).unwrap();
+    assert!(matches!(client.twin("t"), Err(Error::Unreachable { cause: Cause::TooLarge, .. })));
+    assert!(!format!("{client:?}").contains(world.node.admin_token()));
+}

@@ -1,0 +1,103 @@
+//! Event streams that go on after their connection, their node or their program.
+
+use std::sync::mpsc::channel;
+use std::thread;
+
+use serde_json::Value;
+use twin_client::{ApiPath, EventFilter, Events, Method, Notice, Request};
+
+use crate::proxy::{Fault, Proxy};
+use crate::world::{TIMEOUT, World, price};
+
+/// The next so many prices and gaps. The stream is read by a thread, so that one that lacks them fails the test.
+fn hear(mut events: Events, count: usize) -> (Vec<String>, Events) {
+    let (sender, receiver) = channel();
+    thread::spawn(move || {
+        let heard = events.by_ref().filter_map(|notice| match notice.unwrap() {
+            Notice::Event(event) => Some(event.json::<Value>().unwrap()["ops"][0]["value"].to_string()),
+            Notice::Gap(gap) => Some(format!("gap {}", gap.reason)),
+            Notice::Reconnecting { .. } => None,
+        });
+        let heard = heard.take(count).collect();
+        sender.send((heard, events)).unwrap();
+    });
+    receiver.recv_timeout(TIMEOUT).unwrap()
+}
+
+fn set_prices(world: &World, prices: impl IntoIterator<Item = u64>) {
+    for amount in prices {
+        world.client().patch_twin("t", &price(amount)).unwrap();
+    }
+}
+
+#[test]
+fn a_stream_goes_on_after_its_last_event_over_a_broken_connection_and_in_another_client() {
+    let world = World::start();
+    world.register(&["t"]);
+    // While somebody observes, the node keeps its events however long the other takes to come back.
+    let _observer = world.client().events(&EventFilter::default(), None).unwrap();
+    let proxy = Proxy::start(world.address(), []);
+    let events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
+    set_prices(&world, [2]);
+    let (heard, events) = hear(events, 1);
+    assert_eq!(heard, ["2"]);
+
+    proxy.cut(world.address(), [Fault::Refuse(502, "", 0)]);
+    set_prices(&world, [3, 4, 5]);
+    let (heard, events) = hear(events, 2);
+    assert_eq!(heard, ["3", "4"]);
+
+    // The last price came with the others, and was not handed out.
+    let again = world.client().events(&EventFilter::default(), events.last_id()).unwrap();
+    assert_eq!(hear(again, 1).0, ["5"]);
+}
+
+#[test]
+fn a_stream_says_that_it_has_a_gap_when_its_node_was_restarted() {
+    let world = World::start();
+    world.register(&["t"]);
+    let proxy = Proxy::start(world.address(), []);
+    let events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
+    set_prices(&world, [2]);
+    let (_, events) = hear(events, 1);
+    proxy.cut(world.address(), []);
+    let world = world.restart();
+    proxy.cut(world.address(), []);
+    set_prices(&world, [3]);
+    let (heard, events) = hear(events, 1);
+    assert_eq!(heard, ["gap restarted"]);
+    set_prices(&world, [4]);
+    assert_eq!(hear(events, 1).0, ["4"]);
+}
+
+#[test]
+fn a_stream_that_is_lost_before_it_knows_its_position_has_a_gap() {
+    let world = World::start();
+    let proxy = Proxy::start(world.address(), [Fault::EmptyStream]);
+    let events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
+    assert_eq!(hear(events, 1).0, ["gap no-position"]);
+}
+
+#[test]
+fn a_refusal_that_will_not_pass_ends_a_stream() {
+    let world = World::start();
+    let proxy = Proxy::start(world.address(), [Fault::EmptyStream, Fault::Refuse(401, "unauthorized", 0)]);
+    let mut events = world.client_at(&proxy.url).events(&EventFilter::default(), None).unwrap();
+    assert!(matches!(events.next(), Some(Ok(Notice::Reconnecting { .. }))));
+    assert!(events.next().unwrap().unwrap_err().is("unauthorized"));
+    assert!(events.next().is_none());
+}
+
+#[test]
+fn a_filter_chooses_the_events() {
+    let world = World::start();
+    world.register(&["t", "other"]);
+    let (prefix, path) = (Some("t".to_owned()), Some("/desired/price".to_owned()));
+    let filter = EventFilter { prefix, path, condition: Some("site = 'default'".to_owned()), site: None };
+    let client = world.client();
+    let events = client.events(&filter, None).unwrap();
+    client.patch_twin("other", &price(7)).unwrap();
+    client.send(&Request::new(Method::PUT, ApiPath::new("twins/t/tags/aisle")).json(8)).unwrap();
+    set_prices(&world, [9]);
+    assert_eq!(hear(events, 1).0, ["9"]);
+}

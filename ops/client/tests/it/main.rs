@@ -1,0 +1,9 @@
+//! The client against a real node in this process.
+#![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
+
+mod calls;
+mod events;
+mod example;
+mod proxy;
+mod retries;
+mod world;

@@ -1,0 +1,89 @@
+//! A node in a temporary directory, on a runtime of its own: the client blocks.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use twin_client::{Client, Options, Update};
+use twin_node::{Node, NodeOptions};
+
+/// No step of a test takes this long unless something is broken.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+
+pub struct World {
+    pub node: Node,
+    pub runtime: Runtime,
+    pub dir: TempDir,
+}
+
+impl World {
+    pub fn start() -> Self {
+        Self::listening("127.0.0.1:0")
+    }
+
+    pub fn listening(http: &str) -> Self {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+        Self::start_in(runtime, tempfile::tempdir().unwrap(), http)
+    }
+
+    fn start_in(runtime: Runtime, dir: TempDir, http: &str) -> Self {
+        let options = NodeOptions { http: http.parse().unwrap(), ..NodeOptions::local(dir.path().join("data")) };
+        let node = runtime.block_on(Node::start(options)).unwrap();
+        runtime.block_on(node.ready());
+        Self { node, runtime, dir }
+    }
+
+    /// The node, stopped and started again on another port.
+    pub fn restart(self) -> Self {
+        self.runtime.block_on(self.node.shutdown());
+        Self::start_in(self.runtime, self.dir, "127.0.0.1:0")
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.node.http_url().split_once("://").unwrap().1.parse().unwrap()
+    }
+
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join("data").join(name)
+    }
+
+    pub fn options(&self, urls: &str) -> Options {
+        let options = Options::new(urls.parse().unwrap(), self.node.admin_token());
+        Options { retry_for: TIMEOUT, connect_timeout: TIMEOUT, answer_timeout: TIMEOUT, ..options }
+    }
+
+    /// A client that goes straight to the node.
+    pub fn client(&self) -> Client {
+        self.client_at(self.node.http_url())
+    }
+
+    pub fn client_at(&self, urls: &str) -> Client {
+        Client::new(self.options(urls)).unwrap()
+    }
+
+    /// Registers twins with the price 1.
+    pub fn register(&self, ids: &[&str]) {
+        for id in ids {
+            self.client().put_twin(id, None, &price(1)).unwrap();
+        }
+    }
+}
+
+pub fn price(price: u64) -> Update {
+    Update::desired(json!({ "price": price }))
+}
+
+/// Looks until there is something.
+pub fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(begun.elapsed() < TIMEOUT, "it did not happen");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
