@@ -2,8 +2,9 @@
 
 use std::io;
 
+use twin_client::Problem;
+
 use crate::commands::doctor::meaning_of_tls;
-use crate::problem::Problem;
 
 /// Why a command failed. The messages say what to do where there is something to do.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +107,18 @@ pub(crate) enum Failure {
     /// Standard output could not be written.
     #[error("can't write the output: {0}")]
     Output(#[from] io::Error),
+}
+
+impl From<twin_client::Error> for Failure {
+    fn from(error: twin_client::Error) -> Self {
+        use twin_client::Error;
+        match error {
+            Error::Invalid(why) => Self::Usage(why),
+            Error::Refused(problem) => Self::Refused(problem),
+            Error::Unreachable { url, reason, was_sent, .. } => Self::Unreachable { url, reason, was_sent },
+            Error::Answer { url, reason } => Self::Answer { url, reason },
+        }
+    }
 }
 
 impl Failure {

@@ -2,18 +2,8 @@
 
 use std::time::Duration;
 
-/// A node on the same continent answers a connect in far less; longer means that it isn't there.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Nodes that --url names: several times what a cluster has.
-pub(crate) const NODES_MAX: usize = 16;
-/// Longest wait for an answer, on top of what a method call waits for its device.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much longer an answer to a question may take, which may go through millions of twins.
-pub(crate) const QUESTION_TIMEOUT: Duration = Duration::from_secs(120);
-/// Longest silence on an event stream. Nodes send a comment far more often, so that silence means a dead link.
-pub(crate) const STREAM_SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Largest answer read into memory: a page of 1,000 twins of the largest size with their metadata.
-pub(crate) const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
+pub(crate) use twin_client::limits::{CONNECT_TIMEOUT, NODES_MAX, QUESTION_TIMEOUT};
+
 /// Largest file or standard input taken as a body: the largest document is 72 KiB, white space included generously.
 pub(crate) const INPUT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// How long something that is to be read may say nothing before it is said that it is waited for.
@@ -24,10 +14,6 @@ pub(crate) const TOKEN_BYTES_MAX: u64 = 4 * 1024;
 pub(crate) const JOIN_TOKEN_BYTES_MAX: u64 = 16 * 1024;
 /// Longest life of a token, in seconds: the node's bound.
 pub(crate) const TOKEN_LIFE_S_MAX: u64 = 316_224_000;
-/// Largest server-sent event: a whole `reported` section in operations, with room.
-pub(crate) const EVENT_BYTES_MAX: usize = 1024 * 1024;
-/// Longest piece of an answer that isn't a problem body shown in an error.
-pub(crate) const EXCERPT_CHARS_MAX: usize = 400;
 /// First wait before a reconnect; doubles up to [`RECONNECT_DELAY_MAX`].
 pub(crate) const RECONNECT_DELAY_FIRST: Duration = Duration::from_millis(250);
 /// Longest wait before a reconnect.

@@ -2,20 +2,15 @@
 //!
 //! Exit codes: 0 done, 1 refused by the server, 2 the command itself is wrong, 3 the node can't be reached.
 
-mod agent;
-mod api_path;
 mod cli;
 mod client;
 mod commands;
 mod failure;
 mod given;
 mod limits;
-mod nodes;
 mod output;
 mod pretty;
-mod problem;
 mod signals;
-mod sse;
 mod store;
 mod table;
 

@@ -5,13 +5,12 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
+use twin_client::{ApiPath, NO_ACTIVE_NODE};
 
-use crate::api_path::ApiPath;
 use crate::cli::{Audit, AuditKind};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::PAGE_AUDIT_MAX;
-use crate::nodes::NO_ACTIVE_NODE;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
 

@@ -2,12 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
-use crate::api_path::ApiPath;
 use crate::cli::Aws;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::printable;
@@ -25,7 +24,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Aws) -> Result<(), F
             let path = ApiPath::new("sites").segment(&site)?.segment("aws-things")?;
             let certificate = certificate_file::read(&certificate)?;
             let body = json!({ "id": id, "certificate": certificate, "allThings": all_things });
-            let answer = client.ask(Ask::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             if output.json {
                 return output::line(answer.body.trim_end());
             }
@@ -34,7 +33,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Aws) -> Result<(), F
         }
         Aws::Revoke { sha256, site } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("aws-certificates")?.segment(&sha256)?;
-            client.ask(Ask::new(Method::DELETE, path))?;
+            client.ask(Request::new(Method::DELETE, path))?;
             if output.json { Ok(()) } else { output::line(&format!("{}: revoked", printable(&sha256))) }
         }
     }

@@ -2,14 +2,14 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use ureq::http::{Method, Uri};
+use twin_client::http::Uri;
+use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
 use super::credentials_file::CredentialsFile;
 use super::token::NewToken;
-use crate::api_path::ApiPath;
 use crate::cli::Azure;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 
@@ -48,7 +48,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             }
             let host = host_of(client, host)?;
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
-            let answer = client.ask(Ask::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             let Registered { key, status } = answer.read()?;
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
@@ -74,7 +74,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             let (host, scope) = (host_of(client, host)?, scope.as_str());
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
             let body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in, "azureSite": site });
-            let answer = client.ask(Ask::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret, which goes into no message.
             let Some(NewToken { token: key }) = serde_json::from_str(&answer.body).ok() else {
                 return Err(answer.not_understood(format!("it holds no key; revoke {name} and try again")));
@@ -99,7 +99,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
         Azure::RotateKeys { overlap } => {
             let body = json!({ "overlapSeconds": overlap });
             let answer =
-                client.ask(Ask::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
+                client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
             let Rotated { old_keys_end_at } = answer.read()?;
             let text = format!("devices have new keys; the old ones work until {old_keys_end_at}");
             output::line(if output.json { &answer.body } else { &text })

@@ -10,12 +10,11 @@ use std::sync::{Arc, OnceLock};
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 use twin_backup::{FILE_EXTENSION, Frame, MEDIA_TYPE, Manifest, ReadError, Reader};
+use twin_client::{ApiPath, Method, Request};
 use twin_small_file::open_regular;
-use ureq::http::Method;
 
-use crate::api_path::ApiPath;
 use crate::cli::{Backup, BackupFetch};
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::store::{Download, Plan, Target, Upload};
@@ -27,7 +26,7 @@ pub(crate) fn run(client: &Client, output: Output, command: &Backup) -> Result<(
     match &command.target {
         Target::Directory(directory) => {
             let mut file = Unfinished::create(directory)?;
-            let (url, body) = client.open_stream(Ask::new(Method::POST, path), MEDIA_TYPE)?;
+            let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             let taken = receive(body, &mut file, |_| (), "backing up").map_err(|error| broken(error, &url))?;
             let kept = file.keep(&name_of(&taken.manifest))?;
             tell(output, &kept.to_string_lossy(), &taken)
@@ -35,7 +34,7 @@ pub(crate) fn run(client: &Client, output: Output, command: &Backup) -> Result<(
         Target::Store(location) => {
             let plan = Arc::new(OnceLock::new());
             let mut upload = Upload::new(location.open()?, Arc::clone(&plan))?;
-            let (url, body) = client.open_stream(Ask::new(Method::POST, path), MEDIA_TYPE)?;
+            let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             // The head of the stream says how it is called and how long it may be, long before the first part is full.
             let named = |manifest: &Manifest| {
                 drop(plan.set(Plan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));

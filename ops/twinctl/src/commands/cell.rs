@@ -3,11 +3,10 @@
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
 use crate::cli::Cell;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::RECOVERY_LOOK_INTERVAL;
 use crate::output::{self, Output};
@@ -38,12 +37,12 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
         Cell::Ls => list(client, output),
         Cell::Recover { name, from } => recover(client, output, &name, &from),
         Cell::Remove { name } => {
-            client.ask(Ask::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
+            client.ask(Request::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
         Cell::Add { name, near, .. } => {
             let body = json!({ "name": name, "near": near });
-            let answer = client.ask(Ask::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
             let added: CellView = answer.read()?;
             if output.json {
                 return output::line(&answer.body);
@@ -59,7 +58,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
 /// Begins the recovery, and waits for its end.
 fn recover(client: &Client, output: Output, name: &str, from: &str) -> Result<(), Failure> {
     let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
-    client.ask(Ask::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
+    client.ask(Request::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
     eprintln!("cell {name} is being recovered from {from}; this goes on also if you stop waiting");
     loop {
         let answer = client.get(ApiPath::new("cells"))?;

@@ -1,10 +1,9 @@
 //! `twinctl reload-certificates`.
 
 use serde::Deserialize;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::printable;
@@ -19,7 +18,7 @@ struct Reloaded {
 
 /// Carries out `twinctl reload-certificates`.
 pub(crate) fn reload(client: &Client, output: Output) -> Result<(), Failure> {
-    let answer = client.ask(Ask::new(Method::POST, ApiPath::new("certificates:reload")))?;
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("certificates:reload")))?;
     if output.json {
         return output.document(&answer.body);
     }

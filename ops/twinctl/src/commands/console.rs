@@ -2,10 +2,9 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 
@@ -18,7 +17,7 @@ struct Code {
 
 /// Carries out `twinctl console`. The code stands behind the `#`, which browsers send to nobody.
 pub(crate) fn run(client: &Client, output: Output) -> Result<(), Failure> {
-    let answer = client.ask(Ask::new(Method::POST, ApiPath::new("console:invite")))?;
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("console:invite")))?;
     // The answer holds a secret, and goes into no message.
     let Ok(Code { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
         return Err(answer.not_understood("it holds no code".to_owned()));

@@ -2,12 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::body::read_given_bytes;
 use super::id_list::ids_of;
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::{DEVICES_FILE_BYTES_MAX, DEVICES_PATIENCE, DEVICES_SENT_MAX};
 use crate::output::{self, Output};
@@ -34,7 +33,7 @@ pub(super) fn devices(
     add: Option<&str>,
     remove: Option<&str>,
 ) -> Result<(), Failure> {
-    let path = || ApiPath::new("sites").segment(site)?.segment("devices");
+    let path = || Ok(ApiPath::new("sites").segment(site)?.segment("devices")?);
     if add.is_none() && remove.is_none() {
         return list(client, output, path);
     }
@@ -52,7 +51,7 @@ pub(super) fn devices(
 
 /// Sends a change in one request, so that the node takes all of it or nothing.
 fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<Changed, Failure> {
-    let post = || Ask::new(Method::POST, path.clone());
+    let post = || Request::new(Method::POST, path.clone());
     if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
         let body: Value = lists.into_iter().filter(|(_, ids)| !ids.is_empty()).collect();
         return client.ask(post().json(body.to_string()))?.read();

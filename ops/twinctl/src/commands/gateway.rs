@@ -5,14 +5,13 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
 use super::site::gateway_table;
 use super::{certificate_file, removal};
-use crate::api_path::ApiPath;
 use crate::cli::{Gateway, GatewayCertificate};
-use crate::client::{Answer, Ask, Client};
+use crate::client::{Answer, Client};
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::printable;
@@ -42,12 +41,12 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
             put_certificate(&mut body, &certificate)?;
             let file = CredentialsFile::create(&out)?;
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?;
-            let answer = client.ask(Ask::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
         Gateway::Set { site, name, title } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
-            let answer = client.ask(Ask::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
+            let answer = client.ask(Request::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
             if output.json {
                 return output::line(&answer.body);
             }
@@ -59,12 +58,12 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
             put_certificate(&mut body, &certificate)?;
             let file = CredentialsFile::create(&out)?;
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?.segment("keys")?;
-            let answer = client.ask(Ask::new(Method::POST, path).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
         Gateway::EndOldKey { site, name } => {
             let gateway = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
-            client.ask(Ask::new(Method::DELETE, gateway.segment("keys")?.segment("old")?))?;
+            client.ask(Request::new(Method::DELETE, gateway.segment("keys")?.segment("old")?))?;
             if output.json { Ok(()) } else { output::line(&format!("gateway {site}/{name}: its old key has ended")) }
         }
         Gateway::Rm { site, name, cascade } => {

@@ -3,8 +3,8 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
+use twin_client::ApiPath;
 
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};

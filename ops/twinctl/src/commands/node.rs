@@ -5,16 +5,14 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
+use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
-use ureq::http::Method;
 
 use super::credentials_file::CredentialsFile;
-use crate::api_path::ApiPath;
 use crate::cli::Node;
-use crate::client::{Answer, Ask, Client};
+use crate::client::{Answer, Client};
 use crate::failure::Failure;
 use crate::limits::JOIN_TOKEN_BYTES_MAX;
-use crate::nodes::NO_ACTIVE_NODE;
 use crate::output::{self, Output};
 use crate::table::Table;
 
@@ -73,7 +71,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
         Node::Ls => list(client, output),
         Node::Invite { out, replace, newcomer } => invite(client, output, &out, replace, newcomer),
         Node::Drain { name } => {
-            client.ask(Ask::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("drain")?))?;
+            client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("drain")?))?;
             if output.json {
                 Ok(())
             } else {
@@ -83,7 +81,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
             }
         }
         Node::Resume { name } => {
-            client.ask(Ask::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("resume")?))?;
+            client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("resume")?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: may lead again")) }
         }
         Node::Check { name } => {
@@ -98,7 +96,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
             broken.map_or(Ok(()), |breaks| Err(Failure::Needed { name, breaks }))
         }
         Node::Prefer { name } => {
-            client.ask(Ask::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("prefer")?))?;
+            client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("prefer")?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: is the active one")) }
         }
         Node::Remove { name, leave_two } => {
@@ -110,7 +108,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
                      To remove it all the same, add --leave-two"
                 )));
             }
-            client.ask(Ask::new(Method::DELETE, ApiPath::new("nodes").segment(&name)?))?;
+            client.ask(Request::new(Method::DELETE, ApiPath::new("nodes").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: removed")) }
         }
     }
@@ -141,7 +139,7 @@ fn invite(
     }
     let file = CredentialsFile::create(out)?;
     let body = json!({ "replace": replace });
-    let answer = client.ask(Ask::new(Method::POST, ApiPath::new("nodes:invite")).json(body.to_string()))?;
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("nodes:invite")).json(body.to_string()))?;
     // The answer holds a secret: it goes to the file, and into no message.
     let Some(made) = serde_json::from_str::<Invitation>(&answer.body).ok().filter(|made| !made.token.is_empty()) else {
         return Err(answer.not_understood("it holds no token".to_owned()));

@@ -5,10 +5,9 @@ use std::io::{self, Write};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::output::{self, Output};
@@ -40,7 +39,8 @@ pub(crate) fn run(client: &Client, output: Output, question: &str, csv: bool) ->
     let mut cursor: Option<String> = None;
     loop {
         let body = json!({ "query": question, "cursor": cursor }).to_string();
-        let ask = Ask::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
+        let ask =
+            Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
         let answer = client.ask(ask)?;
         let page: Page = answer.read()?;
         let is_whole = page.columns.is_empty();

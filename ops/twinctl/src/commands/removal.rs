@@ -1,9 +1,8 @@
 //! Deleting what takes its time.
 
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 
 /// Asks until it is gone, with `cascade` all that hangs on it as well: that may take longer than one answer.
@@ -11,7 +10,7 @@ pub(super) fn remove(client: &Client, path: ApiPath, cascade: bool, what: &str) 
     let path = if cascade { path.query("cascade", "true") } else { path };
     let mut was_deleting = false;
     loop {
-        match client.ask(Ask::new(Method::DELETE, path.clone())) {
+        match client.ask(Request::new(Method::DELETE, path.clone())) {
             Ok(answer) if answer.status == 202 => {
                 if !std::mem::replace(&mut was_deleting, true) {
                     eprintln!("{what} is being deleted; this goes on also if you stop waiting");

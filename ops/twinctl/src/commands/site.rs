@@ -2,15 +2,14 @@
 
 use serde::Deserialize;
 use serde_json::json;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::devices::devices;
 use super::removal;
 use super::site_list::list;
 use super::site_move::{self, Place};
-use crate::api_path::ApiPath;
 use crate::cli::{Enrolment, OnConflict, Site, Uplink};
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
@@ -159,7 +158,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             if output.json { Ok(()) } else { output::line(&format!("{what}: deleted")) }
         }
         Site::Set { id, title, enrolment, on_conflict, uplink, proxy, any_proxy, cell } => {
-            let ask = Ask::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
+            let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
             let mut body = json!({});
             if let Some(title) = title {
                 body["title"] = title.into();

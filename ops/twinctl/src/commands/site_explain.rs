@@ -1,9 +1,9 @@
 //! `twinctl site explain`: why a site is in its cell.
 
 use serde::Deserialize;
+use twin_client::ApiPath;
 
 use super::site_move::Place;
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};

@@ -2,9 +2,9 @@
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use twin_client::ApiPath;
 
 use super::site::SiteView;
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::PAGE_SITES;

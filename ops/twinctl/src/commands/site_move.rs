@@ -5,11 +5,10 @@ use std::thread;
 
 use serde::Deserialize;
 use serde_json::json;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
-use crate::api_path::ApiPath;
 use crate::cli::MoveArgs;
-use crate::client::{Answer, Ask, Client};
+use crate::client::{Answer, Client};
 use crate::failure::Failure;
 use crate::limits::{MOVE_LOOK_PAUSE, PAGE_SITES};
 use crate::output::{self, Output};
@@ -96,7 +95,7 @@ fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish
     if wish.auto {
         place["place"]["auto"] = true.into();
     }
-    let mut answer = client.ask(Ask::new(Method::PUT, path.clone()).json(place.to_string()))?;
+    let mut answer = client.ask(Request::new(Method::PUT, path.clone()).json(place.to_string()))?;
     if before.cell != cell || before.moving.is_some() {
         eprintln!(
             "site {} is on its way to cell {}; this goes on also if you stop waiting",

@@ -3,12 +3,11 @@
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
-use crate::api_path::ApiPath;
 use crate::cli::{Scope, Token};
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::table::{Table, printable};
@@ -49,7 +48,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
             if let Some(site) = site.as_deref() {
                 (body["site"], shown["site"]) = (site.into(), site.into());
             }
-            let answer = client.ask(Ask::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
+            let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;
             // The answer holds a secret: it goes to the file, and into no message.
             let Some(made) = serde_json::from_str::<NewToken>(&answer.body).ok().filter(|made| !made.token.is_empty())
             else {
@@ -93,7 +92,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
             output::text(&table.render())
         }
         Token::Revoke { name } => {
-            client.ask(Ask::new(Method::DELETE, ApiPath::new("tokens").segment(&name)?))?;
+            client.ask(Request::new(Method::DELETE, ApiPath::new("tokens").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("token {name}: revoked")) }
         }
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
-use ureq::http::{Method, header};
+use twin_client::http::header;
+use twin_client::{ApiPath, Method, Request};
 
 use super::{body, history, watch};
-use crate::api_path::ApiPath;
 use crate::cli::{Conditions, Goal, How, Target, Twin};
-use crate::client::{Answer, Ask, Client, IDEMPOTENCY_KEY};
+use crate::client::{Answer, Client};
 use crate::failure::Failure;
 use crate::limits::PAGE_TWINS;
 use crate::output::{self, Output};
@@ -61,7 +61,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
             changed(output, &target, &answer, "patched")
         }
         Twin::Delete { target, conditions } => {
-            let answer = client.ask(conditional(Ask::new(Method::DELETE, path(&target)?), conditions)?)?;
+            let answer = client.ask(conditional(Request::new(Method::DELETE, path(&target)?), conditions)?)?;
             changed(output, &target, &answer, "deleted")
         }
         Twin::Watch { id, site, prefix, cell, at, count } => {
@@ -84,7 +84,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
                 .map_err(|error| Failure::Usage(format!("the payload is not JSON: {error}")))?;
             let path = ApiPath::new("twins").segment(&id)?.segment("methods")?.segment(&method)?;
             let body = format!(r#"{{"payload":{payload},"timeoutSeconds":{timeout}}}"#);
-            let ask = Ask::new(Method::POST, path).json(body).wait_longer(Duration::from_secs(timeout));
+            let ask = Request::new(Method::POST, path).json(body).wait_longer(Duration::from_secs(timeout));
             let ask = keyed(ask, idempotency_key)?;
             output.document(&client.ask(ask)?.body)
         }
@@ -93,11 +93,11 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
 
 fn path(target: &Target) -> Result<ApiPath, Failure> {
     let twin = ApiPath::new("twins").segment(&target.id)?;
-    target.at.as_deref().map_or(Ok(twin.clone()), |place| twin.place(place))
+    Ok(target.at.as_deref().map_or(Ok(twin.clone()), |place| twin.place(place))?)
 }
 
 /// A change, with its key and its wait.
-fn asked(method: Method, path: ApiPath, how: How) -> Result<Ask, Failure> {
+fn asked(method: Method, path: ApiPath, how: How) -> Result<Request, Failure> {
     let mut path = path;
     let mut longer = Duration::ZERO;
     if let Some(goal) = how.wait {
@@ -108,18 +108,18 @@ fn asked(method: Method, path: ApiPath, how: How) -> Result<Ask, Failure> {
         path = path.query("wait", goal).query("timeout", &how.timeout.to_string());
         longer = Duration::from_secs(how.timeout);
     }
-    let ask = Ask::new(method, path).wait_longer(longer);
+    let ask = Request::new(method, path).wait_longer(longer);
     keyed(ask, how.idempotency_key)
 }
 
-fn keyed(ask: Ask, key: Option<String>) -> Result<Ask, Failure> {
+fn keyed(ask: Request, key: Option<String>) -> Result<Request, Failure> {
     let Some(key) = key else { return Ok(ask) };
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\') {
         return Err(Failure::Usage(format!(
             "{key:?} is not an idempotency key: it is 1 to 64 visible ASCII characters"
         )));
     }
-    Ok(ask.header(header::HeaderName::from_static(IDEMPOTENCY_KEY), format!("\"{key}\"")))
+    Ok(ask.header("idempotency-key", format!("\"{key}\"")).repeatable())
 }
 
 /// Writes `site` into a registration's body.
@@ -135,7 +135,7 @@ fn with_site(body: String, site: Option<String>) -> Result<String, Failure> {
     serde_json::to_string(&members).map_err(|error| Failure::Usage(error.to_string()))
 }
 
-fn conditional(ask: Ask, conditions: Conditions) -> Result<Ask, Failure> {
+fn conditional(ask: Request, conditions: Conditions) -> Result<Request, Failure> {
     Ok(match (conditions.if_match, conditions.if_none_match) {
         (Some(etag), _) => ask.header(header::IF_MATCH, entity_tag(etag)?),
         (None, Some(etag)) => ask.header(header::IF_NONE_MATCH, entity_tag(etag)?),

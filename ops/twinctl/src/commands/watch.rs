@@ -1,95 +1,39 @@
 //! Following an event stream across reconnects.
 
-use std::io::Read;
-use std::thread;
-use std::time::Duration;
-
 use serde_json::json;
 use serde_json::value::RawValue;
+use twin_client::{ApiPath, Event, Gap, Notice};
 
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::limits::{RECONNECT_DELAY_FIRST, RECONNECT_DELAY_MAX};
 use crate::output::{self, Output};
-use crate::sse::{Event, Parser};
 use crate::table::printable;
-
-/// How one connection ended.
-enum End {
-    /// As many events as asked for were written.
-    Counted,
-    /// The stream broke, for this reason.
-    Lost(String),
-}
 
 /// Prints a line per event until `count` events are printed, or for ever. A refusal ends it, and so does a first
 /// connection that fails; a connection that is lost later is made again.
 pub(crate) fn run(client: &Client, output: Output, path: &ApiPath, count: Option<u64>) -> Result<(), Failure> {
     let mut left = count.unwrap_or(u64::MAX);
-    let mut last_id: Option<String> = None;
-    let mut delay = RECONNECT_DELAY_FIRST;
-    let mut connected_before = false;
-    while left > 0 {
-        let (reason, wait) = match client.open_events(path.clone(), last_id.as_deref()) {
-            Ok(stream) => {
-                connected_before = true;
-                match follow(stream, output, &mut left, &mut last_id, &mut delay)? {
-                    End::Counted => return Ok(()),
-                    End::Lost(reason) => (reason, delay),
-                }
+    let mut events = client.events(path.clone());
+    while left > 0
+        && let Some(notice) = events.next()
+    {
+        match notice? {
+            Notice::Event(event) | Notice::Gap(Gap { event: Some(event), .. }) => {
+                output::line(&render(output, &event))?;
+                left -= 1;
             }
-            Err(Failure::Refused(problem)) if problem.is_transient() => {
-                let asked = Duration::from_secs(problem.retry_after_s.unwrap_or(0));
-                (problem.to_string(), delay.max(asked))
+            // Only what the node says is printed.
+            Notice::Gap(_) => {}
+            Notice::Reconnecting { problem: Some(problem), .. } if !problem.is_transient() => {
+                return Err(Failure::Refused(problem));
             }
-            Err(Failure::Unreachable { reason, .. }) if connected_before => (reason, delay),
-            Err(failure) => return Err(failure),
-        };
-        eprintln!(
-            "twinctl: {reason}; connecting again in {:.1} s; events and alarms of that time come then, and a reset where other changes were missed",
-            wait.as_secs_f64()
-        );
-        thread::sleep(wait);
-        delay = (delay * 2).min(RECONNECT_DELAY_MAX);
+            Notice::Reconnecting { reason, after, .. } => eprintln!(
+                "twinctl: {reason}; connecting again in {:.1} s; events and alarms of that time come then, and a reset where other changes were missed",
+                after.as_secs_f64()
+            ),
+        }
     }
     Ok(())
-}
-
-fn follow(
-    mut stream: impl Read,
-    output: Output,
-    left: &mut u64,
-    last_id: &mut Option<String>,
-    delay: &mut Duration,
-) -> Result<End, Failure> {
-    let mut parser = Parser::default();
-    let mut buffer = vec![0; 16 * 1024];
-    loop {
-        let read = match stream.read(&mut buffer) {
-            Ok(0) => return Ok(End::Lost("the stream ended".to_owned())),
-            Ok(read) => read,
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-            Err(error) => return Ok(End::Lost(format!("the stream broke off: {error}"))),
-        };
-        // Only a stream that carries something shows that the node is well; one that is accepted and dropped doesn't.
-        *delay = RECONNECT_DELAY_FIRST;
-        let events = match parser.push(&buffer[..read]) {
-            Ok(events) => events,
-            Err(error) => return Ok(End::Lost(error.to_string())),
-        };
-        for event in events {
-            output::line(&render(output, &event))?;
-            *left -= 1;
-            if *left == 0 {
-                return Ok(End::Counted);
-            }
-        }
-        // Also an id by itself: so the node says where the stream is while it has no event to send.
-        if let Some(id) = parser.last_id() {
-            *last_id = Some(id.to_owned());
-        }
-    }
 }
 
 /// For scripts `{"event", "id"?, "data"}`, with the data as it came; for people the name and the data.

@@ -17,7 +17,7 @@ use ureq::http::{Method, Request, Response, StatusCode};
 use ureq::tls::{PemItem, RootCerts, parse_pem};
 use ureq::{Agent, Body};
 
-use crate::agent;
+use super::agent;
 use crate::failure::Failure;
 use crate::limits::{CA_BYTES_MAX, STORE_ANSWER_BYTES_MAX, STORE_ANSWER_TIMEOUT, STORE_SILENCE_MAX};
 

@@ -6,15 +6,14 @@ use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::json;
+use twin_client::{ApiPath, Problem};
 
 use super::lines::{self, Line};
 use super::patience::Patience;
 use super::progress::Progress;
-use crate::api_path::ApiPath;
 use crate::cli::ExportArgs;
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::problem::Problem;
 
 /// The fields that are read from a line; the rest is passed through unchanged.
 #[derive(Deserialize)]

@@ -75,8 +75,9 @@ impl Patience {
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "where time begins does not matter")]
 mod tests {
+    use twin_client::Problem;
+
     use super::*;
-    use crate::problem::Problem;
 
     fn gone() -> Failure {
         Failure::Unreachable { url: "http://node".to_owned(), reason: "refused".to_owned(), was_sent: false }

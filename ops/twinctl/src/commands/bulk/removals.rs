@@ -9,14 +9,13 @@ use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::lines::{self, Line};
 use super::patience::Patience;
 use super::progress::Progress;
 use super::slices::{Item, Slices};
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::BULK_GET_ITEMS_MAX;
 use crate::output::Output;
@@ -99,8 +98,8 @@ impl Removals {
     /// These and those of further items.
     fn with(&self, client: &Client, items: &[Item]) -> Result<Self, Failure> {
         let body: String = items.iter().map(|item| json!({"id": item.id}).to_string() + "\n").collect();
-        let ask = Ask::new(Method::POST, client.of_cell(ApiPath::new("twins:batchGet")));
-        let answer = client.exchange_lines(ask.body_bytes("application/x-ndjson", body.into_bytes()))?;
+        let ask = Request::new(Method::POST, client.of_cell(ApiPath::new("twins:batchGet")));
+        let answer = client.exchange_lines(ask.body("application/x-ndjson", body.into_bytes()))?;
         let broken = |reason: String| Failure::Unreachable { url: client.base().to_owned(), reason, was_sent: true };
         let mut reader = BufReader::with_capacity(64 * 1024, answer);
         let mut removals = Self { first: self.first.clone(), ..*self };

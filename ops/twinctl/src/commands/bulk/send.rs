@@ -18,7 +18,7 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Problem, Request};
 
 use super::interrupt::Interrupt;
 use super::items::{Items, Place};
@@ -29,13 +29,11 @@ use super::removals;
 use super::run::Run;
 use super::slices::{Item, Slices};
 use super::standing::Standing;
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::given::Given;
 use crate::limits::BULK_FAILURES_SHOWN_MAX;
 use crate::output::{self, Output};
-use crate::problem::Problem;
 use crate::table::printable;
 
 /// Carries out `twinctl import`.
@@ -163,8 +161,8 @@ impl<'a> Sending<'a> {
             for item in &waiting {
                 item.write(&mut body);
             }
-            let ask = Ask::new(Method::POST, self.client.of_cell(ApiPath::new(self.path)))
-                .body_bytes("application/x-ndjson", body);
+            let ask = Request::new(Method::POST, self.client.of_cell(ApiPath::new(self.path)))
+                .body("application/x-ndjson", body);
             let mut again = Again::default();
             let broken = match self.client.exchange_lines(ask) {
                 Ok(answer) => self.take_results(answer, &mut waiting, &mut again, progress),

@@ -8,13 +8,12 @@ use std::path::Path;
 use csv::StringRecord;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use twin_client::{ApiPath, Method, Request};
 use twin_table_file::{Decimal, Rows, Spelling, Start, Text, cell};
-use ureq::http::Method;
 
 use super::path_of;
 use super::view::ChangeView;
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::{BULK_FAILURES_SHOWN_MAX, QUESTION_TIMEOUT};
 use crate::output::{self, Output};
@@ -147,7 +146,7 @@ impl PriceList {
         }
         let begins = if faults.is_empty() { "true" } else { "false" };
         let path = path_of(id)?.segment("twins")?.query("begin", begins);
-        let ask = Ask::new(Method::PUT, path).body_bytes("application/x-ndjson", body).wait_longer(QUESTION_TIMEOUT);
+        let ask = Request::new(Method::PUT, path).body("application/x-ndjson", body).wait_longer(QUESTION_TIMEOUT);
         let answer = client.ask(ask)?;
         let Answered { change, refused, faults: named } = answer.read()?;
         let refused = refused + faults.len() as u64;
@@ -256,7 +255,8 @@ fn each_twin(
     let mut cursor: Option<String> = None;
     loop {
         let body = json!({ "query": question, "cursor": cursor }).to_string();
-        let ask = Ask::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
+        let ask =
+            Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
         let page: Page = client.ask(ask)?.read()?;
         for twin in &page.items {
             let text = |name: &str| match twin.get(name) {

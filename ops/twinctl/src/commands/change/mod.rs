@@ -6,13 +6,11 @@ mod start;
 mod view;
 mod watch;
 
-use ureq::http::Method;
-
-use crate::api_path::ApiPath;
 use crate::cli::Change;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::output::{self, Output};
+use twin_client::{ApiPath, Method, Request};
 use view::ChangeView;
 
 /// Carries out `twinctl change ...`.
@@ -30,11 +28,11 @@ pub(crate) fn run(client: &Client, output: Output, command: Change) -> Result<()
 }
 
 fn path_of(id: &str) -> Result<ApiPath, Failure> {
-    ApiPath::new("changes").segment(id)
+    Ok(ApiPath::new("changes").segment(id)?)
 }
 
 fn steer(client: &Client, output: Output, id: &str, what: &str) -> Result<(), Failure> {
-    let answer = client.ask(Ask::new(Method::POST, path_of(id)?.segment(what)?))?;
+    let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment(what)?))?;
     let change: ChangeView = answer.read()?;
     if output.json { output::line(&answer.body) } else { output::line(&change.to_string()) }
 }

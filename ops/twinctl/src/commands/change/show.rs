@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use twin_client::{ApiPath, Request};
 
 use super::path_of;
 use super::view::ChangeView;
-use crate::api_path::ApiPath;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::output::{self, Output};
@@ -38,7 +38,7 @@ pub(super) fn list(client: &Client, output: Output) -> Result<(), Failure> {
 /// Shows one, with its counts.
 pub(super) fn one(client: &Client, output: Output, id: &str, by_site: bool) -> Result<(), Failure> {
     let path = if by_site { path_of(id)?.query("by", "site") } else { path_of(id)? };
-    let answer = client.ask(Ask::new(ureq::http::Method::GET, path).wait_longer(QUESTION_TIMEOUT))?;
+    let answer = client.ask(Request::get(path).wait_longer(QUESTION_TIMEOUT))?;
     let change: ChangeView = answer.read()?;
     if output.json {
         return output::line(&answer.body);

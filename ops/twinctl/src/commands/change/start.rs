@@ -3,13 +3,12 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use ureq::http::Method;
+use twin_client::{ApiPath, Method, Request};
 
 use super::list::PriceList;
 use super::view::ChangeView;
-use crate::api_path::ApiPath;
 use crate::cli::ChangeStart;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::commands::body;
 use crate::failure::Failure;
 use crate::output::{self, Output};
@@ -82,7 +81,7 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
     let prices = start.from.as_deref().map(|file| PriceList::read(file, start.decimal.map(Into::into))).transpose()?;
     let body = serde_json::to_string(&body).map_err(|error| Failure::Usage(error.to_string()))?;
     // Sent again it is the same change.
-    let answer = client.ask(Ask::new(Method::POST, ApiPath::new("changes")).json(body))?;
+    let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
     let change: ChangeView = answer.read()?;
     if let Some(prices) = prices.filter(|_| change.state == "listing") {
         return prices.send(client, output, &start.id);

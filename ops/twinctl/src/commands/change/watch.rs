@@ -3,10 +3,11 @@
 use std::thread;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use twin_client::Request;
 
 use super::path_of;
 use super::view::ChangeView;
-use crate::client::{Ask, Client};
+use crate::client::Client;
 use crate::commands::bulk::Patience;
 use crate::failure::Failure;
 use crate::limits::{CHANGE_LOOK_INTERVAL, QUESTION_TIMEOUT};
@@ -20,7 +21,7 @@ pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failu
     }
     let (mut patience, mut told) = (Patience::new(), String::new());
     loop {
-        let ask = Ask::new(ureq::http::Method::GET, path_of(id)?).wait_longer(QUESTION_TIMEOUT);
+        let ask = Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT);
         let answer = match client.ask(ask) {
             Ok(answer) => answer,
             Err(failure) => {

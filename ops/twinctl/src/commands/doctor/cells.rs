@@ -1,10 +1,10 @@
 //! Further cells that nobody leads. The first one has a leader, or nobody would list them.
 
 use serde::Deserialize;
-use ureq::http::StatusCode;
+use twin_client::ApiPath;
+use twin_client::http::StatusCode;
 
 use super::finding::{Findings, Level};
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
 

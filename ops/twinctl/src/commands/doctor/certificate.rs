@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
-use ureq::http::Uri;
+use twin_client::http::Uri;
 
 use super::finding::{Findings, Level};
 use super::moment::Moment;

@@ -1,12 +1,12 @@
 //! Gateways that are away, come and go, or have something to say.
 
 use serde::Deserialize;
-use ureq::http::StatusCode;
+use twin_client::http::StatusCode;
+use twin_client::{ApiPath, Problem};
 
 use super::finding::{Findings, Level};
 use super::load::Metrics;
 use super::moment::{Moment, from_date_header, from_rfc3339};
-use crate::api_path::ApiPath;
 use crate::client::{Client, Seen};
 use crate::commands::site_list::{page_path, sends_no_pages};
 use crate::failure::Failure;
@@ -14,7 +14,6 @@ use crate::limits::{
     BACKLOG_AGE_MS_MAX, BATTERY_PERCENT_MIN, BUDGET_SHARE_MAX, CERTIFICATE_DAYS_MIN, FLAP_CONNECTED_S_MAX,
     FLAP_SESSIONS_PER_HOUR_MAX, FLAP_UPTIME_MS_MIN, LOSS_SHARE_MAX, NAMES_LISTED_MAX, PACKETS_SENT_MIN,
 };
-use crate::problem::Problem;
 
 #[derive(Deserialize)]
 struct Sites {

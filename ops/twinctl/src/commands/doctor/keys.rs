@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use ureq::http::StatusCode;
+use twin_client::ApiPath;
+use twin_client::http::StatusCode;
 
 use super::finding::{Findings, Level};
 use super::moment::{from_date_header, from_rfc3339};
-use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::limits::{KEYS_REFUSED_MIN, KEYS_REFUSED_WITHIN_S};

@@ -13,18 +13,17 @@ mod moment;
 mod survey;
 
 use serde::Deserialize;
-use ureq::http::StatusCode;
+use twin_client::http::StatusCode;
+use twin_client::{ApiPath, Problem};
 
 use self::finding::{Findings, Level};
 use self::moment::from_date_header;
 use self::survey::{Copy, Found};
-use crate::api_path::ApiPath;
 use crate::cli::Connection;
 use crate::client::{Client, Seen};
 use crate::failure::Failure;
 use crate::limits::CLOCK_SKEW_S_MAX;
 use crate::output::Output;
-use crate::problem::Problem;
 
 pub(crate) use self::link::meaning_of_tls;
 pub(crate) use self::moment::Moment;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use serde::Deserialize;
-use ureq::http::StatusCode;
+use twin_client::http::StatusCode;
+use twin_client::{ApiPath, Problem};
 
 use super::finding::{Findings, Level};
-use crate::api_path::ApiPath;
 use crate::client::{Client, Seen};
 use crate::failure::Failure;
 use crate::limits::NODES_MAX;
-use crate::problem::Problem;
 
 /// A cluster, as one of its nodes has it that knows of no active one.
 #[derive(Debug, Deserialize)]

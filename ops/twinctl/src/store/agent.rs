@@ -1,4 +1,4 @@
-//! The setup that all HTTP clients of this program share: one TLS configuration, for the node and for object stores.
+//! The setup of the HTTP client for object stores.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::limits::CONNECT_TIMEOUT;
 
 /// An agent, for the caller to finish. It trusts these certificates and no others, and goes where it is sent and nowhere
 /// else, for what it carries is for that address alone.
-pub(crate) fn trusting(roots: RootCerts) -> ConfigBuilder<AgentScope> {
+pub(super) fn trusting(roots: RootCerts) -> ConfigBuilder<AgentScope> {
     let tls = TlsConfig::builder()
         .root_certs(roots)
         .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -25,6 +25,6 @@ pub(crate) fn trusting(roots: RootCerts) -> ConfigBuilder<AgentScope> {
 }
 
 /// For plain connections, which stay on this machine: nobody.
-pub(crate) fn nobody() -> RootCerts {
+pub(super) fn nobody() -> RootCerts {
     RootCerts::new_with_certs(&[])
 }
