@@ -5,7 +5,6 @@ pub mod dead_letters;
 pub(crate) mod handled;
 pub mod limits;
 pub mod replay;
-pub mod rest;
 pub(crate) mod state_file;
 pub mod store;
 pub mod traces;

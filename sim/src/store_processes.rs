@@ -10,13 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
-use serde_json::json;
+use twin_client::{Enrolment, SiteSettings};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_gateway::Credentials;
-use twin_sim::rest::RestClient;
-use twin_sim::store::prepare;
+use twin_sim::store::{prepare, rest_client};
 use twin_small_file::read_small_file;
-use ureq::http::Method;
 
 use crate::cli::StoreArgs;
 use crate::interrupt::Interrupt;
@@ -103,15 +101,11 @@ fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>>
         String::from_utf8(bytes).with_context(|| path.display().to_string())
     };
     let ca = args.ca.as_deref().map(read).transpose()?;
-    let rest = RestClient::of_any(&args.urls(), read(&args.token_file)?.trim(), ca.as_deref())?;
-    let path = format!("/sites/{}", args.site);
-    let mut site = rest.ask(Method::GET, &path, None)?;
-    if site.status == 404 {
-        site = rest.ask(Method::PUT, &path, Some(&json!({"enrolment": "open"})))?;
-    }
-    let site = site.good("the site")?;
+    let rest = rest_client(&args.urls(), &read(&args.token_file)?, ca.as_deref())?;
+    let (id, open) = (args.site.to_string(), SiteSettings { enrolment: Some(Enrolment::Open), title: None });
+    let site = rest.site(&id).transpose().unwrap_or_else(|| rest.put_site(&id, &open)).context("the site")?;
     ensure!(
-        site["enrolment"] == "open",
+        site.enrolment == Enrolment::Open,
         "site {} takes registered devices only: open it with `twinctl site set {} --enrolment open`",
         args.site,
         args.site

@@ -3,17 +3,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
+use twin_client::{ApiPath, Ca, Client, Error, Options, Request};
 use twin_small_file::read_small_file;
-use ureq::Agent;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 use crate::cli::HealthArgs;
 
-/// Well below the 30 s after which a container's supervisor gives a check up.
+/// Longest wait for the answer, as for the connection: together well below the 30 s after which a container's supervisor gives a check up.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest file that is read as the node's CA, which has some 600 bytes.
@@ -23,26 +21,24 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024;
 
 /// Fails unless the node is ready.
 pub(crate) fn run(args: &HealthArgs) -> anyhow::Result<()> {
-    let url = format!("{}/readyz", base(args.http));
-    let roots = if args.http.ip().is_loopback() { Vec::new() } else { vec![ca(&args.data_dir)?] };
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .build();
-    let agent: Agent = Agent::config_builder()
-        .tls_config(tls)
-        .http_status_as_error(false)
-        .max_redirects(0)
-        .proxy(None)
-        .timeout_global(Some(TIMEOUT))
-        .build()
-        .new_agent();
-    let mut answer = agent.get(&url).call().with_context(|| format!("the node does not answer at {url}"))?;
-    match answer.status().as_u16() {
+    let base = base(args.http);
+    let url = format!("{base}/readyz");
+    let client = Client::new(Options {
+        ca: if args.http.ip().is_loopback() { None } else { Some(ca(&args.data_dir)?) },
+        retry_for: Duration::ZERO,
+        answer_timeout: TIMEOUT,
+        answer_bytes_max: ANSWER_BYTES_MAX,
+        ..Options::new(base.parse()?, "")
+    })?;
+    let answer = client.exchange(&Request::get(ApiPath::root("readyz"))).map_err(|error| match error {
+        Error::Unreachable { reason, .. } => anyhow!(reason),
+        other => other.into(),
+    });
+    let answer = answer.with_context(|| format!("the node does not answer at {url}"))?;
+    match answer.status.as_u16() {
         200 => Ok(()),
         status => {
-            let said = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string().unwrap_or_default();
-            let said = serde_json::from_str::<serde_json::Value>(&said).unwrap_or_default();
+            let said = answer.json::<serde_json::Value>().unwrap_or_default();
             let why = said["detail"].as_str().map(|why| format!(": {why}")).unwrap_or_default();
             bail!("the node is not ready ({status} at {url}){why}")
         }
@@ -60,11 +56,11 @@ fn base(http: SocketAddr) -> String {
     format!("https://{}", SocketAddr::new(ip, http.port()))
 }
 
-fn ca(data_dir: &Path) -> anyhow::Result<Certificate<'static>> {
+fn ca(data_dir: &Path) -> anyhow::Result<Ca> {
     let path = data_dir.join("ca.pem");
     let pem = read_small_file(&path, CA_BYTES_MAX)
         .with_context(|| format!("cannot read the node's CA {}", path.display()))?;
-    Certificate::from_pem(&pem).with_context(|| format!("{} holds no certificate", path.display()))
+    Ca::from_pem(&pem).with_context(|| format!("{} holds no certificate", path.display()))
 }
 
 #[cfg(test)]

@@ -15,6 +15,6 @@ mod stats;
 pub use device::Kind;
 pub use layout::{Placed, layout};
 pub use options::StoreOptions;
-pub use prepare::prepare;
+pub use prepare::{prepare, rest_client};
 pub use service::{Store, StoreError};
 pub use stats::{Latencies, StoreView};

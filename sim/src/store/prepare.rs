@@ -1,37 +1,37 @@
 //! The gateways of a site, made over the REST. Their credentials are shown once, so they are kept.
 
-use std::collections::HashSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Context as _;
-use serde_json::{Value, json};
+use twin_client::{Ca, Client, Options, Site};
 use twin_gateway::Credentials;
-use ureq::http::Method;
 
-use crate::rest::RestClient;
+/// Longest wait for an answer of the REST.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes gateways of a site with their credentials; those of an earlier run are used again. `site` is what the REST said of it.
-pub fn prepare(rest: &RestClient, site: &Value, folder: &Path, gateways: u16) -> anyhow::Result<Vec<Credentials>> {
-    let id = site["id"].as_str().context("a site without an id")?;
+/// A client of these nodes that tries each of them once: somebody waits at the terminal, and may want to stop.
+pub fn rest_client(urls: &[String], token: &str, ca_pem: Option<&str>) -> anyhow::Result<Client> {
+    let ca = ca_pem.map(|pem| Ca::from_pem(pem.as_bytes())).transpose().context("the node's CA cannot be read")?;
+    let defaults = Options::new(urls.join(",").parse()?, token);
+    Ok(Client::new(Options { ca, retry_for: Duration::ZERO, answer_timeout: ANSWER_TIMEOUT, ..defaults })?)
+}
+
+/// Makes gateways of a site with their credentials; those of an earlier run are used again.
+pub fn prepare(rest: &Client, site: &Site, folder: &Path, gateways: u16) -> anyhow::Result<Vec<Credentials>> {
     std::fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    let site_path = format!("/sites/{id}");
-    let known: HashSet<&str> =
-        site["gateways"].as_array().into_iter().flatten().filter_map(|gateway| gateway["name"].as_str()).collect();
     (1..=gateways)
         .map(|number| {
             let name = format!("gw-{number:02}");
             let file = folder.join(format!("{name}.json"));
-            if known.contains(name.as_str()) {
+            if site.gateways.iter().any(|known| known.name == name) {
                 if let Ok(credentials) = Credentials::load(&file) {
                     return Ok(credentials);
                 }
                 // Nobody has its secret any more.
-                let path = format!("{site_path}/gateways/{name}");
-                rest.ask(Method::DELETE, &path, None)?.good("removing a gateway without credentials")?;
+                rest.remove_gateway(&site.id, &name).context("removing a gateway without credentials")?;
             }
-            let path = format!("{site_path}/gateways");
-            let made = rest.ask(Method::POST, &path, Some(&json!({"name": name})))?.good("making a gateway")?;
-            let credentials = Credentials::from_json(&made.to_string())?;
+            let credentials = Credentials::from_json(&rest.add_gateway(&site.id, &name).context("making a gateway")?)?;
             credentials.save(&file)?;
             Ok(credentials)
         })

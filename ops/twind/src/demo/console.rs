@@ -1,14 +1,13 @@
 //! The link that opens the console in a browser and signs it in.
 
 use anyhow::Context as _;
-use twin_sim::rest::RestClient;
-use ureq::http::Method;
+use twin_client::{ApiPath, Client, Method, Request};
 
 /// A new link to the node at this address, good once and for a minute.
-pub(crate) async fn link(rest: RestClient, http_url: &str) -> anyhow::Result<String> {
-    let asked =
-        tokio::task::spawn_blocking(move || rest.ask(Method::POST, "/console:invite", None)?.good("the console"));
-    let invited = asked.await??;
+pub(crate) async fn link(rest: Client, http_url: &str) -> anyhow::Result<String> {
+    let request = Request::new(Method::POST, ApiPath::new("console:invite")).repeatable();
+    let answer = tokio::task::spawn_blocking(move || rest.send(&request)).await?.context("the console")?;
+    let invited: serde_json::Value = answer.json()?;
     let code = invited["code"].as_str().context("the REST gave no code for the console")?;
     Ok(format!("{http_url}/#code={code}"))
 }

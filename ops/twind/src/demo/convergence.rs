@@ -1,15 +1,13 @@
 //! Follows the convergence of desired prices on the REST event stream.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::BufRead;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde_json::Value;
+use twin_client::{ApiPath, Client, EventConnection, EventFilter, Request};
 use twin_core::clock::Clock;
-use twin_sim::rest::RestClient;
-use ureq::http::Method;
 
 use super::SITE;
 
@@ -158,8 +156,9 @@ fn price_in(data: &Value) -> Option<&Value> {
 
 /// Listens on a thread of its own for as long as the tally is wanted. A stream that ends with its node is opened at another one. Prices that
 /// were on their way are then looked up; any that were set in between are not in the tally.
-pub(crate) fn listen(rest: &RestClient, clock: Arc<dyn Clock>) -> anyhow::Result<Arc<Mutex<Convergence>>> {
-    let mut stream = rest.events(SITE)?;
+pub(crate) fn listen(rest: &Client, clock: Arc<dyn Clock>) -> anyhow::Result<Arc<Mutex<Convergence>>> {
+    let open = |rest: &Client| EventConnection::open(rest, EventFilter::site(SITE).route(), None);
+    let mut stream = open(rest)?;
     let shared = Arc::new(Mutex::new(Convergence::default()));
     let (heard, rest) = (Arc::downgrade(&shared), rest.clone());
     std::thread::Builder::new().name("demo-events".into()).spawn(move || {
@@ -170,7 +169,7 @@ pub(crate) fn listen(rest: &RestClient, clock: Arc<dyn Clock>) -> anyhow::Result
                     return;
                 }
                 std::thread::sleep(LISTEN_AGAIN_AFTER);
-                if let Ok(again) = rest.events(SITE)
+                if let Ok(again) = open(&rest)
                     && look_up(&rest, &heard).is_ok()
                 {
                     stream = again;
@@ -183,13 +182,13 @@ pub(crate) fn listen(rest: &RestClient, clock: Arc<dyn Clock>) -> anyhow::Result
 }
 
 /// Finds out what became of the prices that were on their way.
-fn look_up(rest: &RestClient, heard: &Weak<Mutex<Convergence>>) -> anyhow::Result<()> {
+fn look_up(rest: &Client, heard: &Weak<Mutex<Convergence>>) -> anyhow::Result<()> {
     let Some(convergence) = heard.upgrade() else { return Ok(()) };
     let waiting = convergence.lock().waiting();
     for twin in waiting {
-        let answer = rest.ask(Method::GET, &format!("/twins/{twin}"), None)?;
+        let answer = rest.exchange(&Request::get(ApiPath::new("twins").segment(&twin)?))?;
         if answer.status != 404 {
-            let document = answer.good("looking a price up")?;
+            let document = answer.success()?.json()?;
             convergence.lock().settle(&twin, &document);
         }
     }
@@ -197,23 +196,18 @@ fn look_up(rest: &RestClient, heard: &Weak<Mutex<Convergence>>) -> anyhow::Resul
 }
 
 /// Until the stream ends, or lacks events.
-fn hear(stream: &mut impl BufRead, heard: &Weak<Mutex<Convergence>>, clock: &dyn Clock) {
-    let (mut line, mut kind) = (String::new(), String::new());
-    while stream.read_line(&mut line).is_ok_and(|read| read > 0) {
+fn hear(stream: &mut EventConnection, heard: &Weak<Mutex<Convergence>>, clock: &dyn Clock) {
+    while let Ok(event) = stream.next_event() {
         let Some(heard) = heard.upgrade() else { return };
-        if let Some(name) = line.strip_prefix("event: ") {
-            name.trim_end().clone_into(&mut kind);
-        } else if let Some(data) = line.strip_prefix("data: ")
-            // Most events are measurements, which are not followed.
-            && (kind != "reported" || data.contains("/price"))
-            && let Ok(data) = serde_json::from_str(data)
+        // Most events are measurements, which are not followed.
+        if (event.name != "reported" || event.data.contains("/price"))
+            && let Ok(data) = event.json()
         {
-            heard.lock().event(&kind, &data, clock.monotonic());
-            if kind == "lagged" {
+            heard.lock().event(&event.name, &data, clock.monotonic());
+            if event.name == "lagged" {
                 return;
             }
         }
-        line.clear();
     }
 }
 

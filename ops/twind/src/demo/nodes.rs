@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::bail;
+use twin_client::Client;
 use twin_node::{Node, NodeError, NodeOptions};
-use twin_sim::rest::RestClient;
+use twin_sim::store::rest_client;
 
 use super::args::DemoArgs;
 use super::process::ANY;
@@ -53,9 +54,9 @@ impl Nodes {
     }
 
     /// Asks the REST.
-    pub(crate) fn rest(&self) -> anyhow::Result<RestClient> {
+    pub(crate) fn rest(&self) -> anyhow::Result<Client> {
         match self {
-            Self::One(node) => RestClient::new(node.http_url(), node.admin_token(), Some(&node.ca_pem())),
+            Self::One(node) => rest_client(&[node.http_url().to_owned()], node.admin_token(), Some(&node.ca_pem())),
             Self::Three(trio) => Ok(trio.rest().clone()),
         }
     }

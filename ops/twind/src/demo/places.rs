@@ -10,13 +10,12 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
+use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
-use twin_sim::rest::RestClient;
 use twin_sim::store::prepare;
 use twin_wires::{Weather, Wires};
-use ureq::http::Method;
 
 use super::process::{ANY, Addresses, NodeProcess, NodeStart};
 use super::stop::Stop;
@@ -39,7 +38,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The running nodes.
 struct Places {
     processes: Vec<NodeProcess>,
-    rest: RestClient,
+    rest: Client,
     /// Addresses for gateways, with commas between them.
     quic: String,
     _wires: Wires,
@@ -101,18 +100,17 @@ async fn show(places: &Places, workplace: &Workplace) -> anyhow::Result<()> {
     for (cell, near) in [("berlin", "n2"), ("tokyo", "n3")] {
         // 400: it was added, and the answer was lost.
         let body = json!({"name": cell, "near": near});
-        until(rest, (Method::POST, "/cells", Some(body)), |status, _| matches!(status, 201 | 400)).await?;
+        until(rest, (Method::POST, "cells", Some(body)), |status, _| matches!(status, 201 | 400)).await?;
         say(&format!("  $ twinctl cell add {cell} --near {near}"));
     }
-    let path = format!("/sites/{SITE}");
+    let path = format!("sites/{SITE}");
     let body = json!({"enrolment": "open", "place": {"cell": "berlin"}});
     until(rest, (Method::PUT, &path, Some(body)), |status, _| status < 300).await?;
     say(&format!(
         "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site set {SITE} --enrolment open --cell berlin"
     ));
-    let (asking, folder, of_site) = (rest.clone(), workplace.gateways(), path.clone());
-    let admit =
-        move || prepare(&asking, &asking.ask(Method::GET, &of_site, None)?.good("reading the site")?, &folder, 1);
+    let (asking, folder) = (rest.clone(), workplace.gateways());
+    let admit = move || prepare(&asking, &asking.site(SITE)?.context("the site is gone")?, &folder, 1);
     let credentials = spawn_blocking(move || insist(admit)).await??.pop().context("no credentials")?;
     let gateway = Gateway::open(Options::new(places.quic.as_str(), credentials, workplace.path().join("outbox")))?;
     let label = TwinId::new("label-1")?;
@@ -156,25 +154,25 @@ async fn median_ack_ms(gateway: &Gateway, device: &TwinId) -> anyhow::Result<f64
 
 /// Sends a request until its answer is good.
 async fn until(
-    rest: &RestClient,
+    rest: &Client,
     (method, path, body): (Method, &str, Option<Value>),
     is_good: impl Fn(u16, &Value) -> bool,
 ) -> anyhow::Result<Value> {
+    let mut request = Request::new(method.clone(), ApiPath::new(path)).repeatable();
+    if let Some(body) = body {
+        request = request.json(body);
+    }
     let clock = SystemClock::new();
     let (begun, mut looks) = (clock.monotonic(), tokio::time::interval(LOOK_EVERY));
     loop {
         looks.tick().await;
-        let asked = (rest.clone(), method.clone(), path.to_owned(), body.clone());
-        let answer = spawn_blocking(move || asked.0.ask(asked.1, &asked.2, asked.3.as_ref())).await??;
-        if is_good(answer.status, &answer.body) {
-            return Ok(answer.body);
+        let (asking, request) = (rest.clone(), request.clone());
+        let answer = spawn_blocking(move || asking.exchange(&request)).await??;
+        let (status, said) = (answer.status.as_u16(), answer.json().unwrap_or_default());
+        if is_good(status, &said) {
+            return Ok(said);
         }
-        ensure!(
-            clock.monotonic().saturating_sub(begun) < PATIENCE,
-            "{method} {path}: {} {}",
-            answer.status,
-            answer.body
-        );
+        ensure!(clock.monotonic().saturating_sub(begun) < PATIENCE, "{method} {path}: {status} {said}");
     }
 }
 

@@ -6,9 +6,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
+use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::ids::TwinId;
-use twin_sim::rest::RestClient;
-use ureq::http::Method;
 
 /// Between two price changes.
 const PRICE_EVERY: Duration = Duration::from_millis(500);
@@ -20,7 +19,7 @@ const SHELF_LABELS: usize = 40;
 const MISTAKE_ONE_IN: u32 = 12;
 
 /// Steers until `stop`.
-pub(crate) async fn run(rest: RestClient, labels: Vec<TwinId>, seed: u64, stop: CancellationToken) {
+pub(crate) async fn run(rest: Client, labels: Vec<TwinId>, seed: u64, stop: CancellationToken) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut every = tokio::time::interval(PRICE_EVERY);
     every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -53,11 +52,12 @@ pub(crate) async fn run(rest: RestClient, labels: Vec<TwinId>, seed: u64, stop: 
     }
 }
 
-fn set(rest: &RestClient, label: &TwinId, price: f64) -> anyhow::Result<()> {
-    let answer = rest.ask(Method::PATCH, &format!("/twins/{label}/desired"), Some(&json!({"price": price})))?;
+fn set(rest: &Client, label: &TwinId, price: f64) -> anyhow::Result<()> {
+    let path = ApiPath::new("twins").segment(label.as_str())?.segment("desired")?;
+    let answer = rest.exchange(&Request::new(Method::PATCH, path).json(json!({"price": price})).repeatable())?;
     if answer.status == 404 {
         // Not attached yet, so it has no twin yet.
         return Ok(());
     }
-    answer.good("setting a price").map(drop)
+    Ok(answer.success().map(drop)?)
 }

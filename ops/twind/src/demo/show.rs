@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use twin_client::{ApiPath, Method, Request};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
 use twin_node::telemetry::{self, TelemetryOptions};
 use twin_sim::store::{Kind, Latencies, Store, StoreOptions, prepare};
 use twin_sim::traces::trace_batch;
-use ureq::http::Method;
 
 use super::SITE;
 use super::args::DemoArgs;
@@ -94,7 +94,8 @@ async fn show(
     let (asking, folder, gateways) = (rest.clone(), workplace.gateways(), args.gateways);
     let credentials = tokio::task::spawn_blocking(move || {
         let site = json!({"enrolment": "open", "uplink": {"mode": "one"}});
-        let site = asking.ask(Method::PUT, &format!("/sites/{SITE}"), Some(&site))?.good("making the site")?;
+        let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
+        let site = asking.send(&request).context("making the site")?.json()?;
         prepare(&asking, &site, &folder, gateways)
     })
     .await??;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
-use twin_sim::rest::RestClient;
-use ureq::http::Method;
+use twin_sim::store::rest_client;
 
 use super::process::{ANY, Addresses, NodeProcess, NodeStart, read_addresses};
 use crate::cli::TracesArgs;
@@ -42,7 +42,7 @@ struct Member {
 /// The nodes.
 pub(crate) struct Trio {
     members: Mutex<Vec<Member>>,
-    rest: RestClient,
+    rest: Client,
     first_url: String,
     quic: String,
     seen: Arc<Mutex<Seen>>,
@@ -54,7 +54,7 @@ impl Trio {
         let known = read_addresses(&folder.join(ADDRESSES_FILE));
         let mut members: Vec<Member> = Vec::new();
         let mut urls = Vec::new();
-        let mut rest: Option<RestClient> = None;
+        let mut rest: Option<Client> = None;
         for number in 1..=3 {
             let name = format!("n{number}");
             let before = known.iter().find(|(known, _)| *known == name).map(|(_, at)| at.clone());
@@ -95,7 +95,7 @@ impl Trio {
     }
 
     /// The REST, through whichever node answers.
-    pub(crate) fn rest(&self) -> &RestClient {
+    pub(crate) fn rest(&self) -> &Client {
         &self.rest
     }
 
@@ -162,29 +162,33 @@ impl Trio {
     }
 }
 
-pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<RestClient> {
+pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<Client> {
     let read = |name: &str| {
         let path = first.join(name);
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     };
-    RestClient::of_any(urls, read("admin.token")?.trim(), Some(&read("ca.pem")?))
+    rest_client(urls, &read("admin.token")?, Some(&read("ca.pem")?))
 }
 
 /// Where to join, and the file of a new token.
-pub(super) fn invitation(rest: &RestClient, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
-    let made = rest.ask(Method::POST, "/nodes:invite", Some(&json!({})))?.good("inviting a node")?;
-    let nodes = rest.ask(Method::GET, "/nodes", None)?.good("asking for the nodes")?;
+pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
+    let invite = Request::new(Method::POST, ApiPath::new("nodes:invite")).json(json!({})).repeatable();
+    let made: Value = rest.send(&invite).context("inviting a node")?.json()?;
+    let nodes = read_nodes(rest)?;
     let file = folder.join(format!("{name}.token"));
     std::fs::write(&file, made["token"].as_str().unwrap_or_default())?;
     Ok((nodes["nodes"][0]["peer"].as_str().unwrap_or_default().to_owned(), file))
 }
 
-fn until_together(rest: &RestClient) -> anyhow::Result<Value> {
+fn read_nodes(rest: &Client) -> anyhow::Result<Value> {
+    Ok(rest.send(&Request::get(ApiPath::new("nodes"))).context("asking for the nodes")?.json()?)
+}
+
+fn until_together(rest: &Client) -> anyhow::Result<Value> {
     let clock = SystemClock::new();
     let begun = clock.monotonic();
     loop {
-        let nodes = rest.ask(Method::GET, "/nodes", None).and_then(|answer| answer.good("asking for the nodes"));
-        match nodes {
+        match read_nodes(rest) {
             Ok(nodes) if nodes["lossesSurvived"] == 1 => return Ok(nodes),
             _ if clock.monotonic().saturating_sub(begun) < TOGETHER_WITHIN => std::thread::sleep(LOOK_EVERY / 5),
             Ok(nodes) => return Err(anyhow!("the nodes do not become a cluster: {nodes}")),
@@ -194,7 +198,7 @@ fn until_together(rest: &RestClient) -> anyhow::Result<Value> {
 }
 
 /// Asks how the cluster is, on a thread of its own, for as long as `seen` is in use.
-fn look(rest: RestClient, seen: std::sync::Weak<Mutex<Seen>>) {
+fn look(rest: Client, seen: std::sync::Weak<Mutex<Seen>>) {
     let looking = std::thread::Builder::new().name("demo-cluster".into()).spawn(move || {
         while let Some(seen) = seen.upgrade() {
             let now = look_once(&rest).unwrap_or_default();
@@ -208,8 +212,8 @@ fn look(rest: RestClient, seen: std::sync::Weak<Mutex<Seen>>) {
     }
 }
 
-fn look_once(rest: &RestClient) -> Option<Seen> {
-    let all = rest.ask(Method::GET, "/nodes", None).ok()?.good("asking for the nodes").ok()?;
+fn look_once(rest: &Client) -> Option<Seen> {
+    let all = read_nodes(rest).ok()?;
     let active = all["active"].as_str()?.to_owned();
     let nodes = all["nodes"].as_array()?.iter().map(|node| {
         let state = match (node["state"].as_str().unwrap_or_default(), node["lagEntries"].as_u64()) {
@@ -221,7 +225,8 @@ fn look_once(rest: &RestClient) -> Option<Seen> {
         (node["name"].as_str().unwrap_or_default().to_owned(), state)
     });
     let active_url = all["nodes"].as_array()?.iter().find(|node| node["name"] == *active)?["http"].as_str()?;
-    let metrics = rest.text(&format!("{active_url}/metrics")).ok()?;
+    let metrics = rest.at(active_url.parse().ok()?).send(&Request::get(ApiPath::root("metrics"))).ok()?;
+    let metrics = String::from_utf8_lossy(&metrics.body);
     let metric = |name: &str| {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.unwrap_or_default()
