@@ -156,7 +156,7 @@ impl NodeSpec {
     /// The REST of the node that was started.
     pub(crate) fn rest(&self) -> anyhow::Result<Rest> {
         let token = std::fs::read_to_string(self.data_dir.join("admin.token")).context("the node's admin token")?;
-        Ok(Rest::new(format!("http://{}", self.http), token.trim()))
+        Rest::new(self.http, token.trim())
     }
 }
 

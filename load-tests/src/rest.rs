@@ -1,18 +1,19 @@
-//! The little of the admin REST that measuring needs, asked with blocking HTTP.
+//! The little of the admin REST that measuring needs, over [`twin_client`] without its retries: a refusal is counted, not hidden.
 
-use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::Context as _;
 use http::Method;
 use serde_json::Value;
-use ureq::Agent;
+use twin_client::{ApiPath, Cause, Client, Error, EventConnection, EventFilter, Key, Options, Request};
 
 /// A node that is being killed answers late or not at all.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of what may take as long as it needs.
+const NO_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a cluster may be without an active node: on a machine that is too busy for its heartbeats one election follows the other.
 const INSIST_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause before a request is sent again.
@@ -23,24 +24,24 @@ const PAGE_TWINS: usize = 1000;
 /// The REST of one node.
 #[derive(Clone)]
 pub(crate) struct Rest {
-    agent: Agent,
-    base: String,
-    authorization: String,
+    client: Client,
+    /// Of the same node, without a timeout.
+    patient: Client,
     token: String,
 }
 
 /// The id of the last event that an observer heard, over all its connections.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastId(Arc<Mutex<String>>);
+pub(crate) struct LastId(Arc<Mutex<Option<String>>>);
 
 impl LastId {
-    fn read(&self) -> String {
-        self.0.lock().map(|id| id.clone()).unwrap_or_default()
+    fn read(&self) -> Option<String> {
+        self.0.lock().ok()?.clone()
     }
 
-    fn write(&self, id: &str) {
+    fn write(&self, id: Option<&str>) {
         if let Ok(mut last) = self.0.lock() {
-            id.clone_into(&mut last);
+            *last = id.map(str::to_owned);
         }
     }
 }
@@ -56,13 +57,29 @@ pub(crate) struct Reported {
     pub(crate) counter: u64,
 }
 
-fn agent(timeout: Option<Duration>) -> Agent {
-    Agent::config_builder().timeout_global(timeout).http_status_as_error(false).build().into()
+/// A request for a whole path, from its first slash on.
+fn request(method: &Method, path: &str, body: Option<&Value>) -> Request {
+    let request = Request::new(method.clone(), ApiPath::root(path.trim_start_matches('/')));
+    match body {
+        // What changes a part of a twin is a merge patch.
+        Some(body) if method == Method::PATCH => request.body("application/merge-patch+json", body.to_string()),
+        Some(body) => request.json(body),
+        None => request,
+    }
 }
 
 impl Rest {
-    pub(crate) fn new(base: String, token: &str) -> Self {
-        Self { agent: agent(Some(TIMEOUT)), base, authorization: format!("Bearer {token}"), token: token.to_owned() }
+    pub(crate) fn new(http: SocketAddr, token: &str) -> anyhow::Result<Self> {
+        let once = Options { retry_for: Duration::ZERO, ..Options::new(format!("http://{http}").parse()?, token) };
+        let client = |timeout| {
+            Client::new(Options {
+                connect_timeout: timeout,
+                answer_timeout: timeout,
+                stream_silence_max: timeout,
+                ..once.clone()
+            })
+        };
+        Ok(Self { client: client(TIMEOUT)?, patient: client(NO_TIMEOUT)?, token: token.to_owned() })
     }
 
     /// The bearer token, for clients that make their own requests.
@@ -81,20 +98,16 @@ impl Rest {
         let deadline = Instant::now() + INSIST_TIMEOUT;
         let mut sent = 0;
         loop {
-            let answer = self.call(method, path, body(sent).as_ref(), None).and_then(|mut answer| {
-                let text = answer.body_mut().read_to_string().with_context(|| format!("{method} {path}"))?;
-                Ok((answer.status(), text))
-            });
-            let is_over = match &answer {
-                // No node is active; or it was lost with the answer.
-                Ok((status, _)) => !matches!(status.as_u16(), 503 | 504),
-                Err(error) => !matches!(error.downcast_ref(), Some(ureq::Error::Timeout(_))),
+            let answer = self.client.send(&request(method, path, body(sent).as_ref()));
+            // No node is active; or it was lost with the answer.
+            let may_pass = match &answer {
+                Err(Error::Refused(problem)) => matches!(problem.status, 503 | 504),
+                Err(Error::Unreachable { cause, .. }) => *cause == Cause::Timeout,
+                _ => false,
             };
-            if is_over || Instant::now() > deadline {
-                let (status, text) = answer?;
-                ensure!(status.is_success(), "{method} {path}: {status}: {text}");
+            if !may_pass || Instant::now() > deadline {
                 // Some answers have no body.
-                return Ok(serde_json::from_str(&text).unwrap_or_default());
+                return Ok(answer.with_context(|| format!("{method} {path}"))?.json().unwrap_or_default());
             }
             sent += 1;
             std::thread::sleep(INSIST_INTERVAL);
@@ -137,18 +150,18 @@ impl Rest {
     }
 
     /// Another node of the same cluster.
-    pub(crate) fn at(&self, http: SocketAddr) -> Self {
-        Self { agent: agent(Some(TIMEOUT)), base: format!("http://{http}"), ..self.clone() }
+    pub(crate) fn at(&self, http: SocketAddr) -> anyhow::Result<Self> {
+        Self::new(http, &self.token)
     }
 
     /// A client of the same node with its own connections.
     pub(crate) fn anew(&self) -> Self {
-        Self { agent: agent(Some(TIMEOUT)), ..self.clone() }
+        Self { client: self.client.with_own_connections(), ..self.clone() }
     }
 
     /// A client of the same node without a timeout, for answers that take long.
     pub(crate) fn patient(&self) -> Self {
-        Self { agent: agent(None), ..self.clone() }
+        Self { client: self.patient.with_own_connections(), ..self.clone() }
     }
 
     /// Sends a request and reads its answer to the end: the status, whatever it is. `key`: sent as `Idempotency-Key`.
@@ -170,10 +183,13 @@ impl Rest {
         body: Option<&Value>,
         etag: Option<&str>,
     ) -> anyhow::Result<(u16, Value)> {
-        let mut answer = self.call(&method, path, body, etag.map(|etag| ("If-Match", etag)))?;
-        let text = answer.body_mut().read_to_string().with_context(|| format!("the answer to {method} {path}"))?;
+        let mut request = request(&method, path, body);
+        if let Some(etag) = etag {
+            request = request.header("if-match", etag);
+        }
+        let answer = self.client.exchange(&request).with_context(|| format!("{method} {path}"))?;
         // Some answers have no body.
-        Ok((answer.status().as_u16(), serde_json::from_str(&text).unwrap_or_default()))
+        Ok((answer.status.as_u16(), answer.json().unwrap_or_default()))
     }
 
     /// As [`Rest::send`]: status, and bytes of the answer.
@@ -184,37 +200,14 @@ impl Rest {
         body: Option<&Value>,
         key: Option<&str>,
     ) -> anyhow::Result<(u16, u64)> {
-        let answer = self.call(&method, path, body, key.map(|key| ("Idempotency-Key", key)))?;
-        let status = answer.status().as_u16();
-        let bytes = std::io::copy(&mut answer.into_body().into_reader(), &mut std::io::sink())
-            .with_context(|| format!("the answer to {method} {path}"))?;
-        Ok((status, bytes))
-    }
-
-    fn call(
-        &self,
-        method: &Method,
-        path: &str,
-        body: Option<&Value>,
-        header: Option<(&str, &str)>,
-    ) -> anyhow::Result<http::Response<ureq::Body>> {
-        let mut request = http::Request::builder()
-            .method(method.clone())
-            .uri(format!("{}{path}", self.base))
-            .header("Authorization", &self.authorization);
-        if let Some((name, value)) = header {
-            request = request.header(name, value);
+        let mut request = request(&method, path, body);
+        if let Some(key) = key {
+            request = request.key(&Key::Given(key.to_owned()));
         }
-        let answer = match body {
-            // What changes a part of a twin is a merge patch.
-            Some(body) => {
-                let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
-                let body = serde_json::to_vec(body)?;
-                self.agent.run(request.header("Content-Type", kind).body(body)?)
-            }
-            None => self.agent.run(request.body(())?),
-        };
-        answer.with_context(|| format!("{method} {path}"))
+        let mut answer = self.client.exchange_stream(&request).with_context(|| format!("{method} {path}"))?;
+        let bytes = std::io::copy(&mut answer.body, &mut std::io::sink())
+            .with_context(|| format!("the answer to {method} {path}"))?;
+        Ok((answer.status.as_u16(), bytes))
     }
 
     /// The data of a site's events of this kind, until the stream breaks. All that are committed after the call are there; of devices' events
@@ -225,34 +218,20 @@ impl Rest {
         kind: &'static str,
         last: &LastId,
     ) -> anyhow::Result<impl Iterator<Item = Value> + use<>> {
-        let url = format!("{}/api/v1/events?site={site}", self.base);
-        // No limit on the whole: it is meant to go on.
-        let request = self.agent.get(&url).config().timeout_global(None).build();
-        let request = request.header("Authorization", &self.authorization);
-        // An empty one is none.
-        let answer = request.header("Last-Event-ID", last.read()).call()?;
-        if !answer.status().is_success() {
-            bail!("GET /events: {}", answer.status());
-        }
-        let (mut is_of_kind, mut id, last) = (false, String::new(), last.clone());
-        let data = move |line: String| {
-            if let Some(new) = line.strip_prefix("id:") {
-                new.trim().clone_into(&mut id);
-            } else if line.is_empty() && !id.is_empty() {
-                last.write(&id);
-            }
-            if let Some(event) = line.strip_prefix("event:") {
-                is_of_kind = event.trim() == kind;
-            }
-            line.strip_prefix("data:").filter(|_| is_of_kind).and_then(|data| serde_json::from_str(data).ok())
-        };
-        Ok(BufReader::new(answer.into_body().into_reader()).lines().map_while(Result::ok).filter_map(data))
+        let mut connection =
+            EventConnection::open(&self.patient, EventFilter::site(site).route(), last.read().as_deref())?;
+        let last = last.clone();
+        let events = std::iter::from_fn(move || {
+            last.write(connection.last_id());
+            connection.next_event().inspect_err(|_| last.write(connection.last_id())).ok()
+        });
+        Ok(events.filter(move |event| event.name == kind).filter_map(|event| event.json().ok()))
     }
 
     /// The sum of a metric's samples, or 0 if it has none.
     pub(crate) fn metrics(&self) -> anyhow::Result<Metrics> {
-        let mut answer = self.agent.get(&format!("{}/metrics", self.base)).call()?;
-        Ok(Metrics(answer.body_mut().read_to_string()?))
+        let answer = self.client.exchange(&Request::get(ApiPath::root("metrics")))?;
+        Ok(Metrics(String::from_utf8(answer.body)?))
     }
 }
 

@@ -95,7 +95,7 @@ impl Members {
         // It is a member now.
         (spec.member.join, spec.member.join_token_file) = (None, None);
         let rest = match self.rests.first() {
-            Some(rest) => rest.at(spec.http),
+            Some(rest) => rest.at(spec.http)?,
             None => spec.rest()?,
         };
         self.rests.push(rest);

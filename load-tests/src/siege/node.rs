@@ -83,7 +83,8 @@ impl Node {
 pub(super) trait Duplex: Read + Write {}
 impl<T: Read + Write> Duplex for T {}
 
-/// The way to a node's REST, each time over a new connection.
+/// The way to a node's REST, each time over a new connection. A bare socket and not [`twin_client`]: besiegers stop in the middle of the
+/// same handshake, and are compared with it.
 #[derive(Clone)]
 pub(super) struct Door {
     pub(super) addr: SocketAddr,
