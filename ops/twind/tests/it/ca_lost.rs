@@ -4,6 +4,8 @@ use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use twin_client::{ApiPath, Method, Request};
+
 use crate::process::{Twind, twind};
 
 const CA: [&str; 2] = ["ca.pem", "ca.key"];
@@ -100,10 +102,9 @@ fn a_backup_without_keys_is_restored_and_started_with_its_ca_or_an_explicit_new_
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let node = Twind::start(&first);
     assert_eq!(node.request("PUT", "twins/t", Some(serde_json::json!({}))).0, 201);
-    let url = format!("{}/api/v1/backup?keys=false", node.ready["http"].as_str().unwrap());
-    let answer = ureq::post(&url).header("Authorization", format!("Bearer {}", node.token)).send_empty().unwrap();
+    let answer = node.client().send(&Request::new(Method::POST, ApiPath::new("backup?keys=false"))).unwrap();
     let file = folder.path().join("a.twinbackup");
-    std::io::copy(&mut answer.into_body().into_reader(), &mut File::create(&file).unwrap()).unwrap();
+    std::fs::write(&file, answer.body).unwrap();
     node.kill();
 
     let restored = twind(&["restore", "--from"]).arg(&file).arg("--data-dir").arg(&second).output().unwrap();

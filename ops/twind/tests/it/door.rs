@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use twin_client::{Ca, Client, Options};
 use twin_transports::tls::SERVER_NAME;
 
 /// A connection.
@@ -18,20 +19,35 @@ pub struct Door {
     pub addr: SocketAddr,
     /// `None`: plain.
     tls: Option<Arc<ClientConfig>>,
+    ca: Option<Ca>,
 }
 
 impl Door {
     /// By what the node printed, and the certificate that gateways trust.
     pub fn of(url: &str, ca_pem: &str) -> Self {
         let Some(addr) = url.strip_prefix("https://") else {
-            return Self { addr: url.strip_prefix("http://").unwrap().parse().unwrap(), tls: None };
+            return Self { addr: url.strip_prefix("http://").unwrap().parse().unwrap(), tls: None, ca: None };
         };
         let mut addr: SocketAddr = addr.parse().unwrap();
         // It listens everywhere.
         addr.set_ip([127, 0, 0, 1].into());
         let mut config = twin_transports::tls::client_config(ca_pem).unwrap();
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Self { addr, tls: Some(Arc::new(config)) }
+        Self { addr, tls: Some(Arc::new(config)), ca: Some(Ca::from_pem(ca_pem.as_bytes()).unwrap()) }
+    }
+
+    /// A client with connections of its own and without retries: a test sees each refusal. No single wait is longer than `timeout`.
+    pub fn client(&self, token: &str, timeout: Duration) -> Client {
+        let url = format!("{}://{}", if self.ca.is_some() { "https" } else { "http" }, self.addr);
+        let options = Options {
+            ca: self.ca.clone(),
+            retry_for: Duration::ZERO,
+            connect_timeout: timeout,
+            answer_timeout: timeout,
+            stream_silence_max: timeout,
+            ..Options::new(url.parse().unwrap(), token)
+        };
+        Client::new(options).unwrap()
     }
 
     /// The client's side of TLS, before it said anything.

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_client::{ApiPath, Method, Request};
 use twin_node::limits::BATCH_PATIENCE;
 use twin_visible_skip::skipped;
 
@@ -250,14 +251,9 @@ fn what_the_audit_log_has_no_room_for_is_told_as_the_disk_and_not_a_thousand_tim
 
 /// Sends these lines as a batch and returns a result for each.
 fn batch(node: &Twind, path: &str, lines: &[Value]) -> Vec<Value> {
-    let url = format!("{}/api/v1/{path}", node.ready["http"].as_str().unwrap());
     let body = lines.iter().fold(String::new(), |body, line| body + &line.to_string() + "\n");
-    let answer = ureq::post(&url)
-        .header("Authorization", format!("Bearer {}", node.token))
-        .content_type("application/x-ndjson")
-        .send(&body)
-        .unwrap();
-    let results = answer.into_body().read_to_string().unwrap();
+    let request = Request::new(Method::POST, ApiPath::new(path)).body("application/x-ndjson", body);
+    let results = String::from_utf8(node.client().send(&request).unwrap().body).unwrap();
     results.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 

@@ -8,6 +8,7 @@ use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use twin_client::{ApiPath, Client, EventConnection, Method, Request};
 
 use crate::door::Door;
 
@@ -45,14 +46,14 @@ pub struct Twind {
 impl Twind {
     /// The events that observers receive from now on.
     pub fn events(&self) -> impl Iterator<Item = Value> + use<> {
-        let mut stream = self.door.connect(Duration::from_secs(120)).unwrap();
-        let (addr, token) = (self.door.addr, &self.token);
-        let head = format!("GET /api/v1/events HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\r\n");
-        stream.write_all(head.as_bytes()).unwrap();
-        let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
-        // The answer has begun, so nothing from here on is missed.
-        assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK");
-        lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data:")?).ok())
+        let client = self.door.client(&self.token, 2 * TIMEOUT);
+        let mut connection = EventConnection::open(&client, ApiPath::new("events"), None).unwrap();
+        std::iter::from_fn(move || connection.next_event().ok()).filter_map(|event| event.json().ok())
+    }
+
+    /// A client of this node, without retries.
+    pub fn client(&self) -> Client {
+        self.door.client(&self.token, TIMEOUT)
     }
 
     /// Starts a node on free ports and waits for its ready line.
@@ -192,21 +193,13 @@ impl Twind {
 
     /// With one more header.
     pub fn request_with(&self, method: &str, path: &str, body: Option<Value>, header: &str) -> (u16, Value) {
-        let addr = self.door.addr;
-        let mut stream = self.door.connect(TIMEOUT).unwrap();
-        let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let head = format!(
-            "{method} /api/v1/{path} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nAuthorization: Bearer {}\r\n\
-             Content-Type: application/json\r\n{header}\r\nContent-Length: {}\r\n\r\n{body}",
-            self.token,
-            body.len()
-        );
-        stream.write_all(head.as_bytes()).unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        (status, serde_json::from_str(body).unwrap_or_default())
+        let method: Method = method.parse().unwrap();
+        let body = body.filter(|_| method != Method::GET).map(|body| body.to_string()).unwrap_or_default();
+        let (name, value) = header.split_once(": ").unwrap();
+        let request =
+            Request::new(method, ApiPath::new(path)).json(body).header("connection", "close").header(name, value);
+        let answer = self.client().exchange(&request).unwrap();
+        (answer.status.as_u16(), answer.json().unwrap_or_default())
     }
 }
 

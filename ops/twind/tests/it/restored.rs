@@ -1,7 +1,6 @@
 //! A backup of a node that works, and a node made of it.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
+use twin_client::{ApiPath, Method, Request};
 use twin_core::ids::TwinId;
 use twin_core::json::parse;
 use twin_gateway::{Credentials, Gateway, Options, Report};
@@ -24,12 +24,10 @@ pub fn back_up(node: &Twind, to: &Path) -> Vec<u8> {
 
 /// Takes a backup into a file, unless it is refused or breaks off, as during an election.
 pub fn try_back_up(node: &Twind, to: &Path) -> Result<Vec<u8>, String> {
-    let url = format!("{}/api/v1/backup", node.ready["http"].as_str().unwrap());
-    let answer = ureq::post(&url).header("Authorization", format!("Bearer {}", node.token)).send_empty();
+    let answer = node.client().send(&Request::new(Method::POST, ApiPath::new("backup")));
     let answer = answer.map_err(|error| error.to_string())?;
-    assert_eq!(answer.headers()["content-type"], "application/vnd.twinmesh.backup");
-    let mut bytes = Vec::new();
-    answer.into_body().into_reader().read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    assert_eq!(answer.header("content-type"), Some("application/vnd.twinmesh.backup"));
+    let bytes = answer.body;
     std::fs::write(to, &bytes).unwrap();
     Ok(bytes)
 }
