@@ -111,6 +111,7 @@ impl Filter {
     /// The twins whose reports may pass.
     pub(crate) fn reports(&self) -> ReportsOf {
         match (&self.place, &self.twin, &self.site) {
+            _ if self.skips_reports => ReportsOf::None,
             (Some(place), ..) if place.section != Section::Reported => ReportsOf::None,
             (_, Some(twin), _) => ReportsOf::Twin(twin.clone()),
             (_, None, Some(site)) => ReportsOf::Site(site.clone()),
@@ -211,6 +212,7 @@ mod tests {
             ("site=s&path=/reported/a", of_site),
             ("site=s&path=/desired", ReportsOf::None),
             ("path=/tags", ReportsOf::None),
+            ("site=s&reports=false", ReportsOf::None),
         ] {
             assert_eq!(filter(query).unwrap().reports(), wanted, "{query}");
         }
