@@ -44,28 +44,34 @@ use twin_core::numbers::CellId;
 pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
-pub use changes::{ChangeMethod, ChangePlan, ChangeSample, Hold, Job, Rule, Share, Tally, Targets, Wave};
+pub use changes::{
+    ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, Job, PauseReason, RolloutWave, Rule, Share, Tally,
+};
 pub use directory::CellChangeError;
-pub use directory::aws_certificates::Touch;
+pub use directory::aws_certificates::ThingAccess;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::moves::PlacedBy;
-pub use directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, is_founder_of_others, is_of_member, tokens};
-pub use events::{ReportsOf, arrival, event_ring, event_stream, followers, observers, replay, security};
-pub use gateways::{GatewayStatus, GatewaysSummary, KeyedAnswer, MethodAnswer, NewKey, RSSI_STEPS_DBM};
+pub use directory::{
+    ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_of_member, tokens,
+};
+pub use events::{ReportSelection, arrival, event_ring, event_stream, followers, observers, replay, security};
+pub use gateways::{
+    CredentialKind, GatewayStatus, GatewaysSummary, IdempotentCallAnswer, MethodAnswer, RSSI_STEPS_DBM,
+};
 pub use membership::{DiskView, GroupView, NodeView};
-pub use service::nearness::{CellDistance, Explanation, PlaceRule, SitesHeld};
+pub use service::nearness::{AutoMovePauseGuard, CellDistance, PlacementExplanation, PlacementRule};
 pub use service::{
-    AddressConflict, Answer, AnswerRow, Ask, AskError, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState,
-    ChangeView, Cluster, ClusterOptions, ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged,
-    ExportPage, ExportPlace, ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow,
-    MethodCall, MovePoint, MqttDevice, NewGateway, PartialAnswer, PlaceView, Removal, RoundTrip, SiteAlarm, SiteCounts,
-    SitePage, SiteView, StartError, TwinPage, TwinQuery, UplinkLack, UplinkView,
+    AddressConflict, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, Cluster, ClusterOptions,
+    ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged, ExportCursor, ExportPage, ExportQuery,
+    GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow, MethodCall, MovePoint, MqttDevice,
+    NewGateway, PartialAnswer, PlacementView, QueryError, QueryPage, QueryRequest, QueryRow, Removal, RoundTrip,
+    SiteAlarm, SiteCounts, SitePage, SiteView, StartError, TwinPage, TwinQuery, UnmetUplinkRequirement, UplinkView,
 };
 pub use twin_hash::twin_hash;
 
 /// Types for the traffic between nodes.
 pub mod peers {
-    pub use twin_consensus::peers::{ByteStream, DeviceClient, ForwardedStream, OnDevice, OnForwarded};
+    pub use twin_consensus::peers::{ByteStream, DeviceClient, ForwardedStream, OnForwarded, OnForwardedDevice};
 
     pub use crate::membership::PeersOptions;
 }

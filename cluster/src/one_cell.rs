@@ -21,14 +21,14 @@ use crate::rows::{decode, encode};
 use crate::{Cluster, FIRST_CELL};
 
 /// Rows on their way into one cell: those of further cells first.
-pub struct IntoOneCell {
+pub struct CellMerger {
     cluster: Cluster,
     floors: BTreeMap<HomeSlot, Floor>,
     /// Keys of the sites whose rows have passed.
     sites: BTreeSet<Bytes>,
 }
 
-impl IntoOneCell {
+impl CellMerger {
     /// `cluster` knows which cell has what.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, floors: BTreeMap::new(), sites: BTreeSet::new() }
@@ -73,26 +73,26 @@ impl IntoOneCell {
                 counts.then(|| Some(encode(&SiteRow { cell: FIRST_CELL, ..row })))
             }
             (Family::Cluster, value) => match cluster::decode(&key)? {
-                cluster::About::DeviceCertificate(twin) | cluster::About::History(twin) => {
+                cluster::ClusterRowKind::DeviceCertificate(twin) | cluster::ClusterRowKind::History(twin) => {
                     self.has(from, &twin).then_some(value)
                 }
-                cluster::About::AwsCertificate(_) => self.certificate(from, value)?,
+                cluster::ClusterRowKind::AwsCertificate(_) => self.certificate(from, value)?,
                 // A change and its waves are in the first cell, the rows of its twins with their sites.
-                cluster::About::Cluster | cluster::About::Change(_) | cluster::About::ChangeSite(..) => {
-                    is_first.then_some(value)
-                }
-                cluster::About::ChangeTwin(_, site, _) => {
+                cluster::ClusterRowKind::Cluster
+                | cluster::ClusterRowKind::Change(_)
+                | cluster::ClusterRowKind::ChangeSite(..) => is_first.then_some(value),
+                cluster::ClusterRowKind::ChangeTwin(_, site, _) => {
                     let cell = self.cluster.cell_of_site(&site).ok().flatten();
                     cell.is_none_or(|cell| cell == from).then_some(value)
                 }
-                cluster::About::Claim(_)
-                | cluster::About::Event(..)
-                | cluster::About::EventsGone
-                | cluster::About::AwsSession(..)
-                | cluster::About::Will(_)
-                | cluster::About::SiteMove(_)
-                | cluster::About::SiteMark(_)
-                | cluster::About::SitePart(..) => None,
+                cluster::ClusterRowKind::Claim(_)
+                | cluster::ClusterRowKind::Event(..)
+                | cluster::ClusterRowKind::EventsGone
+                | cluster::ClusterRowKind::AwsSession(..)
+                | cluster::ClusterRowKind::Will(_)
+                | cluster::ClusterRowKind::SiteMove(_)
+                | cluster::ClusterRowKind::SiteMark(_)
+                | cluster::ClusterRowKind::SitePart(..) => None,
             },
             (
                 Family::TwinHot

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use twin_core::history::{History, HistoryError};
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, Floor};
-use twin_core::recovery::{LINEAGES_PASSED_MAX, Raise};
+use twin_core::recovery::{CounterRaise, LINEAGES_PASSED_MAX};
 use twin_core::rows::{RowError as TwinRowError, RowKind};
 use twin_storage::families::home_slot::{HOME_SLOTS, HomeSlot};
 use twin_storage::families::{Family, KeyError, cell, cluster, gateway, home_slot, site, site_device, site_twin};
@@ -29,7 +29,7 @@ use crate::cell::HomeSlotRow;
 use crate::changes::{ChangeRow, ChangeTwinRow};
 use crate::directory::aws_certificates::AwsCertificateRow;
 use crate::directory::certificates::DeviceCertificateRow;
-use crate::directory::{CellRow, ClusterRow, Enrolment, NodeRow, SiteRow};
+use crate::directory::{CellRow, ClusterRow, EnrolmentPolicy, NodeRow, SiteRow};
 use crate::rows::{RowError, decode, encode};
 
 /// Rows that cannot be brought into a new lineage.
@@ -110,10 +110,10 @@ pub async fn lineage_of(storage: &Storage) -> Result<Option<u64>, RecoveryError>
 
 /// Takes rows from one lineage to a later one.
 #[derive(Debug)]
-pub struct Recovery {
+pub struct LineageRecovery {
     from: u64,
     to: u64,
-    raise: Raise,
+    raise: CounterRaise,
     /// Slots whose floor was among the rows.
     floors: Vec<bool>,
     /// Sites of which there was anything in a cell.
@@ -126,11 +126,11 @@ pub struct Recovery {
     keeps_nodes: bool,
 }
 
-impl Recovery {
+impl LineageRecovery {
     /// From the backup's lineage to a later one.
     pub fn new(from: u64, to: u64) -> Result<Self, RecoveryError> {
         let refused = RecoveryError::Lineage { from, to };
-        let raise = to.checked_sub(from).and_then(Raise::past).ok_or(refused)?;
+        let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;
         let (hanging, sites, floors) = (BTreeSet::new(), BTreeSet::new(), vec![false; usize::from(HOME_SLOTS)]);
         Ok(Self { from, to, raise, floors, hanging, sites, site_epoch_floor: 0, keeps_nodes: false })
     }
@@ -183,34 +183,34 @@ impl Recovery {
             }
             Family::Cluster => {
                 return Ok(match cluster::decode(key)? {
-                    cluster::About::Cluster => {
+                    cluster::ClusterRowKind::Cluster => {
                         let row: ClusterRow = decode("cluster", &value)?;
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
                         // There is one cell, and no site is on its way.
                         let row = ClusterRow { last_cell: 0, highest_span: 0, sites_given: 0, sites_arrived: 0, ..row };
                         encode(&ClusterRow { site_epoch_floor: self.site_epoch_floor, ..row })
                     }
-                    cluster::About::DeviceCertificate(_) => {
+                    cluster::ClusterRowKind::DeviceCertificate(_) => {
                         encode(&decode::<DeviceCertificateRow>("certificate", &value)?.raised(self.raise))
                     }
-                    cluster::About::AwsCertificate(_) => {
+                    cluster::ClusterRowKind::AwsCertificate(_) => {
                         encode(&decode::<AwsCertificateRow>("certificate", &value)?.raised(self.raise))
                     }
-                    cluster::About::Change(_) => encode(&decode::<ChangeRow>("change", &value)?.restored()),
-                    cluster::About::ChangeTwin(..) => {
+                    cluster::ClusterRowKind::Change(_) => encode(&decode::<ChangeRow>("change", &value)?.restored()),
+                    cluster::ClusterRowKind::ChangeTwin(..) => {
                         encode(&decode::<ChangeTwinRow>("change's twin", &value)?.raised(self.raise))
                     }
-                    cluster::About::History(_) => History::raised(&value, self.raise)?,
+                    cluster::ClusterRowKind::History(_) => History::raised(&value, self.raise)?,
                     // Of the others none is in a backup.
-                    cluster::About::ChangeSite(..)
-                    | cluster::About::Claim(_)
-                    | cluster::About::Event(..)
-                    | cluster::About::EventsGone
-                    | cluster::About::AwsSession(..)
-                    | cluster::About::SiteMove(_)
-                    | cluster::About::SiteMark(_)
-                    | cluster::About::SitePart(..)
-                    | cluster::About::Will(_) => value,
+                    cluster::ClusterRowKind::ChangeSite(..)
+                    | cluster::ClusterRowKind::Claim(_)
+                    | cluster::ClusterRowKind::Event(..)
+                    | cluster::ClusterRowKind::EventsGone
+                    | cluster::ClusterRowKind::AwsSession(..)
+                    | cluster::ClusterRowKind::SiteMove(_)
+                    | cluster::ClusterRowKind::SiteMark(_)
+                    | cluster::ClusterRowKind::SitePart(..)
+                    | cluster::ClusterRowKind::Will(_) => value,
                 });
             }
             Family::Node if !self.keeps_nodes => {
@@ -234,7 +234,8 @@ impl Recovery {
     /// Sites that were deleted behind the reading of their cell: the rows that the directory needs besides, once all of its own were seen.
     pub fn vanished_sites(&self) -> impl Iterator<Item = (Family, Bytes, Bytes)> {
         // The epoch is one that it may have had: its deletion raised the floor to it.
-        let row = SiteRow { deleting: true, epoch: self.site_epoch_floor, ..SiteRow::new(Enrolment::default(), 0) };
+        let row =
+            SiteRow { deleting: true, epoch: self.site_epoch_floor, ..SiteRow::new(EnrolmentPolicy::default(), 0) };
         let row = encode(&row);
         self.hanging.difference(&self.sites).map(move |vanished| (Family::Site, site::key(vanished), row.clone()))
     }
@@ -249,7 +250,7 @@ impl Recovery {
 
 #[cfg(test)]
 mod tests {
-    use twin_core::fleet_change::{Left, Touched};
+    use twin_core::fleet_change::{PropertyAfterChange, Touched};
     use twin_core::numbers::Incarnation;
     use twin_core::numbers::Version;
     use twin_core::path::Path;
@@ -257,21 +258,21 @@ mod tests {
     use twin_storage::families::home;
 
     use super::*;
-    use crate::changes::{Hold, Stage};
+    use crate::changes::{ChangeStage, PauseReason};
     use crate::directory::aws_certificates::ThingRow;
 
     #[test]
     fn a_lineage_follows_only_a_lower_one() {
-        assert!(Recovery::new(1, 2).is_ok() && Recovery::new(3, 9).is_ok());
+        assert!(LineageRecovery::new(1, 2).is_ok() && LineageRecovery::new(3, 9).is_ok());
         for (from, to) in [(1, 1), (2, 1), (1, 2 + LINEAGES_PASSED_MAX)] {
-            let refused = Recovery::new(from, to).expect_err("it does not follow").to_string();
+            let refused = LineageRecovery::new(from, to).expect_err("it does not follow").to_string();
             assert!(refused.contains(&(from + 1).to_string()), "{refused}");
         }
     }
 
     #[test]
     fn every_slot_has_a_floor_in_the_new_lineage() {
-        let mut recovery = Recovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
         let slot = HomeSlot::new(7).expect("there is one");
         let row = encode(&HomeSlotRow { floor: Floor::new(5), claims_from: 0 });
         let raised = recovery.row(Family::HomeSlot, &home_slot::key(slot), row).expect("a row of ours");
@@ -284,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_devices_certificate_is_its_in_the_new_lineage_too() {
-        let mut recovery = Recovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
         let lamp = twin_core::ids::TwinId::new("lamp-7").expect("a name");
         let home = HomeRow { site: SiteId::default_site(), incarnation: Incarnation::new(7) };
         let home = recovery.row(Family::Home, &home::key(&lamp), encode_twin(&home)).expect("a row of ours");
@@ -308,23 +309,23 @@ mod tests {
 
     #[test]
     fn a_change_of_many_twins_waits_in_the_new_lineage_and_knows_its_properties_again() {
-        let mut recovery = Recovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
         let id = twin_core::ids::ChangeId::new("prices").expect("a name");
-        let row = ChangeRow::for_tests(Stage::Changing);
+        let row = ChangeRow::for_tests(ChangeStage::Changing);
         let mut restored = |row: &ChangeRow| {
             let row = recovery.row(Family::Cluster, &cluster::change(&id), encode(row)).expect("a row of ours");
             decode::<ChangeRow>("change", &row).expect("a row of ours")
         };
-        assert_eq!(restored(&row), ChangeRow { hold: Some(Hold::Restored), is_restored: true, ..row.clone() });
+        assert_eq!(restored(&row), ChangeRow { hold: Some(PauseReason::Restored), is_restored: true, ..row.clone() });
         let mut calls = row.clone();
         calls.plan.method = Some(crate::ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1 });
-        assert_eq!(restored(&calls).stage, Stage::Cancelled);
-        let over = ChangeRow { stage: Stage::Completed, ..row };
+        assert_eq!(restored(&calls).stage, ChangeStage::Cancelled);
+        let over = ChangeRow { stage: ChangeStage::Completed, ..row };
         assert_eq!(restored(&over), over);
         let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));
         let touched = |version| Touched {
             path: Path::from_keys(["price"]),
-            left: Left::Desired(Version::new(version)),
+            left: PropertyAfterChange::Desired(Version::new(version)),
             before: None,
         };
         let row = encode(&ChangeTwinRow::Changed(vec![touched(7)]));
@@ -335,14 +336,14 @@ mod tests {
 
     #[test]
     fn a_site_that_went_while_it_was_read_is_one_whose_deletion_is_under_way() {
-        let mut recovery = Recovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
         let sites = ["gone", "gone-late", "stays"].map(|name| SiteId::new(name).expect("a name"));
         let twin = twin_core::ids::TwinId::new("t").expect("a name");
         for site in &sites {
             recovery.row(Family::SiteTwin, &site_twin::key(site, &twin), Bytes::new()).expect("a row of ours");
         }
         for site in &sites[1..] {
-            let row = encode(&SiteRow::new(Enrolment::default(), 0));
+            let row = encode(&SiteRow::new(EnrolmentPolicy::default(), 0));
             recovery.row(Family::Site, &site::key(site), row).expect("a row of ours");
         }
         recovery.gone(Family::Site, &site::key(&sites[1])).expect("a key of ours");

@@ -1,6 +1,6 @@
 //! Refusals that many parts give.
 
-use twin_consensus::Writing;
+use twin_consensus::WriteGuard;
 use twin_core::refusal::Refusal;
 
 /// A row that can't be read: said loudly, as only an operator can help.
@@ -11,7 +11,7 @@ pub(crate) fn unreadable(what: impl std::fmt::Display, error: impl std::fmt::Dis
 
 /// Passes on `found`, a result based on rows that are about to be written. **Invariant:** a refusal leaves only once it is proven that they
 /// were the newest: a leader that is cut off would refuse by what others have changed since.
-pub(crate) async fn newest<T, E: From<Refusal>>(writing: &Writing<'_>, found: Result<T, E>) -> Result<T, E> {
+pub(crate) async fn newest<T, E: From<Refusal>>(writing: &WriteGuard<'_>, found: Result<T, E>) -> Result<T, E> {
     if found.is_err() {
         writing.confirm().await?;
     }

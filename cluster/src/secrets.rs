@@ -19,27 +19,27 @@ pub fn without_secrets(family: Family, key: &[u8], value: Bytes) -> Result<Optio
             row.policy.is_none().then_some(value)
         }
         Family::Cluster => match cluster::decode(key)? {
-            cluster::About::Cluster => {
+            cluster::ClusterRowKind::Cluster => {
                 let row: ClusterRow = decode("cluster", &value)?;
                 Some(encode(&ClusterRow { device_master_key: None, former_device_key: None, ..row }))
             }
-            cluster::About::DeviceCertificate(_) => {
+            cluster::ClusterRowKind::DeviceCertificate(_) => {
                 let row: DeviceCertificateRow = decode("certificate", &value)?;
                 Some(encode(&DeviceCertificateRow { keys: Vec::new(), ..row }))
             }
-            cluster::About::Claim(_)
-            | cluster::About::AwsCertificate(_)
-            | cluster::About::Event(..)
-            | cluster::About::EventsGone
-            | cluster::About::AwsSession(..)
-            | cluster::About::SiteMove(_)
-            | cluster::About::SiteMark(_)
-            | cluster::About::SitePart(..)
-            | cluster::About::Change(_)
-            | cluster::About::ChangeSite(..)
-            | cluster::About::ChangeTwin(..)
-            | cluster::About::History(_)
-            | cluster::About::Will(_) => Some(value),
+            cluster::ClusterRowKind::Claim(_)
+            | cluster::ClusterRowKind::AwsCertificate(_)
+            | cluster::ClusterRowKind::Event(..)
+            | cluster::ClusterRowKind::EventsGone
+            | cluster::ClusterRowKind::AwsSession(..)
+            | cluster::ClusterRowKind::SiteMove(_)
+            | cluster::ClusterRowKind::SiteMark(_)
+            | cluster::ClusterRowKind::SitePart(..)
+            | cluster::ClusterRowKind::Change(_)
+            | cluster::ClusterRowKind::ChangeSite(..)
+            | cluster::ClusterRowKind::ChangeTwin(..)
+            | cluster::ClusterRowKind::History(_)
+            | cluster::ClusterRowKind::Will(_) => Some(value),
         },
         _ => Some(value),
     })

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Plain counters, shared by all tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct ClusterCounters {
     /// Grains started.
     pub(crate) activations: AtomicU64,
     /// Grains stopped for idleness or for room.
@@ -19,7 +19,7 @@ pub(crate) struct Counters {
     pub(crate) method_calls: AtomicU64,
 }
 
-impl Counters {
+impl ClusterCounters {
     /// Adds one.
     pub(crate) fn count(counter: &AtomicU64) {
         counter.fetch_add(1, Ordering::Relaxed);

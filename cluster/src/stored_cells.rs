@@ -18,11 +18,11 @@ use crate::changes::ChangeRow;
 use crate::directory::{CellRow, ClusterRow, NodeRow, SiteRow};
 use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
-use crate::stored_copy::{StoredCopy, Subject};
+use crate::stored_copy::{OfflineCellCopy, RowOwner};
 
 /// Copies of all cells that have sites.
 pub struct StoredCells {
-    copies: BTreeMap<CellId, StoredCopy>,
+    copies: BTreeMap<CellId, OfflineCellCopy>,
     /// The cell whose rows of a site count, and the site's row there.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
     /// Numbers of the changes of many twins that the copy of the registry knows. The next ones get the numbers behind them again.
@@ -32,7 +32,7 @@ pub struct StoredCells {
 
 /// All rows of a family that are no twin's.
 fn all<T: serde::de::DeserializeOwned>(
-    copy: &StoredCopy,
+    copy: &OfflineCellCopy,
     family: Family,
     what: &'static str,
 ) -> Result<Vec<(Bytes, T)>, RecoveryError> {
@@ -48,25 +48,25 @@ impl StoredCells {
     /// # Errors
     /// [`RecoveryError::CellsMissing`]: a cell with sites is on none of them. [`RecoveryError::OtherCluster`]: one of `others` is another cluster's.
     pub async fn open(own: &Storage, others: &[Storage]) -> Result<Option<Self>, RecoveryError> {
-        let registry = StoredCopy::open(own, FIRST_CELL).await?;
-        let of_cluster = |copy: &StoredCopy| copy.get::<ClusterRow>(Family::Cluster, &cluster::key(), "cluster");
+        let registry = OfflineCellCopy::open(own, FIRST_CELL).await?;
+        let of_cluster = |copy: &OfflineCellCopy| copy.get::<ClusterRow>(Family::Cluster, &cluster::key(), "cluster");
         let Some(cluster) = of_cluster(&registry)? else { return Ok(None) };
         let cells: Vec<CellRow> = all(&registry, Family::Cell, "cell")?.into_iter().map(|(_, row)| row).collect();
         let first = cells.iter().find(|row| row.cell == FIRST_CELL).cloned();
         let Some(first) = first.filter(|_| cells.len() > 1 || cluster.last_cell > 0) else { return Ok(None) };
         for (at, other) in others.iter().enumerate() {
             let has_registry = other.groups().contains(&FIRST_CELL);
-            let its = if has_registry { of_cluster(&StoredCopy::open(other, FIRST_CELL).await?)? } else { None };
+            let its = if has_registry { of_cluster(&OfflineCellCopy::open(other, FIRST_CELL).await?)? } else { None };
             if its.is_none_or(|its| (&its.cluster_id, its.life) != (&cluster.cluster_id, cluster.life)) {
                 return Err(RecoveryError::OtherCluster { number: at + 1 });
             }
         }
-        let mut copies: BTreeMap<CellId, StoredCopy> = BTreeMap::new();
+        let mut copies: BTreeMap<CellId, OfflineCellCopy> = BTreeMap::new();
         for storage in [own].into_iter().chain(others) {
             // Of a cell that is newer than this copy of the registry there is no row yet.
             let counts = |group: &CellId| cells.iter().any(|row| row.cell == *group) || group.get() > cluster.last_cell;
             for group in storage.groups().into_iter().filter(|group| *group > FIRST_CELL).filter(counts) {
-                let copy = StoredCopy::open(storage, group).await?;
+                let copy = OfflineCellCopy::open(storage, group).await?;
                 if copy.reach > copies.get(&group).map_or(0, |other| other.reach) {
                     copies.insert(group, copy);
                 }
@@ -91,7 +91,7 @@ impl StoredCells {
         for (cell, copy) in self.copies.iter().rev() {
             for family in Family::ALL {
                 copy.each(family, |key, value| {
-                    if self.counts(*cell, &Subject::of(family, &key, &value)?)? {
+                    if self.counts(*cell, &RowOwner::of(family, &key, &value)?)? {
                         put(family, key, value)
                     } else {
                         Ok(())
@@ -112,15 +112,15 @@ impl StoredCells {
         put(Family::Cell, cell::key(FIRST_CELL), encode(&self.first))
     }
 
-    fn counts(&self, cell: CellId, subject: &Subject) -> Result<bool, RecoveryError> {
+    fn counts(&self, cell: CellId, subject: &RowOwner) -> Result<bool, RecoveryError> {
         Ok(match subject {
-            Subject::Twin(twin) | Subject::TwinOfSite(_, twin) => self.cell_of_twin(twin)? == Some(cell),
-            Subject::Device(device) => self.cell_of_twin(device)?.is_none_or(|of| of == cell),
-            Subject::Site(site) => self.has(cell, site),
-            Subject::ChangeOfSite(change, site) => self.changes.contains(change) && self.has(cell, site),
-            Subject::Registry => cell == FIRST_CELL,
-            Subject::Placement => false,
-            Subject::Cell => true,
+            RowOwner::Twin(twin) | RowOwner::TwinOfSite(_, twin) => self.cell_of_twin(twin)? == Some(cell),
+            RowOwner::Device(device) => self.cell_of_twin(device)?.is_none_or(|of| of == cell),
+            RowOwner::Site(site) => self.has(cell, site),
+            RowOwner::ChangeOfSite(change, site) => self.changes.contains(change) && self.has(cell, site),
+            RowOwner::Registry => cell == FIRST_CELL,
+            RowOwner::Placement => false,
+            RowOwner::Cell => true,
         })
     }
 
@@ -139,7 +139,7 @@ impl StoredCells {
     }
 }
 
-fn change_numbers(registry: &StoredCopy) -> Result<BTreeSet<u64>, RecoveryError> {
+fn change_numbers(registry: &OfflineCellCopy) -> Result<BTreeSet<u64>, RecoveryError> {
     let (mut numbers, prefix) = (BTreeSet::new(), cluster::changes());
     registry.each(Family::Cluster, |key, value| {
         if key.starts_with(&prefix) {
@@ -152,10 +152,10 @@ fn change_numbers(registry: &StoredCopy) -> Result<BTreeSet<u64>, RecoveryError>
 
 /// Refuses where the registry has sites in a cell of which there is no copy.
 fn check_none_missing(
-    registry: &StoredCopy,
+    registry: &OfflineCellCopy,
     cells: &[CellRow],
     placed: &[(Bytes, SiteRow)],
-    copies: &BTreeMap<CellId, StoredCopy>,
+    copies: &BTreeMap<CellId, OfflineCellCopy>,
 ) -> Result<(), RecoveryError> {
     let in_use: BTreeSet<CellId> = placed.iter().map(|(_, row)| row.cell).collect();
     let nodes = all::<NodeRow>(registry, Family::Node, "node")?;
@@ -172,7 +172,7 @@ fn check_none_missing(
 
 /// The cell that has each site, and the site's row. `placed`: the registry's rows. Sites up to `epoch_floor` that it lacks were deleted.
 fn sites(
-    copies: &BTreeMap<CellId, StoredCopy>,
+    copies: &BTreeMap<CellId, OfflineCellCopy>,
     placed: Vec<(Bytes, SiteRow)>,
     epoch_floor: u64,
 ) -> Result<BTreeMap<SiteId, (CellId, SiteRow)>, RecoveryError> {

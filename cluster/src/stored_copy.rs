@@ -8,7 +8,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::record;
 use twin_core::rows::{HomeRow, RowKind, decode as decode_twin};
-use twin_storage::families::cluster::About;
+use twin_storage::families::cluster::ClusterRowKind;
 use twin_storage::families::{Family, cluster, gateway, home, site_device, site_twin};
 use twin_storage::{GroupReader, LogTailError, RowChange, Storage};
 
@@ -18,7 +18,7 @@ use crate::recovery::RecoveryError;
 use crate::rows::decode;
 
 /// The rows of a cell whose replica does not run. Reads block.
-pub(crate) struct StoredCopy {
+pub(crate) struct OfflineCellCopy {
     reader: GroupReader,
     /// Rows that take the place of the reader's; `None`: deleted.
     newer: BTreeMap<Family, BTreeMap<Bytes, Option<Bytes>>>,
@@ -33,7 +33,7 @@ record! {
     }
 }
 
-impl StoredCopy {
+impl OfflineCellCopy {
     /// Reads the log behind the cell's rows into memory.
     pub(crate) async fn open(storage: &Storage, cell: CellId) -> Result<Self, RecoveryError> {
         let mut tail = storage.log_tail(cell).await?;
@@ -115,7 +115,7 @@ impl StoredCopy {
 }
 
 /// The owner of a row, by which a recovery keeps the row or leaves it out.
-pub(crate) enum Subject {
+pub(crate) enum RowOwner {
     /// A twin.
     Twin(TwinId),
     /// A twin as one of a site's.
@@ -134,7 +134,7 @@ pub(crate) enum Subject {
     Cell,
 }
 
-impl Subject {
+impl RowOwner {
     pub(crate) fn of(family: Family, key: &[u8], value: &Bytes) -> Result<Self, RecoveryError> {
         Ok(match family {
             Family::TwinHot
@@ -149,21 +149,23 @@ impl Subject {
             Family::Node | Family::Token => Self::Registry,
             Family::Site | Family::Cell | Family::HomeSlot => Self::Placement,
             Family::Cluster => match cluster::decode(key)? {
-                About::Cluster => Self::Registry,
-                About::Claim(_) => Self::Placement,
-                About::DeviceCertificate(device) => Self::Device(device),
-                About::AwsCertificate(_) => Self::Site(decode::<AwsCertificateRow>("certificate", value)?.site),
-                About::History(twin) => Self::Twin(twin),
-                About::ChangeTwin(change, site, _) => Self::ChangeOfSite(change, site),
-                About::Change(_)
-                | About::ChangeSite(..)
-                | About::Event(..)
-                | About::EventsGone
-                | About::AwsSession(..)
-                | About::Will(_)
-                | About::SiteMove(_)
-                | About::SiteMark(_)
-                | About::SitePart(..) => Self::Cell,
+                ClusterRowKind::Cluster => Self::Registry,
+                ClusterRowKind::Claim(_) => Self::Placement,
+                ClusterRowKind::DeviceCertificate(device) => Self::Device(device),
+                ClusterRowKind::AwsCertificate(_) => {
+                    Self::Site(decode::<AwsCertificateRow>("certificate", value)?.site)
+                }
+                ClusterRowKind::History(twin) => Self::Twin(twin),
+                ClusterRowKind::ChangeTwin(change, site, _) => Self::ChangeOfSite(change, site),
+                ClusterRowKind::Change(_)
+                | ClusterRowKind::ChangeSite(..)
+                | ClusterRowKind::Event(..)
+                | ClusterRowKind::EventsGone
+                | ClusterRowKind::AwsSession(..)
+                | ClusterRowKind::Will(_)
+                | ClusterRowKind::SiteMove(_)
+                | ClusterRowKind::SiteMark(_)
+                | ClusterRowKind::SitePart(..) => Self::Cell,
             },
         })
     }

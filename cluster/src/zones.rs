@@ -16,15 +16,15 @@ pub struct Zone(String);
 #[error(
     "a zone looks like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in parts with one slash between them"
 )]
-pub struct NotAZone;
+pub struct InvalidZone;
 
 impl FromStr for Zone {
-    type Err = NotAZone;
+    type Err = InvalidZone;
 
-    fn from_str(text: &str) -> Result<Self, NotAZone> {
+    fn from_str(text: &str) -> Result<Self, InvalidZone> {
         let is_letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
         let is_part = |part: &str| !part.is_empty() && part.bytes().all(is_letter);
-        (text.len() <= ZONE_BYTES_MAX && text.split('/').all(is_part)).then(|| Self(text.to_owned())).ok_or(NotAZone)
+        (text.len() <= ZONE_BYTES_MAX && text.split('/').all(is_part)).then(|| Self(text.to_owned())).ok_or(InvalidZone)
     }
 }
 
@@ -42,7 +42,7 @@ fn nearness(one: &str, other: &str) -> usize {
 
 /// A node that could vote in a cell.
 #[derive(Clone, Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct VoterCandidate {
     pub(crate) replica: ReplicaId,
     /// Empty: it has none.
     pub(crate) zone: String,
@@ -52,7 +52,7 @@ pub(crate) struct Candidate {
 
 /// Adds to the voters of a cell that is led from `zone` until there are three, or no candidates: a second one as near as there is, so that commits are
 /// quick, and a third as far as there is, so that a copy outlives the zone. Of equals the one with the fewest votes is taken.
-pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, zone: &str, candidates: &[Candidate]) -> Vec<ReplicaId> {
+pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, zone: &str, candidates: &[VoterCandidate]) -> Vec<ReplicaId> {
     while voters.len() < VOTERS_MAX {
         let free = candidates.iter().filter(|candidate| !voters.contains(&candidate.replica));
         let next = if voters.len() < VOTERS_MAX - 1 {
@@ -74,14 +74,14 @@ mod tests {
     fn a_zone_is_a_path_of_names() {
         assert!(["eu", "eu/berlin", "us-east-1/a.2"].iter().all(|text| text.parse::<Zone>().is_ok()));
         for text in ["", "/eu", "eu/", "eu//berlin", "eu berlin", "köln", &"x".repeat(ZONE_BYTES_MAX + 1)] {
-            assert_eq!(text.parse::<Zone>(), Err(NotAZone), "{text}");
+            assert_eq!(text.parse::<Zone>(), Err(InvalidZone), "{text}");
         }
     }
 
     #[test]
     fn the_second_voter_is_near_the_leader_and_the_third_elsewhere() {
         let filled = |nodes: &[(&str, usize)]| {
-            let candidate = |((zone, votes), replica): (&(&str, usize), ReplicaId)| Candidate {
+            let candidate = |((zone, votes), replica): (&(&str, usize), ReplicaId)| VoterCandidate {
                 replica,
                 zone: (*zone).to_owned(),
                 votes: *votes,

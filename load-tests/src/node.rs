@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow};
 use tokio::sync::watch;
 use twin_node::telemetry::{self, Telemetry, TelemetryOptions};
-use twin_node::{GivenUp, Node, NodeOptions, StateKey};
+use twin_node::{Node, NodeOptions, NodeStopReason, StateKey};
 
 use crate::cli::NodeArgs;
 use crate::planted_disk::{DiskIs, PlantedDisk};
@@ -86,7 +86,7 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
             let over = tokio::select! {
                 failure = node.failed() => Err(anyhow!("the storage failed: {failure}")),
                 why = node.given_up() => match why {
-                    GivenUp::SetBack { peers } => Ok(Some(peers)),
+                    NodeStopReason::SetBack { peers } => Ok(Some(peers)),
                     why => Err(why.into()),
                 },
                 // The sender lives as long as the process.

@@ -10,7 +10,7 @@ use twin_gateway::limits::{OUTBOX_BYTES_MAX_DEFAULT, OUTBOX_BYTES_MIN};
 use twin_gateway::{Credentials, DeadLetterId, Lan, NodeList, NodeListError};
 use twin_sim::dead_letters::{Chosen, Task};
 use twin_sim::replay::{Rate, ReplayOptions, state_dir_beside};
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 /// Simulated devices for Twinmesh, over the gateway SDK.
 #[derive(Debug, Parser)]
@@ -236,10 +236,10 @@ enum DecimalMark {
 }
 
 impl DecimalMark {
-    fn decimal(self) -> Decimal {
+    fn decimal(self) -> DecimalSeparator {
         match self {
-            Self::Point => Decimal::Point,
-            Self::Comma => Decimal::Comma,
+            Self::Point => DecimalSeparator::Point,
+            Self::Comma => DecimalSeparator::Comma,
         }
     }
 }

@@ -10,7 +10,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 use twin_core::clock::{Clock, SystemClock};
-use twin_otlp::Exporter;
+use twin_otlp::SpanExporterHandle;
 use twin_sim::limits::{REPORT_CHANGES_EVERY, REPORT_EVERY};
 use twin_sim::replay::{Progress, Standing};
 use twin_sim::traces::layer;
@@ -49,7 +49,7 @@ impl Bar {
     }
 
     /// Sends logs to standard error, above the bar, and spans to where they are exported.
-    pub(crate) fn log(&self, traces: Option<&Exporter>) {
+    pub(crate) fn log(&self, traces: Option<&SpanExporterHandle>) {
         // What the bar says need not be said twice.
         let usual = if self.line.is_hidden() { "warn,twin_sim=info" } else { "error" };
         let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(usual));

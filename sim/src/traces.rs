@@ -13,11 +13,11 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{EnvFilter, Layer};
 use twin_gateway::TraceBatch;
-use twin_otlp::{Exporter, ExporterOptions, OtlpError};
+use twin_otlp::{ExporterOptions, OtlpError, SpanExporterHandle};
 
 /// As the environment says; `None`: no collector is named. To be called on a tokio runtime.
-pub fn exporter(sample_ratio: Option<f64>) -> Result<Option<Exporter>, OtlpError> {
-    Exporter::start(ExporterOptions { service: "twin-sim", endpoint: None, sample_ratio })
+pub fn exporter(sample_ratio: Option<f64>) -> Result<Option<SpanExporterHandle>, OtlpError> {
+    SpanExporterHandle::start(ExporterOptions { service: "twin-sim", endpoint: None, sample_ratio })
 }
 
 /// Takes the gateway's spans.

@@ -1,7 +1,7 @@
 //! A backup as `twinctl` and `twind restore` read it.
 
 use ring::digest::{SHA256, digest};
-use twin_backup::{Frame, Manifest, ReadError, Reader, Writer};
+use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, BackupWriter};
 use twin_storage::read_rows;
 
 /// Any file; and one that goes on with these frames behind its first bytes and has the right end, which a fuzzer cannot make. What is read
@@ -10,19 +10,21 @@ pub(super) fn backup(bytes: &[u8]) {
     let _any = read(bytes);
     let whole = ended(bytes);
     let Ok((manifest, frames)) = read(&whole) else { return };
-    assert!(matches!(read(&whole[..whole.len() - 1]), Err(ReadError::Truncated { .. })));
+    assert!(matches!(read(&whole[..whole.len() - 1]), Err(BackupReadError::Truncated { .. })));
     if manifest.sealed.is_some() {
-        assert!(frames.iter().all(|frame| matches!(frame, Frame::Sealed { .. })), "nobody gave a key");
+        assert!(frames.iter().all(|frame| matches!(frame, BackupFrame::Sealed { .. })), "nobody gave a key");
         return;
     }
     for frame in &frames {
         match frame {
-            Frame::File { name, .. } => assert!(!name.starts_with('.') && !name.contains(['/', '\\', '\0']), "{name}"),
-            Frame::Rows { bytes, .. } => drop(read_rows(bytes.clone().into())),
+            BackupFrame::File { name, .. } => {
+                assert!(!name.starts_with('.') && !name.contains(['/', '\\', '\0']), "{name}");
+            }
+            BackupFrame::Rows { bytes, .. } => drop(read_rows(bytes.clone().into())),
             _ => {}
         }
     }
-    let (mut writer, mut again) = Writer::begin(&manifest, None);
+    let (mut writer, mut again) = BackupWriter::begin(&manifest, None);
     for frame in &frames {
         again.extend(writer.frame(frame));
     }
@@ -30,8 +32,8 @@ pub(super) fn backup(bytes: &[u8]) {
     assert_eq!(read(&again).expect("our own file"), (manifest, frames));
 }
 
-fn read(bytes: &[u8]) -> Result<(Manifest, Vec<Frame>), ReadError> {
-    let (mut reader, manifest) = Reader::begin(bytes)?;
+fn read(bytes: &[u8]) -> Result<(BackupManifest, Vec<BackupFrame>), BackupReadError> {
+    let (mut reader, manifest) = BackupReader::begin(bytes)?;
     let mut frames = Vec::new();
     while let Some(frame) = reader.next_frame()? {
         frames.push(frame);

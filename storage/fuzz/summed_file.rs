@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use twin_storage::redb::StorageBackend as _;
-use twin_summed_file::{Damage, SummedFile};
+use twin_summed_file::{ChecksumMismatch, ChecksummedFile};
 
 use super::MemoryFile;
 
@@ -22,7 +22,7 @@ const MAGIC: &[u8; 16] = b"redb+sums v1\r\n\x1a\n";
 /// Then all of them are given their sums, and can be read and written; and a bit that flips is found.
 pub(super) fn summed_file(bytes: &[u8]) {
     let mut content = laid(bytes);
-    if let Ok(file) = SummedFile::new(Box::new(MemoryFile::of(&content))) {
+    if let Ok(file) = ChecksummedFile::new(Box::new(MemoryFile::of(&content))) {
         for page in 0..content.len() / PAGE_BYTES {
             let _any = is_read(&file, &content, page);
         }
@@ -33,7 +33,7 @@ pub(super) fn summed_file(bytes: &[u8]) {
     let pages = 2..content.len() / PAGE_BYTES;
     pages.clone().for_each(|page| sum_page(&mut content, page));
     let memory = MemoryFile::of(&content);
-    let open = || SummedFile::new(Box::new(memory.clone())).expect("it begins as one");
+    let open = || ChecksummedFile::new(Box::new(memory.clone())).expect("it begins as one");
     let file = open();
     assert!(is_read(&file, &content, 0) && pages.clone().all(|page| is_read(&file, &content, page)));
 
@@ -81,7 +81,7 @@ fn sum_page(content: &mut [u8], page: usize) {
 }
 
 /// Reads a page, or the header in the first one, and says whether that was allowed.
-fn is_read(file: &SummedFile, content: &[u8], page: usize) -> bool {
+fn is_read(file: &ChecksummedFile, content: &[u8], page: usize) -> bool {
     let (at, lies) = match page {
         0 => (0, HEADER),
         // Nobody reads sums.
@@ -92,7 +92,7 @@ fn is_read(file: &SummedFile, content: &[u8], page: usize) -> bool {
     match file.read(at, &mut found) {
         Ok(()) => assert!(found == content[lies], "page {page} is another"),
         Err(error) => {
-            assert!(Damage::is_in(&error), "memory is always readable: {error}");
+            assert!(ChecksumMismatch::is_in(&error), "memory is always readable: {error}");
             return false;
         }
     }

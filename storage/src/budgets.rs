@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::failure::DataFile;
 use crate::limits::{ALARM_HEADROOM_PART, BUDGET_RETRY_AFTER, DISK_RETRY_AFTER, LOG_HURRY_DIVISOR};
-use crate::space::Space;
+use crate::space::DiskSpace;
 
 /// Why nothing may be proposed now.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Pressure {
+pub enum Backpressure {
     /// Applied rows wait for a checkpoint.
     #[error(
         "{used_bytes} bytes of applied rows wait for a checkpoint, the budget is {max_bytes}: try again after the next one"
@@ -40,12 +40,12 @@ pub enum Pressure {
         directory: PathBuf,
         /// Bytes left.
         free_bytes: u64,
-        /// The reserve, see [`crate::Options::disk_reserve_bytes`].
+        /// The reserve, see [`crate::StorageOptions::disk_reserve_bytes`].
         reserve_bytes: u64,
     },
 }
 
-impl Pressure {
+impl Backpressure {
     /// When asking again makes sense.
     pub fn retry_after(&self) -> Duration {
         match self {
@@ -58,7 +58,7 @@ impl Pressure {
 /// Counts of the whole node against their bounds. Ask before proposing, for what is under way as well: what is proposed is never refused
 /// for want of room.
 #[derive(Debug)]
-pub struct Budgets {
+pub struct StorageBudgets {
     dirty_bytes: AtomicU64,
     log_bytes: AtomicU64,
     /// Log appended since the start, and how much of it the last checkpoint covers.
@@ -70,11 +70,11 @@ pub struct Budgets {
     log_behind_copies_max: AtomicU64,
     /// Groups that share the budget for the log.
     logs: AtomicU64,
-    space: Arc<Space>,
+    space: Arc<DiskSpace>,
 }
 
-impl Budgets {
-    pub(crate) fn new(dirty_bytes_max: u64, log_bytes_max: u64, space: Arc<Space>) -> Self {
+impl StorageBudgets {
+    pub(crate) fn new(dirty_bytes_max: u64, log_bytes_max: u64, space: Arc<DiskSpace>) -> Self {
         Self {
             dirty_bytes: AtomicU64::new(0),
             log_bytes: AtomicU64::new(0),
@@ -120,7 +120,7 @@ impl Budgets {
     }
 
     /// Why nothing is admitted for want of room on the disk, if it is so, looked at now.
-    pub fn disk_pressure(&self) -> Option<Pressure> {
+    pub fn disk_pressure(&self) -> Option<Backpressure> {
         self.space.look();
         self.space.pressure()
     }
@@ -141,12 +141,12 @@ impl Budgets {
     }
 
     /// The pressure that would refuse `more_bytes`, if any.
-    pub fn admit(&self, more_bytes: u64) -> Result<(), Pressure> {
+    pub fn admit(&self, more_bytes: u64) -> Result<(), Backpressure> {
         self.admit_within(more_bytes, self.space.pressure(), self.dirty_bytes_max, self.log_bytes_max())
     }
 
     /// As [`Self::admit`], for alarms: what they may use lies above what all others may.
-    pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Pressure> {
+    pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Backpressure> {
         let with_reserve = |max_bytes: u64| max_bytes.saturating_add(max_bytes / ALARM_HEADROOM_PART);
         let (dirty_bytes_max, log_bytes_max) = (with_reserve(self.dirty_bytes_max), with_reserve(self.log_bytes_max()));
         self.admit_within(more_bytes, self.space.alarm_pressure(), dirty_bytes_max, log_bytes_max)
@@ -155,19 +155,19 @@ impl Budgets {
     fn admit_within(
         &self,
         more_bytes: u64,
-        disk: Option<Pressure>,
+        disk: Option<Backpressure>,
         dirty_bytes_max: u64,
         log_bytes_max: u64,
-    ) -> Result<(), Pressure> {
+    ) -> Result<(), Backpressure> {
         if let Some(pressure) = disk {
             return Err(pressure);
         }
         let (dirty, log) = (self.dirty_bytes(), self.log_bytes());
         if dirty.saturating_add(more_bytes) > dirty_bytes_max {
-            return Err(Pressure::Dirty { used_bytes: dirty, max_bytes: dirty_bytes_max });
+            return Err(Backpressure::Dirty { used_bytes: dirty, max_bytes: dirty_bytes_max });
         }
         if log.saturating_add(more_bytes) > log_bytes_max {
-            return Err(Pressure::Log { used_bytes: log, max_bytes: log_bytes_max });
+            return Err(Backpressure::Log { used_bytes: log, max_bytes: log_bytes_max });
         }
         Ok(())
     }
@@ -240,9 +240,9 @@ mod tests {
     use crate::disk::{DirectoryDisk, Disk};
     use crate::stats::StorageStats;
 
-    fn budgets(reserve_bytes: u64) -> Budgets {
+    fn budgets(reserve_bytes: u64) -> StorageBudgets {
         let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::new(std::env::temp_dir()));
-        Budgets::new(100, 1000, Arc::new(Space::new(disk, Arc::new(StorageStats::default()), reserve_bytes)))
+        StorageBudgets::new(100, 1000, Arc::new(DiskSpace::new(disk, Arc::new(StorageStats::default()), reserve_bytes)))
     }
 
     #[test]
@@ -250,10 +250,10 @@ mod tests {
         let budgets = budgets(0);
         assert_eq!(budgets.admit(100), Ok(()));
         budgets.add_dirty(60);
-        assert_eq!(budgets.admit(41), Err(Pressure::Dirty { used_bytes: 60, max_bytes: 100 }));
+        assert_eq!(budgets.admit(41), Err(Backpressure::Dirty { used_bytes: 60, max_bytes: 100 }));
         budgets.sub_dirty(60);
         budgets.add_log(1000);
-        assert_eq!(budgets.admit(1), Err(Pressure::Log { used_bytes: 1000, max_bytes: 1000 }));
+        assert_eq!(budgets.admit(1), Err(Backpressure::Log { used_bytes: 1000, max_bytes: 1000 }));
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
     fn a_real_disk_tells_how_much_is_left() {
         let free = budgets(0).disk_free_bytes().expect("the directory is there");
         let refused = budgets(free.saturating_mul(2)).admit(1).expect_err("no disk has twice of what is left");
-        assert!(matches!(refused, Pressure::Disk { .. }), "{refused}");
+        assert!(matches!(refused, Backpressure::Disk { .. }), "{refused}");
         assert!(refused.retry_after() > Duration::from_secs(1));
     }
 }

@@ -8,7 +8,7 @@ use std::fmt;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
-use crate::entry::{Applied, EntryData};
+use crate::entry::{ApplyOutcome, EntryData};
 use crate::state::{SnapshotData, StateMachine};
 
 pub use openraft;
@@ -59,7 +59,7 @@ openraft::declare_raft_types!(
     /// The types of all our groups.
     pub TypeConfig:
         D = EntryData,
-        R = Applied,
+        R = ApplyOutcome,
         NodeId = ReplicaId,
         Node = Peer,
         Term = u64,

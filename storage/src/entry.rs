@@ -65,7 +65,7 @@ impl RowChange {
 
 /// The change that an entry makes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum EntryChange {
     /// Opens a term, or starts the chain anew behind a rejected or unknown entry. Changes no row.
     Barrier,
     /// Rows of one batch. Shared, so that log, replication and state hold one copy.
@@ -96,14 +96,14 @@ pub enum EntryError {
 #[serde(try_from = "Unchecked")]
 pub struct EntryData {
     chain: ChainLink,
-    change: Change,
+    change: EntryChange,
 }
 
 /// An entry's data as read from a disk or a peer, before its bounds are checked.
 #[derive(Deserialize)]
 struct Unchecked {
     chain: ChainLink,
-    change: Change,
+    change: EntryChange,
 }
 
 impl TryFrom<Unchecked> for EntryData {
@@ -111,7 +111,7 @@ impl TryFrom<Unchecked> for EntryData {
 
     fn try_from(unchecked: Unchecked) -> Result<Self, EntryError> {
         let Unchecked { chain, change } = unchecked;
-        if let Change::Batch(rows) = &change {
+        if let EntryChange::Batch(rows) = &change {
             check(rows)?;
         }
         Ok(Self { chain, change })
@@ -132,13 +132,13 @@ fn check(rows: &[RowChange]) -> Result<(), EntryError> {
 impl EntryData {
     /// A barrier.
     pub fn barrier(chain: ChainLink) -> Self {
-        Self { chain, change: Change::Barrier }
+        Self { chain, change: EntryChange::Barrier }
     }
 
     /// A batch of rows, applied in order.
     pub fn batch(chain: ChainLink, rows: Vec<RowChange>) -> Result<Self, EntryError> {
         check(&rows)?;
-        Ok(Self { chain, change: Change::Batch(Arc::new(rows)) })
+        Ok(Self { chain, change: EntryChange::Batch(Arc::new(rows)) })
     }
 
     /// The entry's position in the chain.
@@ -147,15 +147,15 @@ impl EntryData {
     }
 
     /// The change that the entry makes.
-    pub fn change(&self) -> &Change {
+    pub fn change(&self) -> &EntryChange {
         &self.change
     }
 
     /// Bytes of its rows, see [`RowChange::size_bytes`].
     pub fn size_bytes(&self) -> u64 {
         match &self.change {
-            Change::Barrier => 0,
-            Change::Batch(rows) => rows.iter().map(RowChange::size_bytes).sum(),
+            EntryChange::Barrier => 0,
+            EntryChange::Batch(rows) => rows.iter().map(RowChange::size_bytes).sum(),
         }
     }
 }
@@ -163,8 +163,8 @@ impl EntryData {
 impl fmt::Display for EntryData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.change {
-            Change::Barrier => write!(f, "barrier {}", self.chain),
-            Change::Batch(rows) => write!(f, "batch {} of {} rows", self.chain, rows.len()),
+            EntryChange::Barrier => write!(f, "barrier {}", self.chain),
+            EntryChange::Batch(rows) => write!(f, "batch {} of {} rows", self.chain, rows.len()),
         }
     }
 }
@@ -172,7 +172,7 @@ impl fmt::Display for EntryData {
 /// The result of applying a committed entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[must_use = "an entry that was refused changed nothing"]
-pub enum Applied {
+pub enum ApplyOutcome {
     /// The entry's rows are now part of the state.
     Applied,
     /// The entry did not fit the chain and changed nothing.

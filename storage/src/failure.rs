@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use twin_summed_file::FirstDamage;
+use twin_summed_file::FirstChecksumMismatch;
 
 /// The advice to an operator when a file is damaged or lost.
 pub const RESTORE_A_BACKUP: &str =
@@ -84,11 +84,11 @@ pub(crate) fn is_no_room(error: &io::Error) -> bool {
 pub(crate) struct FailureFlag {
     sender: Arc<watch::Sender<Option<StorageFailure>>>,
     /// Of the state file.
-    damage: FirstDamage,
+    damage: FirstChecksumMismatch,
 }
 
 impl FailureFlag {
-    pub(crate) fn new(damage: FirstDamage) -> Self {
+    pub(crate) fn new(damage: FirstChecksumMismatch) -> Self {
         Self { sender: Arc::new(watch::Sender::new(None)), damage }
     }
 

@@ -12,10 +12,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
 use redb::Database;
-use twin_summed_file::FirstDamage;
+use twin_summed_file::FirstChecksumMismatch;
 
 use crate::failure::DataFile;
-use crate::pace::Pace;
+use crate::pace::CheckpointPacer;
 
 thread_local! {
     /// Is a panic of this thread one of redb's checks, which is returned as an error?
@@ -64,9 +64,9 @@ pub(crate) struct OpenDatabase {
     /// Ends all reading and writing of it.
     over: Arc<AtomicBool>,
     /// The first damage found in the file.
-    damage: FirstDamage,
+    damage: FirstChecksumMismatch,
     /// Of its writes.
-    pace: Arc<Pace>,
+    pace: Arc<CheckpointPacer>,
 }
 
 impl OpenDatabase {
@@ -74,17 +74,17 @@ impl OpenDatabase {
         file: DataFile,
         database: Database,
         over: Arc<AtomicBool>,
-        damage: FirstDamage,
-        pace: Arc<Pace>,
+        damage: FirstChecksumMismatch,
+        pace: Arc<CheckpointPacer>,
     ) -> Self {
         Self { file, database: Some(database), over, damage, pace }
     }
 
-    pub(crate) fn pace(&self) -> Arc<Pace> {
+    pub(crate) fn pace(&self) -> Arc<CheckpointPacer> {
         Arc::clone(&self.pace)
     }
 
-    pub(crate) fn damage(&self) -> FirstDamage {
+    pub(crate) fn damage(&self) -> FirstChecksumMismatch {
         Arc::clone(&self.damage)
     }
 

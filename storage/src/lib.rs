@@ -8,7 +8,7 @@
 //! - [`BackupSource`] reads a backup while all goes on, and [`Restorer`] makes a node's files of it;
 //! - [`LogTail`] reads what the log has beyond that, where a node's disk is all that is left of a cluster;
 //! - [`SealOptions`] says how values are sealed at rest;
-//! - [`StateReader`] reads rows, [`Budgets`] is asked before proposing, [`StorageStats`] counts.
+//! - [`StateReader`] reads rows, [`StorageBudgets`] is asked before proposing, [`StorageStats`] counts.
 
 pub mod consensus;
 pub mod families;
@@ -39,9 +39,9 @@ mod stopwatch;
 mod storage;
 mod unsummed;
 
-pub use budgets::{Budgets, Pressure};
+pub use budgets::{Backpressure, StorageBudgets};
 pub use disk::{DirectoryDisk, Disk};
-pub use entry::{Applied, ChainLink, Change, EntryData, EntryError, RowChange};
+pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
 pub use failure::{DataFile, RESTORE_A_BACKUP, StorageFailure};
 pub use families::Family;
 #[doc(hidden)]
@@ -49,17 +49,17 @@ pub use log::recovered_entries;
 pub use log::{LogReader, LogStore};
 pub use log_budget::LogBudget;
 pub use log_tail::{LogTail, LogTailError};
-pub use open::{FORMAT_READ, FORMAT_VERSION, Opening};
-pub use open_error::{Lost, OpenError};
-pub use options::Options;
+pub use open::{FORMAT_READ, FORMAT_VERSION, FileOpenStats};
+pub use open_error::{FileLoss, OpenError};
+pub use options::StorageOptions;
 /// The file format below: a [`Disk`] hands out its backends.
 pub use redb;
 pub use restore::{RestoreError, Restorer};
-pub use seal::{NoKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOptions, StateKey};
+pub use seal::{InvalidStateKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOptions, StateKey};
 pub use state::{
     Backup, BackupChunk, BackupError, BackupRow, BackupSource, GroupReader, JoinedPage, JoinedRows, ReadError,
-    RowBytes, Scan, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver, StateMachine,
+    RowBytes, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver, StateMachine,
     StateReader, read_rows, write_rows,
 };
-pub use stats::{Count, LATENCY_BUCKETS_US, Latency, StorageStats, UnderWay};
-pub use storage::{Group, OpenedFiles, Openings, Storage};
+pub use stats::{InProgressTimer, LATENCY_BUCKETS_US, LatencyHistogram, StatCounter, StorageStats};
+pub use storage::{GroupStores, OpenedFiles, Storage, StorageOpenStats};

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::budgets::Budgets;
+use crate::budgets::StorageBudgets;
 use crate::limits::{LOG_LASTS_S, LOG_PACE_MIN, LOG_PURGE_BYTES};
 
 /// The log of one group, counted by itself: how long it is and what is kept of it for other replicas changes nothing for another group. What
-/// all groups keep together counts in [`Budgets`].
+/// all groups keep together counts in [`StorageBudgets`].
 #[derive(Debug)]
 pub struct LogBudget {
-    node: Arc<Budgets>,
+    node: Arc<StorageBudgets>,
     bytes: AtomicU64,
     /// On top of the usual, while the log is kept for a replica that was sent a copy.
     behind_copies_max: AtomicU64,
@@ -20,7 +20,7 @@ pub struct LogBudget {
 
 impl LogBudget {
     /// The budget of a group with so much log, which shares the node's with all others from here on.
-    pub(crate) fn new(node: Arc<Budgets>, bytes: u64) -> Self {
+    pub(crate) fn new(node: Arc<StorageBudgets>, bytes: u64) -> Self {
         node.begin_log(bytes);
         Self {
             node,
@@ -103,13 +103,13 @@ mod tests {
     use super::*;
     use crate::disk::{DirectoryDisk, Disk};
     use crate::limits::LOG_BYTES_MAX;
-    use crate::space::Space;
+    use crate::space::DiskSpace;
     use crate::stats::StorageStats;
 
-    fn node(log_bytes_max: u64) -> Arc<Budgets> {
+    fn node(log_bytes_max: u64) -> Arc<StorageBudgets> {
         let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::new(std::env::temp_dir()));
-        let space = Arc::new(Space::new(disk, Arc::new(StorageStats::default()), 0));
-        Arc::new(Budgets::new(100, log_bytes_max, space))
+        let space = Arc::new(DiskSpace::new(disk, Arc::new(StorageStats::default()), 0));
+        Arc::new(StorageBudgets::new(100, log_bytes_max, space))
     }
 
     #[test]

@@ -9,7 +9,7 @@ use twin_core::numbers::CellId;
 
 use crate::chain;
 use crate::consensus::Entry;
-use crate::entry::{ChainLink, Change, RowChange};
+use crate::entry::{ChainLink, EntryChange, RowChange};
 use crate::log::LogReader;
 use crate::state::ReadError;
 use crate::storage::Storage;
@@ -65,7 +65,7 @@ impl LogTail {
             // As where entries are applied: one that does not fit changes nothing.
             let Ok(chain) = chain::follow(self.chain, *entry.log_id.leader_id, data) else { continue };
             self.chain = chain;
-            if let Change::Batch(rows) = data.change() {
+            if let EntryChange::Batch(rows) = data.change() {
                 return Ok(Some(rows.to_vec()));
             }
         }

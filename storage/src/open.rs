@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle};
-use twin_summed_file::{Damage, FirstDamage, SummedFile, is_plain};
-use twin_waiting_file::WaitingFile;
+use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch, is_plain};
+use twin_waiting_file::SpaceWaitingFile;
 
 use crate::disk::Disk;
 use crate::failure::DataFile;
 use crate::guard::{OpenDatabase, contradiction, guarded, quietly};
 use crate::open_error::OpenError;
-use crate::pace::Pace;
+use crate::pace::CheckpointPacer;
 use crate::seal::{self, SealOptions};
-use crate::space::{FileRoom, Space};
-use crate::steady::SteadyFile;
+use crate::space::{DiskSpace, FileSpace};
+use crate::steady::PacedFile;
 use crate::stopwatch::Stopwatch;
 use crate::unsummed::give_sums;
 
@@ -50,7 +50,7 @@ fn kind(file: DataFile) -> &'static str {
 
 /// How a file was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Opening {
+pub struct FileOpenStats {
     /// How long it took.
     pub took: Duration,
     /// Whether all of it had to be read, because its last commit left no account of its pages.
@@ -60,12 +60,12 @@ pub struct Opening {
 /// Opens `file`, or makes it with the tables that `make_tables` opens.
 pub(crate) fn open_file(
     disk: &dyn Disk,
-    space: &Arc<Space>,
+    space: &Arc<DiskSpace>,
     file: DataFile,
     cache_bytes: usize,
     seal: Option<&SealOptions>,
     make_tables: impl Fn(&redb::WriteTransaction) -> Result<(), redb::Error>,
-) -> Result<(OpenDatabase, Opening), OpenError> {
+) -> Result<(OpenDatabase, FileOpenStats), OpenError> {
     let watch = Stopwatch::start();
     let path = disk.path(file);
     let walked = Arc::new(AtomicBool::new(false));
@@ -91,13 +91,13 @@ pub(crate) fn open_file(
             backend = open()?;
         }
         let mut database = database(backend, file == DataFile::State)?;
-        if check_format(&database, file, path.clone(), seal, &make_tables)? == Found::Nothing {
+        if check_format(&database, file, path.clone(), seal, &make_tables)? == FoundContent::Nothing {
             disk.put_in_place(file).map_err(io)?;
         } else if file == DataFile::Log {
             // Small, and read now or never: all of its pages, with their sums.
             database.check_integrity().map_err(refused)?;
         }
-        Ok((database, Opening { took: watch.elapsed(), walked: walked.load(Ordering::Relaxed) }))
+        Ok((database, FileOpenStats { took: watch.elapsed(), walked: walked.load(Ordering::Relaxed) }))
     });
     opened.unwrap_or_else(|panic| Err(OpenError::Damaged { path, cause: contradiction(&*panic).to_string() }))
 }
@@ -108,22 +108,28 @@ fn database(
     sums: bool,
     file: DataFile,
     cache_bytes: usize,
-    space: &Arc<Space>,
+    space: &Arc<DiskSpace>,
     walked: &Arc<AtomicBool>,
 ) -> Result<OpenDatabase, DatabaseError> {
     let noted = Arc::clone(walked);
-    let room = FileRoom::new(file, Arc::clone(space));
+    let room = FileSpace::new(file, Arc::clone(space));
     let over = room.over();
     let mut builder = redb::Builder::new();
     builder.set_cache_size(cache_bytes).set_repair_callback(move |_| noted.store(true, Ordering::Relaxed));
     // The one that waits is the inner one: a sum finds no room as any other write.
-    let waiting = WaitingFile::new(backend, room);
-    let pace = Arc::<Pace>::default();
+    let waiting = SpaceWaitingFile::new(backend, room);
+    let pace = Arc::<CheckpointPacer>::default();
     if !sums {
-        return Ok(OpenDatabase::new(file, builder.create_with_backend(waiting)?, over, FirstDamage::default(), pace));
+        return Ok(OpenDatabase::new(
+            file,
+            builder.create_with_backend(waiting)?,
+            over,
+            FirstChecksumMismatch::default(),
+            pace,
+        ));
     }
-    let steady = SteadyFile::new(waiting, Arc::clone(&pace));
-    let summed = SummedFile::new(Box::new(steady)).map_err(redb::StorageError::from)?;
+    let steady = PacedFile::new(waiting, Arc::clone(&pace));
+    let summed = ChecksummedFile::new(Box::new(steady)).map_err(redb::StorageError::from)?;
     let damage = summed.damage();
     Ok(OpenDatabase::new(file, builder.create_with_backend(summed)?, over, damage, pace))
 }
@@ -135,7 +141,7 @@ fn refused(path: PathBuf, error: DatabaseError) -> OpenError {
             OpenError::Foreign { path, cause: format!("a redb file of the old version {version}") }
         }
         DatabaseError::Storage(redb::StorageError::Io(cause)) => match cause.kind() {
-            _ if Damage::is_in(&cause) => OpenError::Damaged { path, cause: cause.to_string() },
+            _ if ChecksumMismatch::is_in(&cause) => OpenError::Damaged { path, cause: cause.to_string() },
             io::ErrorKind::InvalidData => OpenError::Foreign { path, cause: cause.to_string() },
             io::ErrorKind::UnexpectedEof => OpenError::Damaged { path, cause: format!("it is cut short: {cause}") },
             _ => OpenError::Io { path, cause },
@@ -173,7 +179,7 @@ pub(crate) fn claim_with(write: &redb::WriteTransaction, node: &str) -> Result<(
 
 /// The content found in a file when it was opened.
 #[derive(PartialEq, Eq)]
-enum Found {
+enum FoundContent {
     /// The file was new: its tables have just been created, durably.
     Nothing,
     Tables,
@@ -185,13 +191,13 @@ fn check_format(
     path: PathBuf,
     seal: Option<&SealOptions>,
     make_tables: impl Fn(&redb::WriteTransaction) -> Result<(), redb::Error>,
-) -> Result<Found, OpenError> {
+) -> Result<FoundContent, OpenError> {
     let damaged = |error: redb::Error| OpenError::of_redb(path.clone(), error);
     let read = database.begin_read().map_err(|e| damaged(e.into()))?;
     let tables: Vec<String> =
         read.list_tables().map_err(|e| damaged(e.into()))?.map(|table| table.name().to_owned()).collect();
     if tables.is_empty() {
-        return make(database, file, seal, make_tables).map(|()| Found::Nothing).map_err(damaged);
+        return make(database, file, seal, make_tables).map(|()| FoundContent::Nothing).map_err(damaged);
     }
     let foreign = |cause: String| OpenError::Foreign { path: path.clone(), cause };
     let format = match read.open_table(FORMAT) {
@@ -217,7 +223,7 @@ fn check_format(
         drop((format, read));
         make(database, file, None, make_tables).map_err(damaged)?;
     }
-    Ok(Found::Tables)
+    Ok(FoundContent::Tables)
 }
 
 /// Keeps releases from opening the file that do not read [`FORMAT_READ`].

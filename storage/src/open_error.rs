@@ -141,7 +141,7 @@ pub enum OpenError {
         /// The file.
         lost: PathBuf,
         /// The way in which the file was lost.
-        how: Lost,
+        how: FileLoss,
         /// The one that is.
         left: PathBuf,
     },
@@ -262,7 +262,7 @@ impl OpenError {
 
 /// The ways in which a file can be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum FileLoss {
     /// The file does not exist.
     Gone,
     /// The file is empty.
@@ -271,7 +271,7 @@ pub enum Lost {
     New,
 }
 
-impl fmt::Display for Lost {
+impl fmt::Display for FileLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Gone => "gone",

@@ -12,9 +12,9 @@ use crate::limits::{
 };
 use crate::seal::SealOptions;
 
-/// Options of [`crate::Storage::open`]. Start from [`Options::in_directory`] or [`Options::on_disk`].
+/// Options of [`crate::Storage::open`]. Start from [`StorageOptions::in_directory`] or [`StorageOptions::on_disk`].
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct StorageOptions {
     /// The disk that holds the files.
     pub disk: Arc<dyn Disk>,
     /// Time between checkpoints. Longer means more to re-apply at a start, and fewer writes.
@@ -27,14 +27,14 @@ pub struct Options {
     pub dirty_bytes_max: u64,
     /// Budget of log that is not purged.
     pub log_bytes_max: u64,
-    /// While the disk has less than this left, nothing is admitted, see [`crate::Pressure::Disk`].
+    /// While the disk has less than this left, nothing is admitted, see [`crate::Backpressure::Disk`].
     pub disk_reserve_bytes: u64,
     /// The key of values that are sealed on the disk, and whether they are to be. Only a directory that begins so is, and without the key
     /// it is not opened.
     pub seal: Option<SealOptions>,
 }
 
-impl Options {
+impl StorageOptions {
     /// Files in a directory, which is made if it does not exist.
     pub fn in_directory(directory: impl AsRef<Path>) -> Self {
         Self::on_disk(Arc::new(DirectoryDisk::new(directory)))

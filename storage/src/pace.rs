@@ -11,13 +11,13 @@ use crate::limits::{HASTY_WRITE_BYTES, PACE_REST_MAX, STEADY_WRITE_BYTES};
 
 /// Of the one thread that writes the state file, shared with the callers that make it hurry.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct CheckpointPacer {
     /// Otherwise it hurries: also while a node starts, as nobody is served yet.
     is_calm: AtomicBool,
 }
 
-impl Pace {
-    /// No more rests until [`Pace::calm`].
+impl CheckpointPacer {
+    /// No more rests until [`CheckpointPacer::calm`].
     pub(crate) fn hurry(&self) {
         self.is_calm.store(false, Ordering::Relaxed);
     }
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn whoever_is_calm_rests_as_long_as_it_worked_and_takes_small_steps() {
-        let pace = Pace::default();
+        let pace = CheckpointPacer::default();
         assert_eq!(pace.write_bytes(), HASTY_WRITE_BYTES);
         pace.calm();
         assert_eq!(pace.write_bytes(), STEADY_WRITE_BYTES);

@@ -18,10 +18,10 @@ use crate::limits::{LOG_CACHE_BYTES, RESTORE_COMMIT_BYTES};
 use crate::log;
 use crate::open::{claim_with, open_file};
 use crate::open_error::OpenError;
-use crate::options::Options;
-use crate::seal::Seal;
-use crate::space::Space;
-use crate::state::{self, BackupRow, Covered};
+use crate::options::StorageOptions;
+use crate::seal::ValueCipher;
+use crate::space::DiskSpace;
+use crate::state::{self, BackupRow, CheckpointMetadata};
 use crate::stats::StorageStats;
 
 /// The only member of a group that was restored: as if this node had founded it.
@@ -60,11 +60,11 @@ pub enum RestoreError {
 pub struct Restorer {
     disk: Arc<dyn Disk>,
     state: OpenDatabase,
-    state_seal: Option<Arc<Seal>>,
+    state_seal: Option<Arc<ValueCipher>>,
     log: OpenDatabase,
     write: Option<WriteTransaction>,
     unwritten_bytes: u64,
-    groups: Vec<(CellId, Covered)>,
+    groups: Vec<(CellId, CheckpointMetadata)>,
 }
 
 impl fmt::Debug for Restorer {
@@ -75,19 +75,19 @@ impl fmt::Debug for Restorer {
 
 impl Restorer {
     /// Makes both files. They must not be there.
-    pub fn create(options: Options) -> Result<Self, RestoreError> {
+    pub fn create(options: StorageOptions) -> Result<Self, RestoreError> {
         let (disk, needed_bytes) = (Arc::clone(&options.disk), options.first_start_bytes());
         let free_bytes = || disk.free_bytes().ok().flatten();
         Ok(Self::make(options).map_err(|error| error.or_no_room(free_bytes, needed_bytes, true))?)
     }
 
-    fn make(options: Options) -> Result<Self, OpenError> {
-        let space = Arc::new(Space::new(Arc::clone(&options.disk), Arc::new(StorageStats::default()), 0));
+    fn make(options: StorageOptions) -> Result<Self, OpenError> {
+        let space = Arc::new(DiskSpace::new(Arc::clone(&options.disk), Arc::new(StorageStats::default()), 0));
         let disk = options.disk;
         let seal = options.seal.as_ref();
         let log = open_file(&*disk, &space, DataFile::Log, LOG_CACHE_BYTES, seal, log::make_tables)?.0;
         let state = open_file(&*disk, &space, DataFile::State, options.state_cache_bytes, seal, state::make_tables)?.0;
-        let state_seal = Seal::open(&state, &*disk, DataFile::State, seal)?;
+        let state_seal = ValueCipher::open(&state, &*disk, DataFile::State, seal)?;
         Ok(Self { disk, state, state_seal, log, write: None, unwritten_bytes: 0, groups: Vec::new() })
     }
 
@@ -112,7 +112,7 @@ impl Restorer {
     /// All rows of the group were put; `covered` came with their end.
     pub fn end_group(&mut self, group: CellId, covered: &Bytes) -> Result<(), RestoreError> {
         let malformed = |why: String| RestoreError::Malformed { group, why };
-        let covered: Covered =
+        let covered: CheckpointMetadata =
             codec::decode(covered).map_err(|error| malformed(format!("does not say what it covers ({error})")))?;
         if self.groups.iter().any(|(known, _)| *known == group) {
             return Err(malformed("comes twice".to_owned()));
@@ -120,7 +120,7 @@ impl Restorer {
         // The other members belong to the cluster that the backup was taken from, and would be waited for forever.
         let alone = Membership::new_with_defaults(vec![BTreeSet::from([RESTORED_REPLICA])], []);
         let membership = StoredMembership::new(*covered.membership.log_id(), alone);
-        self.groups.push((group, Covered { membership, ..covered }));
+        self.groups.push((group, CheckpointMetadata { membership, ..covered }));
         Ok(())
     }
 
@@ -155,7 +155,7 @@ impl Restorer {
 
 fn put_rows(
     write: &WriteTransaction,
-    seal: Option<&Seal>,
+    seal: Option<&ValueCipher>,
     group: CellId,
     rows: Vec<BackupRow>,
 ) -> Result<u64, redb::Error> {

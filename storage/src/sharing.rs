@@ -18,13 +18,13 @@ thread_local! {
 /// Makes what `decode` gives [`bytes()`] to read slices of `record`, where they lie in it.
 pub(crate) fn within<T>(record: &Bytes, decode: impl FnOnce() -> T) -> T {
     /// Also where decoding panics: the next record of this thread is another one.
-    struct Reset;
-    impl Drop for Reset {
+    struct SharedBufferGuard;
+    impl Drop for SharedBufferGuard {
         fn drop(&mut self) {
             RECORD.set(None);
         }
     }
-    let _reset = Reset;
+    let _reset = SharedBufferGuard;
     RECORD.set(Some(record.clone()));
     decode()
 }
@@ -39,9 +39,9 @@ fn shared(bytes: &[u8]) -> Option<Bytes> {
     })
 }
 
-struct Slice;
+struct SharedBytesVisitor;
 
-impl<'de> Visitor<'de> for Slice {
+impl<'de> Visitor<'de> for SharedBytesVisitor {
     type Value = Bytes;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,15 +63,15 @@ impl<'de> Visitor<'de> for Slice {
 
 /// For `deserialize_with`: a byte string.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-    deserializer.deserialize_bytes(Slice)
+    deserializer.deserialize_bytes(SharedBytesVisitor)
 }
 
 /// For `deserialize_with`: a byte string, or nothing.
 pub(crate) fn optional_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {
     #[derive(Deserialize, Serialize)]
     #[serde(transparent)]
-    struct Inner(#[serde(deserialize_with = "bytes")] Bytes);
-    Ok(Option::<Inner>::deserialize(deserializer)?.map(|inner| inner.0))
+    struct SharedBytes(#[serde(deserialize_with = "bytes")] Bytes);
+    Ok(Option::<SharedBytes>::deserialize(deserializer)?.map(|inner| inner.0))
 }
 
 #[cfg(test)]

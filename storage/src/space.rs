@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use twin_core::limits::ALARM_RESERVE_PART;
-use twin_waiting_file::{Patience, Room};
+use twin_waiting_file::{FreeSpace, WriteWaitSwitch};
 
-use crate::budgets::Pressure;
+use crate::budgets::Backpressure;
 use crate::disk::Disk;
 use crate::failure::DataFile;
 use crate::limits::{DISK_LOOK_BYTES, DISK_RETRY_INTERVAL};
@@ -23,14 +23,14 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// Room on the disk of a node's files.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct DiskSpace {
     disk: Arc<dyn Disk>,
     stats: Arc<StorageStats>,
     reserve_bytes: u64,
     free_bytes: AtomicU64,
     /// Does a write of this file wait?
     waits: [AtomicBool; DataFile::ALL.len()],
-    patience: Patience,
+    patience: WriteWaitSwitch,
 }
 
 const fn at(file: DataFile) -> usize {
@@ -41,7 +41,7 @@ const fn at(file: DataFile) -> usize {
     }
 }
 
-impl Space {
+impl DiskSpace {
     pub(crate) fn new(disk: Arc<dyn Disk>, stats: Arc<StorageStats>, reserve_bytes: u64) -> Self {
         let space = Self {
             disk,
@@ -49,7 +49,7 @@ impl Space {
             reserve_bytes,
             free_bytes: AtomicU64::new(UNKNOWN),
             waits: Default::default(),
-            patience: Patience::default(),
+            patience: WriteWaitSwitch::default(),
         };
         space.look();
         space
@@ -82,9 +82,9 @@ impl Space {
     }
 
     /// Why nothing may be proposed for want of room, if it is so; `reserve_bytes`: so much must be left.
-    fn pressure_below(&self, reserve_bytes: u64) -> Option<Pressure> {
+    fn pressure_below(&self, reserve_bytes: u64) -> Option<Backpressure> {
         let (waits, free_bytes) = (self.waits(), self.free_bytes.load(Ordering::Relaxed));
-        (waits || free_bytes < reserve_bytes).then(|| Pressure::Disk {
+        (waits || free_bytes < reserve_bytes).then(|| Backpressure::Disk {
             directory: self.disk.path(DataFile::State).parent().unwrap_or(Path::new(".")).to_path_buf(),
             // A write that found none knows better than the file system.
             free_bytes: if waits { 0 } else { free_bytes },
@@ -93,13 +93,13 @@ impl Space {
     }
 
     /// Why nothing may be proposed for want of room, if it is so.
-    pub(crate) fn pressure(&self) -> Option<Pressure> {
+    pub(crate) fn pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes)
     }
 
     /// As [`Self::pressure`], for alarms: they may take one part of the reserve. A write that waits for room holds them up, too, for it
     /// is before them in the log.
-    pub(crate) fn alarm_pressure(&self) -> Option<Pressure> {
+    pub(crate) fn alarm_pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes - self.reserve_bytes / ALARM_RESERVE_PART)
     }
 
@@ -143,16 +143,16 @@ impl Space {
 
 /// The room of one of the files.
 #[derive(Debug)]
-pub(crate) struct FileRoom {
+pub(crate) struct FileSpace {
     file: DataFile,
-    space: Arc<Space>,
+    space: Arc<DiskSpace>,
     written_bytes: AtomicU64,
     /// Nothing touches the file any more.
     is_over: Arc<AtomicBool>,
 }
 
-impl FileRoom {
-    pub(crate) fn new(file: DataFile, space: Arc<Space>) -> Self {
+impl FileSpace {
+    pub(crate) fn new(file: DataFile, space: Arc<DiskSpace>) -> Self {
         Self { file, space, written_bytes: AtomicU64::new(0), is_over: Arc::default() }
     }
 
@@ -162,7 +162,7 @@ impl FileRoom {
     }
 }
 
-impl Room for FileRoom {
+impl FreeSpace for FileSpace {
     fn writes(&self, _: u64, bytes: u64) {
         let before = self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
         if before / DISK_LOOK_BYTES != (before + bytes) / DISK_LOOK_BYTES {

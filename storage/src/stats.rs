@@ -9,9 +9,9 @@ use crate::stopwatch::Stopwatch;
 
 /// A count that only rises.
 #[derive(Debug, Default)]
-pub struct Count(AtomicU64);
+pub struct StatCounter(AtomicU64);
 
-impl Count {
+impl StatCounter {
     /// The current count.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -28,12 +28,12 @@ pub const LATENCY_BUCKETS_US: [u64; 12] =
 
 /// A histogram in Prometheus' shape, with fixed buckets.
 #[derive(Debug, Default)]
-pub struct Latency {
-    buckets: [Count; LATENCY_BUCKETS_US.len() + 1],
-    sum_ns: Count,
+pub struct LatencyHistogram {
+    buckets: [StatCounter; LATENCY_BUCKETS_US.len() + 1],
+    sum_ns: StatCounter,
 }
 
-impl Latency {
+impl LatencyHistogram {
     /// How many of each bucket of [`LATENCY_BUCKETS_US`] (not cumulative), the last one being "above".
     pub fn buckets(&self) -> [u64; LATENCY_BUCKETS_US.len() + 1] {
         std::array::from_fn(|at| self.buckets[at].get())
@@ -59,9 +59,9 @@ impl Latency {
 
 /// Work that may never end, as a disk that hangs neither fails nor ends a write.
 #[derive(Debug, Default)]
-pub struct UnderWay(Mutex<Option<Stopwatch>>);
+pub struct InProgressTimer(Mutex<Option<Stopwatch>>);
 
-impl UnderWay {
+impl InProgressTimer {
     /// How long the present piece of work has taken so far; `None`: there is none.
     pub fn elapsed(&self) -> Option<Duration> {
         self.0.lock().as_ref().map(Stopwatch::elapsed)
@@ -80,39 +80,39 @@ impl UnderWay {
 #[derive(Debug, Default)]
 pub struct StorageStats {
     /// Rounds of the log: syncs of the journal.
-    pub rounds: Count,
+    pub rounds: StatCounter,
     /// Appends (calls, not entries) that were committed by rounds.
-    pub appends: Count,
+    pub appends: StatCounter,
     /// Entries that were committed by rounds.
-    pub entries: Count,
+    pub entries: StatCounter,
     /// Encoded bytes of those entries.
-    pub entry_bytes: Count,
+    pub entry_bytes: StatCounter,
     /// The round that is being written.
-    pub round_under_way: UnderWay,
+    pub round_under_way: InProgressTimer,
     /// Time of a round: gathering it into frames, writing and syncing.
-    pub round_latency: Latency,
+    pub round_latency: LatencyHistogram,
     /// Of it, the time of the last write and the sync.
-    pub commit_latency: Latency,
+    pub commit_latency: LatencyHistogram,
     /// Durable commits of `state.redb`.
-    pub checkpoints: Count,
+    pub checkpoints: StatCounter,
     /// Rows that checkpoints wrote.
-    pub checkpoint_rows: Count,
+    pub checkpoint_rows: StatCounter,
     /// Bytes of keys and values that checkpoints wrote.
-    pub checkpoint_bytes: Count,
+    pub checkpoint_bytes: StatCounter,
     /// Time of a checkpoint, from freezing to publishing.
-    pub checkpoint_latency: Latency,
+    pub checkpoint_latency: LatencyHistogram,
     /// Entries applied.
-    pub applied: Count,
+    pub applied: StatCounter,
     /// Rows applied.
-    pub applied_rows: Count,
+    pub applied_rows: StatCounter,
     /// Committed entries that did not fit the chain.
-    pub chain_refused: Count,
+    pub chain_refused: StatCounter,
     /// Entries read back from the journal because they had left the memory.
-    pub log_disk_reads: Count,
+    pub log_disk_reads: StatCounter,
     /// Number of times that a file began to wait for disk space.
-    pub disk_waits: Count,
+    pub disk_waits: StatCounter,
     /// Snapshots installed.
-    pub snapshots_installed: Count,
+    pub snapshots_installed: StatCounter,
 }
 
 #[cfg(test)]
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn a_latency_falls_into_the_first_bucket_that_holds_it() {
-        let latency = Latency::default();
+        let latency = LatencyHistogram::default();
         latency.record(Duration::from_micros(100));
         latency.record(Duration::from_micros(101));
         latency.record(Duration::from_secs(60));

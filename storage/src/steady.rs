@@ -10,25 +10,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::StorageBackend;
 
-use crate::pace::Pace;
+use crate::pace::CheckpointPacer;
 use crate::stopwatch::Stopwatch;
 
 /// In front of the state's file.
 #[derive(Debug)]
-pub(crate) struct SteadyFile<F> {
+pub(crate) struct PacedFile<F> {
     inner: F,
     /// Written since the last sync.
     behind_bytes: AtomicU64,
-    pace: Arc<Pace>,
+    pace: Arc<CheckpointPacer>,
 }
 
-impl<F> SteadyFile<F> {
-    pub(crate) fn new(inner: F, pace: Arc<Pace>) -> Self {
+impl<F> PacedFile<F> {
+    pub(crate) fn new(inner: F, pace: Arc<CheckpointPacer>) -> Self {
         Self { inner, behind_bytes: AtomicU64::new(0), pace }
     }
 }
 
-impl<F: StorageBackend> StorageBackend for SteadyFile<F> {
+impl<F: StorageBackend> StorageBackend for PacedFile<F> {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -107,8 +107,8 @@ mod tests {
     #[test]
     fn no_sync_of_a_large_commit_finds_much_to_write() {
         const PAGES: u64 = 1_000;
-        let pace = Arc::<Pace>::default();
-        let file = SteadyFile::new(Noting::default(), Arc::clone(&pace));
+        let pace = Arc::<CheckpointPacer>::default();
+        let file = PacedFile::new(Noting::default(), Arc::clone(&pace));
         file.set_len(PAGES * 4096).unwrap();
         let most_at_once = || {
             for at in 0..PAGES {

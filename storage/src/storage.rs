@@ -13,27 +13,28 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{oneshot, watch};
 use twin_core::numbers::CellId;
 
-use crate::budgets::Budgets;
+use crate::budgets::StorageBudgets;
 use crate::consensus::LogId;
 use crate::disk::Disk;
 use crate::failure::{DataFile, FailureFlag, StorageFailure};
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::log::{self, GroupLog, Journal, LogStore, LogThread, SharedFile, StoredGroup};
-use crate::open::{Opening, claim, node_of, open_file};
-use crate::open_error::{Lost, OpenError};
-use crate::options::Options;
-use crate::seal::{self, Seal, SealOptions};
-use crate::space::Space;
+use crate::open::{FileOpenStats, claim, node_of, open_file};
+use crate::open_error::{FileLoss, OpenError};
+use crate::options::StorageOptions;
+use crate::seal::{self, SealOptions, ValueCipher};
+use crate::space::DiskSpace;
 use crate::state::{
-    self, BackupSource, Base, Checkpointer, Covered, GroupState, Prefixes, StateMachine, StateReader, StateShared,
+    self, BackupSource, CheckpointMetadata, CheckpointView, Checkpointer, GroupKeyPrefixes, GroupState, StateMachine,
+    StateReader, StateShared,
 };
 use crate::stats::StorageStats;
 use crate::stopwatch::Stopwatch;
 
 /// The stores that openraft needs to run a replica of one group, and a watch on its durable state.
 #[derive(Debug)]
-pub struct Group {
+pub struct GroupStores {
     /// The group's log.
     pub log: LogStore,
     /// The group's state.
@@ -44,21 +45,21 @@ pub struct Group {
 }
 
 /// A group's log and state in memory.
-type Parts = (Arc<GroupLog>, Arc<GroupState>);
+type GroupLogAndState = (Arc<GroupLog>, Arc<GroupState>);
 
 /// The files of a node and their threads.
 ///
 /// Dropping it ends both threads as a crash would: nothing acked is lost, the next start re-applies a bit.
 pub struct Storage {
     state: Arc<StateShared>,
-    groups: Mutex<BTreeMap<CellId, Parts>>,
-    log_sender: Sender<log::Command>,
-    budgets: Arc<Budgets>,
-    space: Arc<Space>,
+    groups: Mutex<BTreeMap<CellId, GroupLogAndState>>,
+    log_sender: Sender<log::LogCommand>,
+    budgets: Arc<StorageBudgets>,
+    space: Arc<DiskSpace>,
     stats: Arc<StorageStats>,
     failure: FailureFlag,
     log_file: SharedFile,
-    log_seal: Option<Arc<Seal>>,
+    log_seal: Option<Arc<ValueCipher>>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -70,11 +71,11 @@ impl fmt::Debug for Storage {
 
 /// How the files were opened: what a start after a kill takes its time for, besides applying the log again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Openings {
+pub struct StorageOpenStats {
     /// How long `log.redb` and the journal took together.
     pub log_took: Duration,
     /// `state.redb`.
-    pub state: Opening,
+    pub state: FileOpenStats,
     /// Bytes of entries that the log held.
     pub log_bytes: u64,
     /// Bytes of a write at the end of the log that was not finished, and is dropped.
@@ -83,19 +84,19 @@ pub struct Openings {
 
 /// The files of a node, opened and found to belong together. This process has their locks; nothing runs yet.
 pub struct OpenedFiles {
-    options: Options,
+    options: StorageOptions,
     stats: Arc<StorageStats>,
-    space: Arc<Space>,
+    space: Arc<DiskSpace>,
     log_file: OpenDatabase,
     journal: Journal,
-    log_seal: Option<Arc<Seal>>,
+    log_seal: Option<Arc<ValueCipher>>,
     state_file: OpenDatabase,
-    state_seal: Option<Arc<Seal>>,
+    state_seal: Option<Arc<ValueCipher>>,
     stored: BTreeMap<u32, StoredGroup>,
-    covered: BTreeMap<u32, Covered>,
+    covered: BTreeMap<u32, CheckpointMetadata>,
     /// Groups that were being dropped when the node ended.
     dropped: Vec<u32>,
-    openings: Openings,
+    openings: StorageOpenStats,
     node: Option<String>,
 }
 
@@ -112,19 +113,19 @@ fn damaged(disk: &dyn Disk, file: DataFile) -> impl Fn(redb::Error) -> OpenError
 
 impl OpenedFiles {
     /// Opens or makes the files. Blocks for as long as the disk takes.
-    pub fn open(options: Options) -> Result<Self, OpenError> {
+    pub fn open(options: StorageOptions) -> Result<Self, OpenError> {
         let (disk, left) = (Arc::clone(&options.disk), options.first_start_bytes_left());
         let needed_bytes = left.unwrap_or(options.disk_reserve_bytes);
         let free_bytes = || disk.free_bytes().ok().flatten();
         Self::open_all(options).map_err(|error| error.or_no_room(free_bytes, needed_bytes, left.is_some()))
     }
 
-    fn open_all(options: Options) -> Result<Self, OpenError> {
+    fn open_all(options: StorageOptions) -> Result<Self, OpenError> {
         let disk = &*options.disk;
         let has_journal = has_bytes(&disk.path(DataFile::Journal));
         check_log_is_there(disk, has_journal)?;
         let stats = Arc::new(StorageStats::default());
-        let space = Arc::new(Space::new(Arc::clone(&options.disk), Arc::clone(&stats), options.disk_reserve_bytes));
+        let space = Arc::new(DiskSpace::new(Arc::clone(&options.disk), Arc::clone(&stats), options.disk_reserve_bytes));
         let seal = options.seal.as_ref();
         let watch = Stopwatch::start();
         let (log_file, _) = open_file(disk, &space, DataFile::Log, LOG_CACHE_BYTES, seal, log::make_tables)
@@ -158,8 +159,8 @@ impl OpenedFiles {
             return Err(OpenError::Strangers { path, node: node.clone(), other, other_node });
         }
         drop(claims);
-        let log_seal = Seal::open(&log_file, disk, DataFile::Log, seal)?;
-        let state_seal = Seal::open(&state_file, disk, DataFile::State, state_options.as_ref())?;
+        let log_seal = ValueCipher::open(&log_file, disk, DataFile::Log, seal)?;
+        let state_seal = ValueCipher::open(&state_file, disk, DataFile::State, state_options.as_ref())?;
         log::read_last(&journal, disk, log_seal.as_deref(), &mut stored)?;
         let covered = guarded(|| state::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
         let dropped = guarded(|| state::dropped_groups(&state_file)).map_err(damaged(disk, DataFile::State))?;
@@ -177,7 +178,7 @@ impl OpenedFiles {
         }
         let node = first.map(|(_, node)| node);
         let log_bytes = stored.values().map(StoredGroup::bytes).sum();
-        let openings = Openings { log_took, state, log_bytes, log_unfinished_bytes: unfinished_bytes };
+        let openings = StorageOpenStats { log_took, state, log_bytes, log_unfinished_bytes: unfinished_bytes };
         Ok(Self {
             options,
             stats,
@@ -196,7 +197,7 @@ impl OpenedFiles {
     }
 
     /// How they were opened.
-    pub fn openings(&self) -> Openings {
+    pub fn openings(&self) -> StorageOpenStats {
         self.openings
     }
 
@@ -246,14 +247,14 @@ impl OpenedFiles {
         let (stored, mut covered, dropped) = (self.stored, self.covered, self.dropped);
         let disk = &*options.disk;
         let failure = FailureFlag::new(state_file.damage());
-        let base = guarded(|| Base::open(&state_file, state_seal.clone(), failure.clone()));
+        let base = guarded(|| CheckpointView::open(&state_file, state_seal.clone(), failure.clone()));
         let base = base.map_err(damaged(disk, DataFile::State))?;
 
-        let prefixes = guarded(|| Prefixes::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
+        let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
 
         // Now the directory is there.
         space.look();
-        let budgets = Arc::new(Budgets::new(options.dirty_bytes_max, options.log_bytes_max, Arc::clone(&space)));
+        let budgets = Arc::new(StorageBudgets::new(options.dirty_bytes_max, options.log_bytes_max, Arc::clone(&space)));
         let (state_sender, state_receiver) = channel();
         let (log_sender, log_receiver) = channel();
         let file: SharedFile = Arc::new(RwLock::new(Some(journal.reader())));
@@ -312,11 +313,11 @@ impl OpenedFiles {
 
 impl Storage {
     /// Opens or makes a node's storage, without a look at which node's it is. Blocks for as long as the disk takes.
-    pub fn open(options: Options) -> Result<Self, OpenError> {
+    pub fn open(options: StorageOptions) -> Result<Self, OpenError> {
         OpenedFiles::open(options)?.start()
     }
 
-    fn make_group(&self, cell: CellId, stored: &StoredGroup, covered: Covered) -> Parts {
+    fn make_group(&self, cell: CellId, stored: &StoredGroup, covered: CheckpointMetadata) -> GroupLogAndState {
         let checkpointed = Arc::new(AtomicU64::new(0));
         let prefix = self.state.prefixes.lock().of(cell.get());
         let state = Arc::new(GroupState::new(cell, prefix, covered, Arc::clone(&checkpointed)));
@@ -347,14 +348,14 @@ impl Storage {
         let mut groups = self.groups.lock();
         let Some((_, state)) = groups.get(&cell) else { return Ok(()) };
         let (reply, done) = sync_channel(1);
-        self.state.send(state::Command::Drop { group: Arc::clone(state), reply }).map_err(|_| shut_down())?;
+        self.state.send(state::CheckpointCommand::Drop { group: Arc::clone(state), reply }).map_err(|_| shut_down())?;
         done.recv().map_err(|_| shut_down())??;
         let (reply, done) = sync_channel(1);
-        self.log_sender.send(log::Command::Drop { group: cell.get(), reply }).map_err(|_| shut_down())?;
+        self.log_sender.send(log::LogCommand::Drop { group: cell.get(), reply }).map_err(|_| shut_down())?;
         let forgotten = done.recv().map_err(|_| shut_down())?;
         forgotten.map_err(|_| self.failure.get().unwrap_or_else(shut_down))?;
         let (reply, done) = sync_channel(1);
-        self.state.send(state::Command::DroppedFromLog { group: cell, reply }).map_err(|_| shut_down())?;
+        self.state.send(state::CheckpointCommand::DroppedFromLog { group: cell, reply }).map_err(|_| shut_down())?;
         done.recv().map_err(|_| shut_down())??;
         groups.remove(&cell);
         Ok(())
@@ -369,15 +370,15 @@ impl Storage {
     ///
     /// Run one replica of a group at a time: after a replica was shut down, another may be started on a
     /// second call, and goes on where the first one was.
-    pub fn group(&self, cell: CellId) -> Group {
+    pub fn group(&self, cell: CellId) -> GroupStores {
         let (log, state) = {
             let mut groups = self.groups.lock();
             let made = groups
                 .entry(cell)
-                .or_insert_with(|| self.make_group(cell, &StoredGroup::default(), Covered::default()));
+                .or_insert_with(|| self.make_group(cell, &StoredGroup::default(), CheckpointMetadata::default()));
             made.clone()
         };
-        Group {
+        GroupStores {
             log: LogStore::new(log, self.log_sender.clone(), self.failure.clone()),
             durable: state.durable(),
             state_machine: StateMachine::new(state, Arc::clone(&self.state)),
@@ -395,7 +396,7 @@ impl Storage {
     }
 
     /// The amounts that the storage has yet to write to disk, for admission.
-    pub fn budgets(&self) -> Arc<Budgets> {
+    pub fn budgets(&self) -> Arc<StorageBudgets> {
         Arc::clone(&self.budgets)
     }
 
@@ -412,17 +413,17 @@ impl Storage {
     /// Makes a checkpoint now and waits for it.
     pub fn checkpoint(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
         self.state.pace.hurry();
-        self.ask(|reply| state::Command::Now { reply })
+        self.ask(|reply| state::CheckpointCommand::Now { reply })
     }
 
     /// Resolves once earlier releases cannot open the state file any more, see [`crate::FORMAT_READ`]. Done twice it changes nothing.
     pub fn raise_format(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
-        self.ask(|reply| state::Command::RaiseFormat { reply })
+        self.ask(|reply| state::CheckpointCommand::RaiseFormat { reply })
     }
 
     fn ask<F>(&self, command: F) -> impl Future<Output = Result<(), StorageFailure>> + use<F>
     where
-        F: FnOnce(oneshot::Sender<Result<(), StorageFailure>>) -> state::Command,
+        F: FnOnce(oneshot::Sender<Result<(), StorageFailure>>) -> state::CheckpointCommand,
     {
         let (reply, done) = oneshot::channel();
         // Where the thread is gone, the reply is dropped.
@@ -444,11 +445,11 @@ impl Storage {
         // The checkpoint first: the log thread's last round then purges what it covers. A thread that is
         // gone has failed, and the failure says so.
         self.state.pace.hurry();
-        let _ = self.state.send(state::Command::Stop { reply });
+        let _ = self.state.send(state::CheckpointCommand::Stop { reply });
         if let Some(checkpointer) = self.threads.pop() {
             let _ = checkpointer.join();
         }
-        let _ = self.log_sender.send(log::Command::Stop);
+        let _ = self.log_sender.send(log::LogCommand::Stop);
         self.join();
         self.failure.check()
     }
@@ -465,8 +466,8 @@ impl Drop for Storage {
     fn drop(&mut self) {
         self.space.give_up();
         self.state.pace.hurry();
-        let _ = self.state.send(state::Command::Abandon);
-        let _ = self.log_sender.send(log::Command::Abandon);
+        let _ = self.state.send(state::CheckpointCommand::Abandon);
+        let _ = self.log_sender.send(log::LogCommand::Abandon);
         self.join();
     }
 }
@@ -485,8 +486,8 @@ fn has_bytes(path: &Path) -> bool {
 fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
     let (lost, left) = (disk.path(DataFile::Log), disk.path(DataFile::Journal));
     let how = match std::fs::metadata(&lost) {
-        Ok(found) if found.is_file() && found.len() == 0 => Lost::Empty,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Lost::Gone,
+        Ok(found) if found.is_file() && found.len() == 0 => FileLoss::Empty,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => FileLoss::Gone,
         _ => return Ok(()),
     };
     if has_journal { Err(OpenError::Lost { lost, how, left }) } else { Ok(()) }
@@ -496,7 +497,7 @@ fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenErro
 fn check_match(
     disk: &dyn Disk,
     stored: &BTreeMap<u32, StoredGroup>,
-    covered: &BTreeMap<u32, Covered>,
+    covered: &BTreeMap<u32, CheckpointMetadata>,
     dropped: &[u32],
 ) -> Result<(), OpenError> {
     for (number, log) in stored.iter().filter(|(number, _)| !dropped.contains(number)) {

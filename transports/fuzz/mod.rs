@@ -7,9 +7,9 @@ use twin_transports::auth::{Credentials, read_certificate, read_certificate_pem}
 use twin_transports::codec::{
     Frame, FrameReader, UplinkFrame, decode, decode_datagram, decode_reading, decode_uplink, encode,
 };
-use twin_transports::intern::{InternReceiver, Received};
+use twin_transports::intern::{InternReceiver, ReceivedBody};
 use twin_transports::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use twin_transports::tls::{KeySeal, NotOpened, opened_key};
+use twin_transports::tls::{CaKeyCipher, UnsealError, opened_key};
 
 /// Takes any bytes.
 pub type Body = fn(&[u8]);
@@ -67,7 +67,7 @@ fn uplink(bytes: &[u8]) {
                 let Ok(messages) = tables.receive(batch) else { return };
                 for message in messages {
                     assert!(message.first <= message.last);
-                    if let Received::Report(report) = message.body {
+                    if let ReceivedBody::Report(report) = message.body {
                         assert!(report.unpack().len() <= report.size_bytes());
                     }
                 }
@@ -98,8 +98,8 @@ fn certificate(bytes: &[u8]) {
 pub const SEALED_KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 
 /// Under a key that is no secret.
-pub fn key_seal() -> KeySeal {
-    KeySeal::new(|salt| std::array::from_fn(|at| salt.get(at).copied().unwrap_or_default() ^ 0x5a))
+pub fn key_seal() -> CaKeyCipher {
+    CaKeyCipher::new(|salt| std::array::from_fn(|at| salt.get(at).copied().unwrap_or_default() ^ 0x5a))
 }
 
 /// A CA's key as it lies in its file: what opens is what was sealed, and never opens without a key; what is not sealed is left as it is.
@@ -108,7 +108,7 @@ fn sealed_key(bytes: &[u8]) {
     let without_key = opened_key(text, None);
     match opened_key(text, Some(&key_seal())) {
         Ok(opened) if opened == text => assert_eq!(without_key.as_deref(), Ok(text)),
-        Ok(opened) => assert_eq!((opened.as_str(), without_key), (SEALED_KEY, Err(NotOpened::KeyMissing))),
+        Ok(opened) => assert_eq!((opened.as_str(), without_key), (SEALED_KEY, Err(UnsealError::KeyMissing))),
         Err(_) => assert!(without_key.is_err()),
     }
 }

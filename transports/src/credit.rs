@@ -27,14 +27,14 @@ pub const fn cost(frame_bytes: usize, messages: usize) -> u64 {
 
 /// How full the node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Load {
+pub struct NodeLoad {
     /// Budget for commands under way, in bytes.
     pub budget_bytes: u64,
     /// Of the fullest of its budgets, in thousandths; 1000 and above: whatever comes is refused.
     pub fill_permille: u64,
 }
 
-impl Load {
+impl NodeLoad {
     /// Is there room for events?
     pub const fn takes_events(self) -> bool {
         self.fill_permille < EVENTS_FULL_PERMILLE
@@ -68,7 +68,7 @@ impl Load {
 #[error(
     "the stream has credit up to {granted} bytes and {received} were used: send only below the total that the node last named"
 )]
-pub struct Overdrawn {
+pub struct CreditExceeded {
     /// The total granted.
     pub granted: u64,
     /// The total used.
@@ -77,7 +77,7 @@ pub struct Overdrawn {
 
 /// The node's side of a stream.
 #[derive(Clone, Debug)]
-pub struct Granter {
+pub struct CreditGranter {
     granted: u64,
     received: u64,
     answered: u64,
@@ -85,16 +85,16 @@ pub struct Granter {
     starved_since: Option<Duration>,
 }
 
-impl Granter {
+impl CreditGranter {
     /// With what the welcome granted.
     pub fn new(granted: u64) -> Self {
         Self { granted, received: 0, answered: 0, starved_since: None }
     }
 
     /// A batch came.
-    pub fn receive(&mut self, cost: u64) -> Result<(), Overdrawn> {
+    pub fn receive(&mut self, cost: u64) -> Result<(), CreditExceeded> {
         if self.received >= self.granted {
-            return Err(Overdrawn { granted: self.granted, received: self.received });
+            return Err(CreditExceeded { granted: self.granted, received: self.received });
         }
         self.received += cost;
         Ok(())
@@ -127,7 +127,7 @@ impl Granter {
 
 /// The gateway's side of a stream.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Allowance {
+pub struct CreditAllowance {
     /// `None`: the node gives no credit, and takes what comes or says `busy`.
     granted: Option<u64>,
     sent: u64,
@@ -135,7 +135,7 @@ pub struct Allowance {
     under_way: u64,
 }
 
-impl Allowance {
+impl CreditAllowance {
     /// For a new stream, with what the welcome granted.
     pub fn new(granted: Option<u64>) -> Self {
         Self { granted, sent: 0, under_way: 0 }
@@ -184,8 +184,8 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(1);
 
-    fn load(fill_permille: u64) -> Load {
-        Load { budget_bytes: 64 << 20, fill_permille }
+    fn load(fill_permille: u64) -> NodeLoad {
+        NodeLoad { budget_bytes: 64 << 20, fill_permille }
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
             (64 << 20) / CREDIT_SPEAKERS,
             "silent sessions take nothing from others"
         );
-        assert_eq!(Load { budget_bytes: 1000, fill_permille: 0 }.window_bytes(10), CREDIT_WINDOW_BYTES_MIN);
+        assert_eq!(NodeLoad { budget_bytes: 1000, fill_permille: 0 }.window_bytes(10), CREDIT_WINDOW_BYTES_MIN);
         let mut before = u64::MAX;
         for fill in 0..1200 {
             let window = load(fill).window_bytes(100);
@@ -220,15 +220,15 @@ mod tests {
 
     #[test]
     fn who_ignores_its_credit_is_told_both_totals() {
-        let mut granter = Granter::new(100);
+        let mut granter = CreditGranter::new(100);
         granter.receive(99).unwrap();
         granter.receive(5000).unwrap();
-        assert_eq!(granter.receive(1), Err(Overdrawn { granted: 100, received: 5099 }));
+        assert_eq!(granter.receive(1), Err(CreditExceeded { granted: 100, received: 5099 }));
     }
 
     #[test]
     fn a_starved_stream_asks_now_and_then_while_the_node_is_full() {
-        let mut granter = Granter::new(10);
+        let mut granter = CreditGranter::new(10);
         granter.receive(50).unwrap();
         assert!(!granter.is_starved(), "an answer will come");
         granter.answer(50);
@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_gateway_whose_node_gives_no_credit_sends_as_it_likes() {
-        let mut allowance = Allowance::new(None);
+        let mut allowance = CreditAllowance::new(None);
         allowance.send(1 << 40);
         assert!(allowance.may_send() && !allowance.raise(7));
         assert_eq!(allowance.left(), None);
@@ -252,8 +252,8 @@ mod tests {
 
     /// A gateway in the model: both ends of its stream, and the data in flight between them.
     struct Pair {
-        granter: Granter,
-        allowance: Allowance,
+        granter: CreditGranter,
+        allowance: CreditAllowance,
         up: Vec<u64>,
         at_node: Vec<u64>,
         down: Vec<(u64, Option<u64>)>,
@@ -272,12 +272,12 @@ mod tests {
             let sessions = gateways as u64;
             let fill = |pairs: &[Pair], stuck: bool| {
                 let used: u64 = pairs.iter().flat_map(|pair| &pair.at_node).sum();
-                Load { budget_bytes, fill_permille: if stuck { 1000 } else { used * 1000 / budget_bytes } }
+                NodeLoad { budget_bytes, fill_permille: if stuck { 1000 } else { used * 1000 / budget_bytes } }
             };
-            let first = Load { budget_bytes, fill_permille: 0 }.window_bytes(sessions);
+            let first = NodeLoad { budget_bytes, fill_permille: 0 }.window_bytes(sessions);
             let mut pairs: Vec<Pair> = (0..gateways).map(|_| Pair {
-                granter: Granter::new(first),
-                allowance: Allowance::new(Some(first)),
+                granter: CreditGranter::new(first),
+                allowance: CreditAllowance::new(Some(first)),
                 up: Vec::new(), at_node: Vec::new(), down: Vec::new(), waiting: 50,
             }).collect();
             let mut now = NOW;
@@ -337,7 +337,7 @@ mod tests {
         /// With nothing but probes everything still goes.
         #[test]
         fn a_node_that_is_always_full_is_only_asked_now_and_then(messages in 1_u64..30) {
-            let mut granter = Granter::new(1);
+            let mut granter = CreditGranter::new(1);
             let (mut now, mut asked) = (NOW, 0);
             while asked < messages {
                 if granter.receive(900).is_ok() {

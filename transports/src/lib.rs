@@ -3,7 +3,7 @@
 //! [`frames`] says what is said, [`codec`] how it lies on a stream, [`intern`] how ids and paths become small numbers, [`credit`] how much
 //! a gateway may send, [`auth`] how a gateway proves who it is, [`refuse`] how it is refused, [`link`] is what a session runs on, [`open_files`] keeps some for others, [`tls`]
 //! makes the node's certificates, [`endpoint`] sets QUIC's limits, [`reset`] lets gateways notice a restart, [`uplink`] has the rules by
-//! which one gateway holds a store's uplink, and [`server`] runs the node's side of a session over the [`server::Backend`] that the cluster
+//! which one gateway holds a store's uplink, and [`server`] runs the node's side of a session over the [`server::SessionBackend`] that the cluster
 //! provides.
 
 pub mod auth;

@@ -79,13 +79,13 @@ pub fn distrusts_certificate(error: &ConnectionError) -> bool {
 
 /// Both sides of connections between nodes that carry one thing beside Raft, with windows for that.
 #[derive(Debug)]
-pub struct SideLinks {
+pub struct SideChannelConfig {
     mark: [u8; 8],
     server: Arc<ServerConfig>,
     client: quinn::ClientConfig,
 }
 
-impl SideLinks {
+impl SideChannelConfig {
     /// For devices that reached a standby. `tls` is what the node shows other nodes.
     pub fn for_devices(tls: &PeerTls) -> Result<Self, EndpointError> {
         let windows = (DEVICE_STREAMS_MAX, DEVICE_STREAM_WINDOW_BYTES, DEVICE_STREAMS_WINDOW_BYTES);

@@ -17,9 +17,9 @@ use crate::tls::TlsError;
 
 /// The certificate of the next handshake.
 #[derive(Debug)]
-pub(crate) struct Swappable(RwLock<Arc<CertifiedKey>>);
+pub(crate) struct SwappableCertificate(RwLock<Arc<CertifiedKey>>);
 
-impl Swappable {
+impl SwappableCertificate {
     pub(crate) fn new(certificate: CertifiedKey) -> Arc<Self> {
         Arc::new(Self(RwLock::new(Arc::new(certificate))))
     }
@@ -41,7 +41,7 @@ impl Swappable {
     }
 }
 
-impl ResolvesServerCert for Swappable {
+impl ResolvesServerCert for SwappableCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0.read()))
     }

@@ -33,16 +33,16 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 
-pub use self::ca::{AbsentCa, CaFiles, CaOptions, OwnCa};
-use self::ca::{AnotherCa, ca_params, open_ca, read_ca, read_if_there};
+pub use self::ca::{CaFiles, CaOptions, MissingCaPolicy, OwnCaRecord};
+use self::ca::{ForeignCaPolicy, ca_params, open_ca, read_ca, read_if_there};
 pub use self::error::TlsError;
 pub use self::node_key::{NODE_KEY_FILE, NodeKey, PeerTls};
 #[doc(hidden)]
 pub use self::sealed_key::opened as opened_key;
-pub use self::sealed_key::{KeySeal, NotOpened};
-use crate::auth::{CertificateAsked, ClientCertificate};
+pub use self::sealed_key::{CaKeyCipher, UnsealError};
+use crate::auth::{ClientCertificate, OptionalClientCertVerifier};
 use crate::reset::ResetKey;
-use crate::swap::{CertificateFiles, Swappable};
+use crate::swap::{CertificateFiles, SwappableCertificate};
 
 /// Name of the protocol in TLS's ALPN. The number is the protocol's version.
 pub const ALPN: &[u8] = b"twinmesh/1";
@@ -69,8 +69,8 @@ pub struct NodeCertificates {
     ca_pem: RwLock<String>,
     /// SHA-256 of key and certificate of the CA that issued what gateways see.
     issued_by: RwLock<Vec<u8>>,
-    quic: Arc<Swappable>,
-    rest: Option<(CertificateFiles, Arc<Swappable>)>,
+    quic: Arc<SwappableCertificate>,
+    rest: Option<(CertificateFiles, Arc<SwappableCertificate>)>,
     reset_key: ResetKey,
     /// As of when it runs: its CA was there.
     ca: CaOptions,
@@ -78,7 +78,7 @@ pub struct NodeCertificates {
 
 /// The result of reloading the certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reloaded {
+pub struct ReloadedCertificates {
     /// The CA is another one than before: gateways need credentials that carry it.
     pub ca_changed: bool,
     /// SHA-256 of the certificate that gateways see.
@@ -97,12 +97,12 @@ impl NodeCertificates {
     /// Loads the CA from `dir` or makes it there, then issues the node's certificate for `server_name`, loopback and
     /// `extra_names` (host names or addresses).
     pub fn load_or_create(dir: &Path, server_name: &str, extra_names: &[String]) -> Result<Self, TlsError> {
-        Self::open(dir, server_name, extra_names, CaOptions { absent: AbsentCa::IsMade, seal: None, own: None })
+        Self::open(dir, server_name, extra_names, CaOptions { absent: MissingCaPolicy::IsMade, seal: None, own: None })
     }
 
     /// As [`Self::load_or_create`], for a directory that may have been a node's.
     pub fn open(dir: &Path, server_name: &str, extra_names: &[String], ca: CaOptions) -> Result<Self, TlsError> {
-        let (ca_key, ca_pem) = open_ca(dir, &ca, AnotherCa::IsRefused)?;
+        let (ca_key, ca_pem) = open_ca(dir, &ca, ForeignCaPolicy::IsRefused)?;
         let reset_key = ResetKey::derive(&ca_key.serialize_der());
         let issued_by = digest_of(&ca_key, &ca_pem);
         let quic = issue(ca_key, server_name, extra_names)?;
@@ -113,22 +113,22 @@ impl NodeCertificates {
             server_name: server_name.to_owned(),
             extra_names: extra_names.to_vec(),
             ca_pem: RwLock::new(ca_pem),
-            quic: Swappable::new(quic),
+            quic: SwappableCertificate::new(quic),
             rest: None,
             reset_key,
-            ca: CaOptions { absent: AbsentCa::IsRefused, ..ca },
+            ca: CaOptions { absent: MissingCaPolicy::IsRefused, ..ca },
         })
     }
 
     /// REST clients see the certificate in these files.
     pub fn with_rest_files(self, files: CertificateFiles) -> Result<Self, TlsError> {
-        let certificate = Swappable::new(files.load(&provider())?);
+        let certificate = SwappableCertificate::new(files.load(&provider())?);
         Ok(Self { rest: Some((files, certificate)), ..self })
     }
 
     /// Reads the files again, issues a new certificate for gateways if the CA is another one, and shows new connections the new ones.
     /// Either all of it or nothing: what is bad is refused, and the certificates in use stay.
-    pub fn reload(&self) -> Result<Reloaded, TlsError> {
+    pub fn reload(&self) -> Result<ReloadedCertificates, TlsError> {
         let pem_path = self.dir.join(CA_FILE);
         if read_if_there(&pem_path)?.is_none() {
             return Err(TlsError::CaMissing { path: pem_path });
@@ -136,7 +136,7 @@ impl NodeCertificates {
         // Before the CA: another one is noted in the directory at once.
         let rest = self.rest.as_ref().map(|(files, _)| files.load(&provider())).transpose()?;
         // The operator who asks for it has replaced the files, and hears whether the CA is another one.
-        let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, AnotherCa::IsTaken)?;
+        let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, ForeignCaPolicy::IsTaken)?;
         let issued_by = digest_of(&ca_key, &ca_pem);
         let quic = if issued_by == *self.issued_by.read() {
             // Clients that pin what a node shows would take a new one for another node.
@@ -161,7 +161,7 @@ impl NodeCertificates {
             );
         }
         let (quic_sha256, rest_sha256) = (self.quic.fingerprint(), self.rest_certificate().fingerprint());
-        Ok(Reloaded { ca_changed, quic_sha256, rest_sha256 })
+        Ok(ReloadedCertificates { ca_changed, quic_sha256, rest_sha256 })
     }
 
     /// PEM text of the CA, for credentials and REST clients.
@@ -194,7 +194,7 @@ impl NodeCertificates {
         self.reset_key.clone()
     }
 
-    fn rest_certificate(&self) -> &Arc<Swappable> {
+    fn rest_certificate(&self) -> &Arc<SwappableCertificate> {
         self.rest.as_ref().map_or(&self.quic, |(_, certificate)| certificate)
     }
 
@@ -204,7 +204,7 @@ impl NodeCertificates {
     /// **Invariant:** a certificate is proven on each connection anew. Without tickets nothing is resumed, and there is no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
-        let asked = CertificateAsked::new(provider.signature_verification_algorithms);
+        let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(asked)
@@ -230,7 +230,7 @@ impl NodeCertificates {
     /// for a certificate, since AWS's end the handshake where they are not, and may have none. Nothing is resumed.
     pub fn mqtt_server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
-        let asked = CertificateAsked::new(provider.signature_verification_algorithms);
+        let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13, &TLS12])?
             .with_client_cert_verifier(asked)

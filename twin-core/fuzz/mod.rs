@@ -9,9 +9,9 @@ use twin_core::numbers::{Version, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::report::PackedReport;
-use twin_core::rows::{ChangedRows, RowKind, Rows};
+use twin_core::rows::{ChangedRows, RowKind, TwinRows};
 use twin_core::rules::{check_ops, check_section};
-use twin_core::section::{Overwrite, PackedReported, Reported, Section, SectionKind, Versioned};
+use twin_core::section::{OverwriteOutcome, PackedReported, Reported, Section, SectionKind, Versioned};
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 use twin_core::view::{Audience, StoredTwin, TwinView};
@@ -85,9 +85,9 @@ fn report(bytes: &[u8]) {
     let ops = report.unpack();
     let admitted = check_ops(&ops, SectionKind::Reported).is_ok();
     match (merged, tree.apply(ops, now)) {
-        (Overwrite::NeedsTree, _) => {}
-        (Overwrite::Unchanged, effect) => assert!(admitted && effect == Ok(None)),
-        (Overwrite::Changed(packed, effective), effect) => {
+        (OverwriteOutcome::NeedsTree, _) => {}
+        (OverwriteOutcome::Unchanged, effect) => assert!(admitted && effect == Ok(None)),
+        (OverwriteOutcome::Changed(packed, effective), effect) => {
             assert!(admitted);
             assert_eq!(effect, Ok(Some(report.only(effective).unpack())));
             assert_eq!(packed, PackedReported::from(&tree));
@@ -98,7 +98,7 @@ fn report(bytes: &[u8]) {
 /// The rows of a twin, each behind its length of two bytes: what can be loaded can be shown, and is the same when it is stored anew.
 fn rows(bytes: &[u8]) {
     let mut left = bytes;
-    let mut rows = Rows::default();
+    let mut rows = TwinRows::default();
     for kind in RowKind::ALL {
         let Some((length, rest)) = left.split_first_chunk::<2>() else { break };
         let length = usize::from(u16::from_be_bytes(*length)).min(rest.len());
@@ -110,13 +110,13 @@ fn rows(bytes: &[u8]) {
     let id = TwinId::new("twin").expect("an id");
     let Ok(mut twin) = Twin::load(id.clone(), rows) else { return };
     let _absent = (twin.document(), twin.view(&Audience::BackOffice).map(|view| read_all(&view)));
-    let mut again = Rows::default();
+    let mut again = TwinRows::default();
     again.apply(twin.encode(ChangedRows::ALL));
     assert_eq!(Twin::load(id, again).expect("our own rows"), twin);
 }
 
 /// Every way to read a single field ends.
-fn read_fields(rows: &Rows) {
+fn read_fields(rows: &TwinRows) {
     let (head, hot, desired) = (rows.head.as_deref(), rows.hot.as_deref(), rows.desired.as_deref());
     let stored = StoredTwin { head, hot, desired };
     let _ = (stored.site(), stored.incarnation(), stored.gateway(), stored.heard_at(), stored.notes());

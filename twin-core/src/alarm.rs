@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::GatewayId;
 use crate::limits::{ALARM_PAYLOAD_BYTES_MAX, ALARMS_BYTES_MAX, ALARMS_MAX};
 use crate::numbers::{AlarmNo, WallTime};
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 use crate::refusal::Refusal;
 use crate::rules::{check_name, check_payload};
 use crate::value::Value;
@@ -161,7 +161,7 @@ impl Alarms {
     }
 
     /// As they are in a new lineage: the next number is above all that the older one may have given out.
-    pub(crate) fn recover(&mut self, raise: Raise) {
+    pub(crate) fn recover(&mut self, raise: CounterRaise) {
         if !self.is_empty() {
             self.last = AlarmNo::new(raise.number(self.last.get()));
         }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use crate::alarm::{Alarm, TakenAlarm};
-use crate::credentials::Credentials;
+use crate::credentials::DeviceCredentials;
 use crate::fleet_change::FleetStep;
-use crate::history::{Author, Authored};
+use crate::history::{Author, AuthoredCommand};
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version, WallTime};
-use crate::once::{CallAnswer, Once, OnceAnswer};
+use crate::once::{CallAnswer, IdempotentAnswer, IdempotentChange};
 use crate::op::Op;
 use crate::path::Path;
 use crate::payload::Payload;
@@ -65,7 +65,7 @@ pub enum Precondition {
 
 /// The sender of a numbered message: the gateway, its outbox and the stay that stamped the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sender {
+pub struct MessageSender {
     /// The authenticated gateway of the session.
     pub gateway: GatewayId,
     /// The outbox that the session's hello committed.
@@ -96,7 +96,7 @@ pub enum StateBody {
 
 /// A command to a twin.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Command {
+pub enum TwinCommand {
     /// REST PUT: creates the twin, or replaces the sections given (absent ones become empty).
     Put {
         /// The site; a different one on an existing twin is refused with `OtherSite`.
@@ -108,7 +108,7 @@ pub enum Command {
         /// Condition.
         precondition: Precondition,
     },
-    /// Creates the twin, or replaces the sections given; answered with [`Answer::Steered`]: for bulk work, where rendering each whole
+    /// Creates the twin, or replaces the sections given; answered with [`CommandAnswer::Steered`]: for bulk work, where rendering each whole
     /// document would cost more than the change.
     PutBriefly {
         /// The site; a different one on an existing twin is refused with `OtherSite`.
@@ -120,10 +120,10 @@ pub enum Command {
         /// Condition.
         precondition: Precondition,
         /// The device's new credentials, stored in the same commit; `None` keeps the current ones, or gives a new device the derived key.
-        credentials: Option<Box<Credentials>>,
+        credentials: Option<Box<DeviceCredentials>>,
     },
     /// Lets the device in with these credentials in place of all that it had.
-    Register(Box<Credentials>),
+    Register(Box<DeviceCredentials>),
     /// REST PATCH, and PUT/PATCH/DELETE of a section or a part of it.
     Steer {
         /// Change of tags.
@@ -133,7 +133,7 @@ pub enum Command {
         /// Condition.
         precondition: Precondition,
     },
-    /// As [`Command::Steer`], answered with [`Answer::Steered`]: for bulk work as well.
+    /// As [`TwinCommand::Steer`], answered with [`CommandAnswer::Steered`]: for bulk work as well.
     SteerBriefly {
         /// Change of tags.
         tags: Option<SectionChange>,
@@ -156,12 +156,12 @@ pub enum Command {
         /// The [state version](TwinView::state_version) that it must find, whole or [short](crate::recovery::short_version); any if `None`.
         state_version: Option<u64>,
     },
-    /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`Answer::Done`].
+    /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`CommandAnswer::Done`].
     FleetStep(Box<FleetStep>),
     /// A change of the kinds above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
-    Once(Box<Once>),
-    /// A change with the author that the twin's history names. Made by [`Command::by`].
-    By(Box<Authored>),
+    Once(Box<IdempotentChange>),
+    /// A change with the author that the twin's history names. Made by [`TwinCommand::by`].
+    By(Box<AuthoredCommand>),
     /// Another command, for a caller who is limited to one site. Checked by [`Twin::unwrap_in_site`](crate::twin::Twin::unwrap_in_site).
     InSite {
         /// The caller's site.
@@ -174,7 +174,7 @@ pub enum Command {
         /// Condition.
         precondition: Precondition,
     },
-    /// As [`Command::Delete`], together with what lets the device in.
+    /// As [`TwinCommand::Delete`], together with what lets the device in.
     Deregister {
         /// Condition.
         precondition: Precondition,
@@ -194,7 +194,7 @@ pub enum Command {
     /// A gateway begins, or takes up again, a stay.
     Attach {
         /// The gateway and stay that attach the device.
-        sender: Sender,
+        sender: MessageSender,
         /// The last attachment number that the gateway saw; 0: none.
         saw: AttachmentNo,
         /// The site's enrolment is open: an unknown twin is created.
@@ -205,12 +205,12 @@ pub enum Command {
     /// The gateway no longer serves the device.
     Detach {
         /// The gateway and stay that detach the device.
-        sender: Sender,
+        sender: MessageSender,
     },
     /// A numbered message of the twin-state class, covering `first..=last` (more than one number where coalesced).
     State {
         /// The gateway and stay that sent the message.
-        sender: Sender,
+        sender: MessageSender,
         /// First number covered.
         first: Seq,
         /// Last number covered.
@@ -221,7 +221,7 @@ pub enum Command {
     /// A numbered message with path operations on `reported`, still packed as they came in a frame.
     Report {
         /// The gateway and stay that sent the report.
-        sender: Sender,
+        sender: MessageSender,
         /// First number covered.
         first: Seq,
         /// Last number covered.
@@ -232,7 +232,7 @@ pub enum Command {
     /// A numbered message of the alarm class.
     Alarm {
         /// The gateway and stay that sent the alarm.
-        sender: Sender,
+        sender: MessageSender,
         /// First number covered.
         first: Seq,
         /// Last number covered: the first, unless numbers are lost.
@@ -245,7 +245,7 @@ pub enum Command {
     /// An event, numbered per (outbox, boot, twin). Needs no attachment.
     Event {
         /// The gateway that sent the event. The stay is not used.
-        sender: Sender,
+        sender: MessageSender,
         /// The boot that numbered it.
         boot: Boot,
         /// The event's sequence number.
@@ -270,7 +270,7 @@ pub enum Command {
         listens: u32,
     },
     /// Keeps what is said of the device that no section holds.
-    Note(Note),
+    Note(DeviceNote),
     /// Keeps, forgets or publishes the device's will.
     Will(Box<WillChange>),
     /// Opens a direct method call; the grain commits its number, then sends it down once.
@@ -287,13 +287,13 @@ pub enum Command {
         /// The number of the call to close.
         call: CallNo,
         /// How it ended, for a call that had an idempotency key.
-        end: CallEnd,
+        end: MethodCallOutcome,
     },
 }
 
 /// A note on a device that no section holds. At most [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX) each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Note {
+pub enum DeviceNote {
     /// The model that the device says it is.
     Model(String),
     /// Why the back office enabled or disabled it.
@@ -302,7 +302,7 @@ pub enum Note {
 
 /// How a method call ended, as far as its caller knows.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum CallEnd {
+pub enum MethodCallOutcome {
     /// Whether the device acted is unknown: it did not answer in time, or its link or the caller was lost.
     #[default]
     Unknown,
@@ -319,7 +319,7 @@ pub enum CallEnd {
 
 /// The latest attachment of a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct LatestAttachment {
     /// The attachment's number.
     pub last: AttachmentNo,
     /// The gateway that holds the attachment.
@@ -328,7 +328,7 @@ pub struct Held {
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum CommandAnswer {
     /// Done (applied and committed).
     Done,
     /// Taken before: nothing changed (a duplicate number).
@@ -340,16 +340,16 @@ pub enum Answer {
         /// Did this command create the twin?
         created: bool,
     },
-    /// The answer to a [`Command::View`].
+    /// The answer to a [`TwinCommand::View`].
     View {
         /// The twin as the requested audience sees it.
         view: TwinView,
         /// When the device was last heard, as far as the active grain knows.
         last_activity: WallTime,
     },
-    /// The outcome of a [`Command::Once`], carried out now or earlier.
-    Once(Box<OnceAnswer>),
-    /// The outcome of a [`Command::SteerBriefly`] or [`Command::PutBriefly`].
+    /// The outcome of a [`TwinCommand::Once`], carried out now or earlier.
+    Once(Box<IdempotentAnswer>),
+    /// The outcome of a [`TwinCommand::SteerBriefly`] or [`TwinCommand::PutBriefly`].
     Steered {
         /// Did this command create the twin?
         created: bool,
@@ -360,7 +360,7 @@ pub enum Answer {
         /// The steering etag, without quotes.
         steering_etag: String,
     },
-    /// The outcome of a [`Command::ChangeBoth`].
+    /// The outcome of a [`TwinCommand::ChangeBoth`].
     BothChanged {
         /// The whole twin after it.
         view: TwinView,
@@ -374,10 +374,10 @@ pub enum Answer {
         /// Current `desired.$version`: higher than what the gateway knows means there is a delta to fetch.
         desired_version: Version,
         /// The stay has lost the device since, to this one.
-        lost_to: Option<Box<Held>>,
+        lost_to: Option<Box<LatestAttachment>>,
     },
     /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
-    Held(Box<Held>),
+    Held(Box<LatestAttachment>),
     /// The delta asked for.
     Delta(DesiredDelta),
     /// The latest alarms, oldest first.
@@ -398,11 +398,11 @@ pub enum Answer {
     },
 }
 
-impl Command {
+impl TwinCommand {
     /// Names the author of a change of `tags` or `desired`. Comes last, around an idempotency key.
     #[must_use]
     pub fn by(self, author: Arc<Author>) -> Self {
-        Self::By(Box::new(Authored { author, command: self }))
+        Self::By(Box::new(AuthoredCommand { author, command: self }))
     }
 
     /// The command without its author.
@@ -413,7 +413,7 @@ impl Command {
         }
     }
 
-    /// As [`Command::bare`], to be changed.
+    /// As [`TwinCommand::bare`], to be changed.
     pub fn bare_mut(&mut self) -> &mut Self {
         match self {
             Self::By(authored) => &mut authored.command,
@@ -474,7 +474,7 @@ impl Command {
     }
 }
 
-impl Answer {
+impl CommandAnswer {
     /// Adds what only the active grain knows: when it last heard the device.
     pub fn heard(&mut self, at: WallTime) {
         match self {

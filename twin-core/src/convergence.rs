@@ -64,7 +64,7 @@ impl Convergence {
 
 /// All that convergence is derived from.
 #[derive(Clone, Debug)]
-pub struct Progress<'a> {
+pub struct ConvergenceInputs<'a> {
     /// The `desired` section.
     pub desired: &'a Section<Versioned>,
     /// The `reported` section.
@@ -77,7 +77,7 @@ pub struct Progress<'a> {
     pub rejections: &'a [Rejection],
 }
 
-impl Progress<'_> {
+impl ConvergenceInputs<'_> {
     /// State of `version` of the property at `path`.
     pub fn state_of(&self, path: &Path, version: Version) -> Convergence {
         match self.desired.node(path) {

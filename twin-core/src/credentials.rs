@@ -10,7 +10,7 @@ use crate::numbers::Incarnation;
 
 /// The means by which a device authenticates. A device has exactly one.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub enum Proof {
+pub enum AuthenticationMethod {
     /// The key that the cluster derives for it.
     #[default]
     DerivedKey,
@@ -23,7 +23,7 @@ pub enum Proof {
 }
 
 /// Shows no secret.
-impl fmt::Debug for Proof {
+impl fmt::Debug for AuthenticationMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::DerivedKey => "DerivedKey",
@@ -34,7 +34,7 @@ impl fmt::Debug for Proof {
     }
 }
 
-impl Proof {
+impl AuthenticationMethod {
     /// Kind of the credentials, as Azure names it. `has_keys`: the cluster has one for each device of its site.
     pub fn kind(&self, has_keys: bool) -> &'static str {
         match self {
@@ -52,24 +52,24 @@ impl Proof {
 
 /// A device's credentials, and whether it is disabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Credentials {
+pub struct DeviceCredentials {
     /// The means by which the device authenticates.
-    pub proof: Proof,
+    pub proof: AuthenticationMethod,
     /// Nothing lets it in until it is enabled again.
     pub is_disabled: bool,
 }
 
-impl From<Proof> for Credentials {
-    fn from(proof: Proof) -> Self {
+impl From<AuthenticationMethod> for DeviceCredentials {
+    fn from(proof: AuthenticationMethod) -> Self {
         Self { proof, is_disabled: false }
     }
 }
 
 /// Credentials of a device, to be committed with the step that registered them.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Registered {
+pub struct CredentialRegistration {
     /// The life of the device in which they hold.
     pub incarnation: Incarnation,
     /// In place of all that it had.
-    pub credentials: Credentials,
+    pub credentials: DeviceCredentials,
 }

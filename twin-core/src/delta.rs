@@ -17,13 +17,13 @@ use crate::limits::{GRAVES_BYTES_MAX, GRAVES_MAX, OPS_MAX};
 use crate::numbers::{Version, WallTime};
 use crate::op::Op;
 use crate::path::Path;
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 use crate::refusal::Refusal;
 use crate::section::{Node, Object, Section, Versioned};
 
 /// A removed property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grave {
+pub struct Tombstone {
     /// The path of the removed property.
     pub path: Path,
     /// The version that removed it.
@@ -39,9 +39,9 @@ crate::record! {
         /// Versions below this one get a snapshot.
         floor: Version,
         /// Removed properties, oldest first; none stands now.
-        graves: Vec<Grave> = Vec::new(),
+        graves: Vec<Tombstone> = Vec::new(),
         /// The paths of removed objects, oldest first, each path once. Something else may stand there now.
-        objects_gone: Vec<Grave> = Vec::new(),
+        objects_gone: Vec<Tombstone> = Vec::new(),
     }
 }
 
@@ -67,7 +67,7 @@ impl Desired {
     }
 
     /// As it is in a new lineage: versions of older ones are all below the floor.
-    pub(crate) fn recover(&mut self, raise: Raise) {
+    pub(crate) fn recover(&mut self, raise: CounterRaise) {
         self.section.raise(raise);
         self.forget();
     }
@@ -102,7 +102,7 @@ impl Desired {
             let ended = |stood: &Section<Versioned>| matches!(stood.node(op.path()), Some(Node::Object(_)));
             if !matches!(op, Op::Replace { .. }) && stood.as_ref().is_some_and(ended) {
                 self.objects_gone.retain(|gone| gone.path != *op.path());
-                self.objects_gone.push(Grave { path: op.path().clone(), version: self.section.version() });
+                self.objects_gone.push(Tombstone { path: op.path().clone(), version: self.section.version() });
             }
         }
         self.bound_graves();
@@ -119,7 +119,7 @@ impl Desired {
         match op {
             Op::Remove { path } => {
                 self.graves.retain(|grave| !path.covers(&grave.path));
-                self.graves.push(Grave { path: path.clone(), version });
+                self.graves.push(Tombstone { path: path.clone(), version });
             }
             Op::Set { path, .. } => self.fill_graves(path),
             Op::Replace { path, .. } => {
@@ -143,7 +143,7 @@ impl Desired {
     }
 
     fn bound_graves(&mut self) {
-        let bytes = |graves: &[Grave]| -> usize {
+        let bytes = |graves: &[Tombstone]| -> usize {
             graves.iter().flat_map(|grave| grave.path.keys()).map(|key| key.len() + 2).sum()
         };
         for graves in [&mut self.graves, &mut self.objects_gone] {

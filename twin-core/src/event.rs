@@ -20,7 +20,7 @@ pub struct EventNo {
 
 /// Something that happened to a twin.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Outbound {
+pub struct TwinEvent {
     /// The twin that the event is about.
     pub twin: TwinId,
     /// The twin's site.
@@ -30,18 +30,18 @@ pub struct Outbound {
     /// When, by the node's clock (data).
     pub at: WallTime,
     /// The kind of event, with its data.
-    pub kind: OutboundKind,
+    pub kind: TwinEventKind,
     /// The event's number, once the twin's owner has assigned one. Only a device's events and alarms are numbered, since no document holds
     /// them to be read later.
     pub no: Option<EventNo>,
 }
 
-impl Outbound {
+impl TwinEvent {
     /// Approximate upper bound on the bytes that storing the event adds to its commit.
     pub(crate) fn kept_bytes(&self) -> usize {
         match &self.kind {
-            OutboundKind::Event { name, payload } => name.len() + payload.len_at_most(),
-            OutboundKind::Alarm { alarm } => alarm.alarm.name.len() + compact_len_at_most(&alarm.alarm.payload),
+            TwinEventKind::Event { name, payload } => name.len() + payload.len_at_most(),
+            TwinEventKind::Alarm { alarm } => alarm.alarm.name.len() + compact_len_at_most(&alarm.alarm.payload),
             _ => 0,
         }
     }
@@ -49,7 +49,7 @@ impl Outbound {
 
 /// The kinds of events about a twin.
 #[derive(Clone, Debug, PartialEq)]
-pub enum OutboundKind {
+pub enum TwinEventKind {
     /// The twin was created.
     Created,
     /// The twin was deleted.

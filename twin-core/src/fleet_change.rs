@@ -9,7 +9,7 @@ use crate::ids::SiteId;
 use crate::numbers::Version;
 use crate::op::Op;
 use crate::path::Path;
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 use crate::section::{Section, Stamp, Versioned};
 use crate::value::Value;
 
@@ -56,7 +56,7 @@ crate::record! {
         /// The property's path in its section.
         pub path: Path,
         /// State in which the change left it.
-        pub left: Left,
+        pub left: PropertyAfterChange,
         /// How to set it back; `None`: it was so before.
         pub before: Option<Before> = None,
     }
@@ -64,7 +64,7 @@ crate::record! {
 
 /// State in which a change left a property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Left {
+pub enum PropertyAfterChange {
     /// Desired, since this version.
     Desired(Version),
     /// No longer desired, since this version.
@@ -86,8 +86,8 @@ crate::record! {
 
 impl Touched {
     /// Raises the recorded version into a later lineage.
-    pub fn raise(&mut self, raise: Raise) {
-        if let Left::Desired(version) | Left::Undesired(version) = &mut self.left {
+    pub fn raise(&mut self, raise: CounterRaise) {
+        if let PropertyAfterChange::Desired(version) | PropertyAfterChange::Undesired(version) = &mut self.left {
             *version = Version::new(raise.number(version.get()));
         }
     }
@@ -165,15 +165,15 @@ pub(crate) fn combine(patch: &mut Value, other: Value) {
 /// Is a property of `desired`, or all that stands above it, still as the change left it?
 pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &Touched, at: &Path) -> bool {
     match (&touched.left, section.node(at)) {
-        (Left::Desired(version), Some(node)) => node.stamp().version == *version,
-        (Left::Undesired(_), None) => true,
+        (PropertyAfterChange::Desired(version), Some(node)) => node.stamp().version == *version,
+        (PropertyAfterChange::Undesired(_), None) => true,
         _ => false,
     }
 }
 
 /// Whether `tags` still holds at this path what the change left there.
 pub(crate) fn is_left_in_tags<S: Stamp>(section: &Section<S>, touched: &Touched, at: &Path) -> bool {
-    let Left::Tag(left) = &touched.left else { return false };
+    let PropertyAfterChange::Tag(left) = &touched.left else { return false };
     let below = touched.path.keys().iter().skip(at.keys().len()).rev();
     let left = left.as_ref().map(|left| {
         below.fold(left.clone(), |value, key| Value::Object(std::iter::once((key.clone(), value)).collect()))

@@ -1,13 +1,13 @@
 //! The grain: a twin that is active in memory, and its turns, one command at a time.
 //!
 //! A grain works ahead of the log. It applies a command to its twin in memory, hands the changed rows to its
-//! [`Owner`] and takes the next command at once, on top of what is still in flight; the answer leaves only when the owner
+//! [`OwningCell`] and takes the next command at once, on top of what is still in flight; the answer leaves only when the owner
 //! says that the rows are committed. If the owner refuses, everything the grain did since is worthless: the owner throws
 //! the grain away (see the chain rule of the committer) and every waiting caller gets a retryable refusal.
 //!
-//! A caller that finds the twin loaded and no command waiting takes the grain's *seat* and carries its command out in place ([`Turns`]): a
+//! A caller that finds the twin loaded and no command waiting takes the grain's *seat* and carries its command out in place ([`TurnBatch`]): a
 //! batch of reports costs no message, no wake-up and no task switch per twin. Otherwise, where the twin must first be loaded or another
-//! caller has a turn, the command waits as an [`Ask`] with the owner, whose actor carries out what waits, in its order.
+//! caller has a turn, the command waits as a [`QueuedCommand`] with the owner, whose actor carries out what waits, in its order.
 //! **Invariants**
 //! - One turn at a time: a turn holds the seat until what changed is given to the owner. So the owner gets
 //!   the changes of a twin in the order of its turns.
@@ -23,12 +23,12 @@ mod reply;
 mod seat;
 mod turns;
 
-pub use ask::Ask;
-pub use done::Done;
-pub use owner::{Change, Owner, Ticket};
-pub use reply::{Answers, Reply};
-pub use seat::{Grain, SeatTaken};
-pub use turns::{SEATED_MAX, Seated, Turns};
+pub use ask::QueuedCommand;
+pub use done::CommitCompletion;
+pub use owner::{CommitTicket, OwningCell, TwinCommit};
+pub use reply::{AnswerReceiver, ReplyHandle};
+pub use seat::{Grain, GrainGuard};
+pub use turns::{LockedCommands, SEATED_MAX, TurnBatch};
 
 #[cfg(test)]
 mod tests;

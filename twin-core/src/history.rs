@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 pub use row::{History, HistoryError};
 
-use crate::command::Command;
+use crate::command::TwinCommand;
 use crate::fleet_change::combine;
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::op::Op;
@@ -40,11 +40,11 @@ crate::record! {
 
 /// A command together with its author.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Authored {
+pub struct AuthoredCommand {
     /// Author that the history names.
     pub author: Arc<Author>,
     /// A command that may change `tags` or `desired`, with or without an idempotency key.
-    pub command: Command,
+    pub command: TwinCommand,
 }
 
 crate::record! {
@@ -81,7 +81,7 @@ crate::record! {
 
 /// An entry on its way from a step into the twin's history.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NewEntry {
+pub struct NewHistoryEntry {
     /// Life of the twin that the entry belongs to.
     pub incarnation: Incarnation,
     /// Whether this step made the twin, so that no stored history need be read.

@@ -223,8 +223,8 @@ fn integer_len(integer: i64) -> usize {
 }
 
 fn float_len(float: f64) -> usize {
-    struct Count(usize);
-    impl io::Write for Count {
+    struct ByteCounter(usize);
+    impl io::Write for ByteCounter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0 += bytes.len();
             Ok(bytes.len())
@@ -233,7 +233,7 @@ fn float_len(float: f64) -> usize {
             Ok(())
         }
     }
-    let mut count = Count(0);
+    let mut count = ByteCounter(0);
     match serde_json::to_writer(&mut count, &float) {
         Ok(()) => count.0,
         Err(_) => 0,

@@ -8,7 +8,7 @@ mod marks;
 
 pub use marks::Marks;
 
-use crate::command::Sender;
+use crate::command::MessageSender;
 use crate::ids::GatewayId;
 use crate::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay};
 use crate::refusal::Refusal;
@@ -42,7 +42,7 @@ crate::record! {
 
 /// The position of a range of numbers relative to the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum SequencePosition {
     /// Next: apply it, the mark moves to its end.
     Next,
     /// All of it was seen.
@@ -55,13 +55,13 @@ pub enum Place {
 }
 
 /// Places `first..=last` against the mark `seen`.
-pub fn place(seen: Seq, first: Seq, last: Seq) -> Place {
+pub fn place(seen: Seq, first: Seq, last: Seq) -> SequencePosition {
     if last <= seen {
-        Place::Duplicate
+        SequencePosition::Duplicate
     } else if first <= seen.next() {
-        Place::Next
+        SequencePosition::Next
     } else {
-        Place::Gap { next: seen.next() }
+        SequencePosition::Gap { next: seen.next() }
     }
 }
 
@@ -93,19 +93,19 @@ impl Mark {
     }
 
     /// How a message of a stay relates to the stay of this mark.
-    pub fn stay_of(&self, sender: &Sender) -> StayIs {
+    pub fn stay_of(&self, sender: &MessageSender) -> StayRelation {
         if self.attachment.get() == 0 || self.outbox != sender.outbox {
-            return StayIs::Unknown;
+            return StayRelation::Unknown;
         }
         match sender.stay.cmp(&self.stay) {
-            std::cmp::Ordering::Less => StayIs::Older,
-            std::cmp::Ordering::Equal => StayIs::Marked,
-            std::cmp::Ordering::Greater => StayIs::Unknown,
+            std::cmp::Ordering::Less => StayRelation::Older,
+            std::cmp::Ordering::Equal => StayRelation::Marked,
+            std::cmp::Ordering::Greater => StayRelation::Unknown,
         }
     }
 
     /// Takes over a new stay under a new number. Its numbers begin anew; events go on, they belong to no stay.
-    pub(crate) fn begin(&mut self, sender: &Sender, attachment: AttachmentNo) {
+    pub(crate) fn begin(&mut self, sender: &MessageSender, attachment: AttachmentNo) {
         self.outbox = sender.outbox;
         self.stay = sender.stay;
         self.attachment = attachment;
@@ -129,9 +129,9 @@ impl Mark {
             return Ok(true);
         };
         match place(seen, seq, seq) {
-            Place::Duplicate => Ok(false),
-            Place::Gap { next } if !self.recovered => Err(Refusal::Gap { next }),
-            Place::Gap { .. } | Place::Next => {
+            SequencePosition::Duplicate => Ok(false),
+            SequencePosition::Gap { next } if !self.recovered => Err(Refusal::Gap { next }),
+            SequencePosition::Gap { .. } | SequencePosition::Next => {
                 (self.event_outbox, self.event_boot, self.events) = (outbox, boot, Some(seq));
                 self.recovered = false;
                 Ok(true)
@@ -142,7 +142,7 @@ impl Mark {
 
 /// How a message's stay relates to the mark's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StayIs {
+pub enum StayRelation {
     /// The stay is the one that the mark records.
     Marked,
     /// The stay came before the mark's and is superseded for good.

@@ -21,7 +21,7 @@ pub enum Malformed {
 
 /// A MessagePack token: a scalar, or the header of the content that follows.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Item<'a> {
+pub enum MsgpackToken<'a> {
     /// `null`
     Null,
     /// `true`, `false`
@@ -42,12 +42,12 @@ pub enum Item<'a> {
 
 /// A place in some bytes. Copied to look ahead.
 #[derive(Clone, Copy, Debug)]
-pub struct Reader<'a> {
+pub struct MsgpackReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> MsgpackReader<'a> {
     /// At the beginning.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
@@ -102,41 +102,41 @@ impl<'a> Reader<'a> {
     }
 
     /// The next step.
-    pub fn next_item(&mut self) -> Result<Item<'a>, Malformed> {
+    pub fn next_item(&mut self) -> Result<MsgpackToken<'a>, Malformed> {
         let marker = *self.bytes.get(self.at).ok_or(Malformed::Truncated)?;
         self.at += 1;
         Ok(match marker {
-            0x00..=0x7f => Item::Integer(i64::from(marker)),
-            0xe0..=0xff => Item::Integer(i64::from(marker.cast_signed())),
-            0xa0..=0xbf => Item::Text(self.take(usize::from(marker & 0x1f))?),
-            0x90..=0x9f => Item::Array(usize::from(marker & 0x0f)),
-            0x80..=0x8f => Item::Map(usize::from(marker & 0x0f)),
-            0xc0 => Item::Null,
-            0xc2 => Item::Bool(false),
-            0xc3 => Item::Bool(true),
-            0xca => Item::Float(f64::from(f32::from_bits(self.uint::<4>()? as u32))),
-            0xcb => Item::Float(f64::from_bits(self.uint::<8>()?)),
-            0xcc => Item::Integer(self.uint::<1>()?.cast_signed()),
-            0xcd => Item::Integer(self.uint::<2>()?.cast_signed()),
-            0xce => Item::Integer(self.uint::<4>()?.cast_signed()),
+            0x00..=0x7f => MsgpackToken::Integer(i64::from(marker)),
+            0xe0..=0xff => MsgpackToken::Integer(i64::from(marker.cast_signed())),
+            0xa0..=0xbf => MsgpackToken::Text(self.take(usize::from(marker & 0x1f))?),
+            0x90..=0x9f => MsgpackToken::Array(usize::from(marker & 0x0f)),
+            0x80..=0x8f => MsgpackToken::Map(usize::from(marker & 0x0f)),
+            0xc0 => MsgpackToken::Null,
+            0xc2 => MsgpackToken::Bool(false),
+            0xc3 => MsgpackToken::Bool(true),
+            0xca => MsgpackToken::Float(f64::from(f32::from_bits(self.uint::<4>()? as u32))),
+            0xcb => MsgpackToken::Float(f64::from_bits(self.uint::<8>()?)),
+            0xcc => MsgpackToken::Integer(self.uint::<1>()?.cast_signed()),
+            0xcd => MsgpackToken::Integer(self.uint::<2>()?.cast_signed()),
+            0xce => MsgpackToken::Integer(self.uint::<4>()?.cast_signed()),
             0xcf => {
                 let wide = self.uint::<8>()?;
-                Item::Integer(i64::try_from(wide).map_err(|_| Malformed::Integer(wide))?)
+                MsgpackToken::Integer(i64::try_from(wide).map_err(|_| Malformed::Integer(wide))?)
             }
-            0xd0 => Item::Integer(self.sint::<1>()?),
-            0xd1 => Item::Integer(self.sint::<2>()?),
-            0xd2 => Item::Integer(self.sint::<4>()?),
-            0xd3 => Item::Integer(self.sint::<8>()?),
-            0xd9 => self.length::<1>().and_then(|length| self.take(length)).map(Item::Text)?,
-            0xda => self.length::<2>().and_then(|length| self.take(length)).map(Item::Text)?,
-            0xdb => self.length::<4>().and_then(|length| self.take(length)).map(Item::Text)?,
-            0xc4 => self.length::<1>().and_then(|length| self.take(length)).map(Item::Binary)?,
-            0xc5 => self.length::<2>().and_then(|length| self.take(length)).map(Item::Binary)?,
-            0xc6 => self.length::<4>().and_then(|length| self.take(length)).map(Item::Binary)?,
-            0xdc => Item::Array(self.length::<2>()?),
-            0xdd => Item::Array(self.length::<4>()?),
-            0xde => Item::Map(self.length::<2>()?),
-            0xdf => Item::Map(self.length::<4>()?),
+            0xd0 => MsgpackToken::Integer(self.sint::<1>()?),
+            0xd1 => MsgpackToken::Integer(self.sint::<2>()?),
+            0xd2 => MsgpackToken::Integer(self.sint::<4>()?),
+            0xd3 => MsgpackToken::Integer(self.sint::<8>()?),
+            0xd9 => self.length::<1>().and_then(|length| self.take(length)).map(MsgpackToken::Text)?,
+            0xda => self.length::<2>().and_then(|length| self.take(length)).map(MsgpackToken::Text)?,
+            0xdb => self.length::<4>().and_then(|length| self.take(length)).map(MsgpackToken::Text)?,
+            0xc4 => self.length::<1>().and_then(|length| self.take(length)).map(MsgpackToken::Binary)?,
+            0xc5 => self.length::<2>().and_then(|length| self.take(length)).map(MsgpackToken::Binary)?,
+            0xc6 => self.length::<4>().and_then(|length| self.take(length)).map(MsgpackToken::Binary)?,
+            0xdc => MsgpackToken::Array(self.length::<2>()?),
+            0xdd => MsgpackToken::Array(self.length::<4>()?),
+            0xde => MsgpackToken::Map(self.length::<2>()?),
+            0xdf => MsgpackToken::Map(self.length::<4>()?),
             _ => return Err(Malformed::Marker(marker)),
         })
     }
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
             return Ok(usize::from(marker & 0x0f));
         }
         match self.next_item()? {
-            Item::Array(elements) => Ok(elements),
+            MsgpackToken::Array(elements) => Ok(elements),
             _ => Err(Malformed::Expected("an array")),
         }
     }
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
             return Ok(usize::from(marker & 0x0f));
         }
         match self.next_item()? {
-            Item::Map(pairs) => Ok(pairs),
+            MsgpackToken::Map(pairs) => Ok(pairs),
             _ => Err(Malformed::Expected("a map")),
         }
     }
@@ -180,7 +180,7 @@ impl<'a> Reader<'a> {
             return self.take(usize::from(marker & 0x1f));
         }
         match self.next_item()? {
-            Item::Text(text) => Ok(text),
+            MsgpackToken::Text(text) => Ok(text),
             _ => Err(Malformed::Expected("a string")),
         }
     }
@@ -204,7 +204,7 @@ impl<'a> Reader<'a> {
             _ => {}
         }
         match self.next_item()? {
-            Item::Integer(integer) => Ok(integer),
+            MsgpackToken::Integer(integer) => Ok(integer),
             _ => Err(Malformed::Expected("an integer")),
         }
     }
@@ -216,7 +216,9 @@ impl<'a> Reader<'a> {
             return Ok(u64::from(marker));
         }
         match self.next_item() {
-            Ok(Item::Integer(integer)) => u64::try_from(integer).map_err(|_| Malformed::Expected("a number from 0 up")),
+            Ok(MsgpackToken::Integer(integer)) => {
+                u64::try_from(integer).map_err(|_| Malformed::Expected("a number from 0 up"))
+            }
             Err(Malformed::Integer(wide)) => Ok(wide),
             Ok(_) => Err(Malformed::Expected("a number from 0 up")),
             Err(error) => Err(error),
@@ -226,7 +228,7 @@ impl<'a> Reader<'a> {
     /// The truth value that comes next.
     pub fn bool(&mut self) -> Result<bool, Malformed> {
         match self.next_item()? {
-            Item::Bool(bool) => Ok(bool),
+            MsgpackToken::Bool(bool) => Ok(bool),
             _ => Err(Malformed::Expected("true or false")),
         }
     }
@@ -265,8 +267,8 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let inside = match self.next_item() {
-                Ok(Item::Array(elements)) => elements,
-                Ok(Item::Map(pairs)) => pairs.checked_mul(2).ok_or(Malformed::Truncated)?,
+                Ok(MsgpackToken::Array(elements)) => elements,
+                Ok(MsgpackToken::Map(pairs)) => pairs.checked_mul(2).ok_or(Malformed::Truncated)?,
                 Ok(_) | Err(Malformed::Integer(_)) => 0,
                 Err(error) => return Err(error),
             };
@@ -292,11 +294,11 @@ mod tests {
         for integer in [0, 1, -1, 127, 128, -32, -33, 255, 256, -128, -129, 65_535, 65_536, -32_768, i64::MAX, i64::MIN]
         {
             let bytes = rmp_serde::to_vec(&integer).unwrap();
-            assert_eq!(Reader::new(&bytes).next_item(), Ok(Item::Integer(integer)), "{bytes:?}");
+            assert_eq!(MsgpackReader::new(&bytes).next_item(), Ok(MsgpackToken::Integer(integer)), "{bytes:?}");
         }
         let wide = rmp_serde::to_vec(&u64::MAX).unwrap();
-        assert_eq!(Reader::new(&wide).next_item(), Err(Malformed::Integer(u64::MAX)));
-        assert_eq!(Reader::new(&wide).unsigned(), Ok(u64::MAX));
+        assert_eq!(MsgpackReader::new(&wide).next_item(), Err(Malformed::Integer(u64::MAX)));
+        assert_eq!(MsgpackReader::new(&wide).unsigned(), Ok(u64::MAX));
     }
 
     #[test]
@@ -305,19 +307,19 @@ mod tests {
         let mut bytes = rmp_serde::to_vec(&value).unwrap();
         let length = bytes.len();
         bytes.push(0xc0);
-        let mut reader = Reader::new(&bytes);
+        let mut reader = MsgpackReader::new(&bytes);
         assert_eq!(reader.raw().map(<[u8]>::len), Ok(length));
-        assert_eq!(reader.next_item(), Ok(Item::Null));
+        assert_eq!(reader.next_item(), Ok(MsgpackToken::Null));
         assert!(reader.is_at_end());
         for claim in [[0xdd, 0xff, 0xff, 0xff, 0xff], [0xdf, 0xff, 0xff, 0xff, 0xff], [0xdb, 0xff, 0xff, 0xff, 0xff]] {
-            assert_eq!(Reader::new(&claim).raw(), Err(Malformed::Truncated));
+            assert_eq!(MsgpackReader::new(&claim).raw(), Err(Malformed::Truncated));
         }
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic_and_serde_agrees_on_what_a_value_is(bytes: Vec<u8>) {
-            let passed = Reader::new(&bytes).raw();
+            let passed = MsgpackReader::new(&bytes).raw();
             let mut deserializer = rmp_serde::Deserializer::from_read_ref(&bytes);
             if serde::Deserialize::deserialize(&mut deserializer).map(|_: Value| ()).is_ok() {
                 prop_assert!(passed.is_ok(), "{passed:?}");

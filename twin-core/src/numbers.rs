@@ -119,8 +119,8 @@ impl Serialize for OutboxId {
 
 impl<'de> Deserialize<'de> for OutboxId {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bytes;
-        impl serde::de::Visitor<'_> for Bytes {
+        struct OutboxIdVisitor;
+        impl serde::de::Visitor<'_> for OutboxIdVisitor {
             type Value = OutboxId;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an outbox id of 16 bytes")
@@ -129,7 +129,7 @@ impl<'de> Deserialize<'de> for OutboxId {
                 bytes.try_into().map(OutboxId).map_err(|_| E::invalid_length(bytes.len(), &self))
             }
         }
-        deserializer.deserialize_bytes(Bytes)
+        deserializer.deserialize_bytes(OutboxIdVisitor)
     }
 }
 

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Command;
+use crate::command::TwinCommand;
 use crate::document::TwinDocument;
 use crate::ids::IdempotencyKey;
 use crate::json::{JsonText, to_compact};
@@ -34,22 +34,22 @@ use crate::value::Value;
 
 /// 128 bits of a hash of the request: of what it is to do, and under which condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Fingerprint(pub u64, pub u64);
+pub struct RequestFingerprint(pub u64, pub u64);
 
 /// A change with a key.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Once {
+pub struct IdempotentChange {
     /// The key.
     pub key: IdempotencyKey,
     /// Of the change.
-    pub fingerprint: Fingerprint,
-    /// [`Command::Put`], [`Command::Steer`], [`Command::SteerBriefly`] or [`Command::CallMethod`].
-    pub change: Command,
+    pub fingerprint: RequestFingerprint,
+    /// [`TwinCommand::Put`], [`TwinCommand::Steer`], [`TwinCommand::SteerBriefly`] or [`TwinCommand::CallMethod`].
+    pub change: TwinCommand,
 }
 
 /// The outcome of an idempotent change at the time when it was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OnceOutcome {
+pub struct IdempotentOutcome {
     /// The change created the twin.
     pub created: bool,
     /// Version of the whole twin after it.
@@ -62,12 +62,12 @@ pub struct OnceOutcome {
 
 /// The answer, the same each time but for what the twin is by now.
 #[derive(Clone, Debug, PartialEq)]
-pub struct OnceAnswer {
+pub struct IdempotentAnswer {
     /// The change was carried out earlier, and this request had no effect.
     pub replayed: bool,
     /// The outcome of the change.
-    pub outcome: OnceOutcome,
-    /// The twin as it is now; not for a [`Command::SteerBriefly`].
+    pub outcome: IdempotentOutcome,
+    /// The twin as it is now; not for a [`TwinCommand::SteerBriefly`].
     pub document: Option<Box<TwinDocument>>,
 }
 
@@ -162,7 +162,7 @@ record! {
         /// The key.
         pub key: IdempotencyKey,
         /// Of the change.
-        pub fingerprint: Fingerprint,
+        pub fingerprint: RequestFingerprint,
         /// The change created the twin.
         pub created: bool,
         /// Version of the whole twin after it.
@@ -186,10 +186,10 @@ impl KeyRecord {
         time.age_of(self.owner, self.made_at_ms)
     }
 
-    pub(crate) fn outcome(&self, incarnation: Incarnation) -> OnceOutcome {
+    pub(crate) fn outcome(&self, incarnation: Incarnation) -> IdempotentOutcome {
         let Self { created, version, tags_version, desired_version, .. } = *self;
         let steering_etag = format!("{incarnation}-{tags_version}-{desired_version}");
-        OnceOutcome { created, version, desired_version, steering_etag }
+        IdempotentOutcome { created, version, desired_version, steering_etag }
     }
 }
 

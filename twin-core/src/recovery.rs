@@ -45,9 +45,9 @@ pub fn short_version(version: u64) -> u32 {
 
 /// By how much counters are raised: a whole number of [`LINEAGE_SPAN`]s, at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Raise(u64);
+pub struct CounterRaise(u64);
 
-impl Raise {
+impl CounterRaise {
     /// Past this many lineages; `None` unless it is 1 to [`LINEAGES_PASSED_MAX`].
     pub fn past(lineages: u64) -> Option<Self> {
         (1..=LINEAGES_PASSED_MAX).contains(&lineages).then_some(Self(lineages * LINEAGE_SPAN))
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn a_short_version_fits_a_signed_integer_and_goes_on_above_in_a_later_lineage() {
-        let raised = |version: u64, lineages| Raise::past(lineages).unwrap().number(version);
+        let raised = |version: u64, lineages| CounterRaise::past(lineages).unwrap().number(version);
         assert_eq!(
             [7, 8, u64::from(short_version(raised(7, 1)))].map(short_version),
             [7, 8, short_version(raised(7, 1))]
@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn a_raise_is_a_whole_number_of_lineages() {
-        assert_eq!(Raise::past(0), None);
-        assert_eq!(Raise::past(1).map(Raise::get), Some(1 << 32));
-        assert_eq!(Raise::past(LINEAGES_PASSED_MAX + 1), None);
+        assert_eq!(CounterRaise::past(0), None);
+        assert_eq!(CounterRaise::past(1).map(CounterRaise::get), Some(1 << 32));
+        assert_eq!(CounterRaise::past(LINEAGES_PASSED_MAX + 1), None);
     }
 }

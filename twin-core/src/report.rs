@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Item, Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 use crate::op::Op;
 use crate::path::Path;
 use crate::value::Value;
@@ -63,14 +63,14 @@ pub struct PackedOps {
 impl PackedOps {
     /// Reads the report that comes next in `bytes`, of which `reader` reads, and shares its memory. All of its texts are UTF-8, its numbers
     /// finite and its values no deeper than is read anywhere. The document's own rules are not looked at here.
-    pub fn read(reader: &mut Reader<'_>, bytes: &Bytes) -> Result<Self, ReportError> {
+    pub fn read(reader: &mut MsgpackReader<'_>, bytes: &Bytes) -> Result<Self, ReportError> {
         let from = reader.at();
         let mut highest = None;
         for _ in 0..reader.array()? {
             highest = highest.max(Some(path_index(reader)?));
             match raw_op(reader)? {
                 RawOp::Set(value) | RawOp::Replace(value) if is_plain(value) => {}
-                RawOp::Set(value) | RawOp::Replace(value) => check_value(&mut Reader::new(value), NESTING_MAX)?,
+                RawOp::Set(value) | RawOp::Replace(value) => check_value(&mut MsgpackReader::new(value), NESTING_MAX)?,
                 RawOp::Remove => {}
             }
         }
@@ -80,9 +80,9 @@ impl PackedOps {
 
 /// A bit set of the operations of a report that had an effect, by their indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Effective(u64);
+pub struct EffectiveOps(u64);
 
-impl Effective {
+impl EffectiveOps {
     /// Operations of the longest report that this can speak of.
     pub(crate) const OPS_MAX: usize = u64::BITS as usize;
 
@@ -116,7 +116,7 @@ pub(crate) enum RawOp<'a> {
 impl PackedReport {
     /// Checks that the bytes are one report over this table, see [`PackedOps::read`].
     pub fn new(paths: Arc<[Path]>, ops: &Bytes) -> Result<Self, ReportError> {
-        let mut reader = Reader::new(ops);
+        let mut reader = MsgpackReader::new(ops);
         let read = PackedOps::read(&mut reader, ops)?;
         if !reader.is_at_end() {
             return Err(Malformed::Expected("the report's end").into());
@@ -155,7 +155,7 @@ impl PackedReport {
     /// The operations that had an effect, in their order: in bytes and with a table of their own, as the frame's are much larger and would
     /// be kept with this.
     #[must_use]
-    pub fn only(&self, effective: Effective) -> Self {
+    pub fn only(&self, effective: EffectiveOps) -> Self {
         let mut paths = Vec::with_capacity(effective.count());
         let mut ops = Vec::with_capacity(self.ops.len());
         write_marker(rmp::encode::write_array_len(&mut ops, effective.count() as u32));
@@ -184,7 +184,7 @@ impl PackedReport {
     }
 
     pub(crate) fn cursor(&self) -> OpCursor<'_> {
-        let mut reader = Reader::new(&self.ops);
+        let mut reader = MsgpackReader::new(&self.ops);
         let left = reader.array().unwrap_or(0);
         OpCursor { paths: &self.paths, reader, left }
     }
@@ -227,7 +227,7 @@ impl<'a> From<&'a Op> for WireOp<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpCursor<'a> {
     paths: &'a [Path],
-    reader: Reader<'a>,
+    reader: MsgpackReader<'a>,
     left: usize,
 }
 
@@ -259,7 +259,7 @@ fn write_marker<T, E>(written: Result<T, E>) {
 
 /// Enters `[path, operation]` as far as the path.
 #[inline]
-fn path_index(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
+fn path_index(reader: &mut MsgpackReader<'_>) -> Result<u64, Malformed> {
     if reader.array()? != 2 {
         return Err(Malformed::Expected("[path, operation]"));
     }
@@ -267,14 +267,14 @@ fn path_index(reader: &mut Reader<'_>) -> Result<u64, Malformed> {
 }
 
 #[inline]
-fn raw_op<'a>(reader: &mut Reader<'a>) -> Result<RawOp<'a>, Malformed> {
+fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, Malformed> {
     // Nearly all of them.
     if reader.pass(&[0x81, 0xa1, b's']) {
         return Ok(RawOp::Set(reader.raw()?));
     }
     match reader.next_item()? {
-        Item::Text(b"d") => Ok(RawOp::Remove),
-        Item::Map(1) => match reader.text()? {
+        MsgpackToken::Text(b"d") => Ok(RawOp::Remove),
+        MsgpackToken::Map(1) => match reader.text()? {
             b"s" => Ok(RawOp::Set(reader.raw()?)),
             b"o" => Ok(RawOp::Replace(reader.raw()?)),
             _ => Err(Malformed::Expected("an operation")),
@@ -296,18 +296,18 @@ fn is_plain(value: &[u8]) -> bool {
 }
 
 /// Checks that the next value is one that [`Value`]'s own decoder would accept.
-fn check_value(reader: &mut Reader<'_>, levels: usize) -> Result<(), ReportError> {
+fn check_value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<(), ReportError> {
     match reader.next_item()? {
-        Item::Null | Item::Bool(_) | Item::Integer(_) => Ok(()),
-        Item::Float(float) if float.is_finite() => Ok(()),
-        Item::Float(_) => Err(ReportError::NotFinite),
-        Item::Text(text) => check_text(text),
-        Item::Binary(_) => Err(Malformed::Expected("a JSON value").into()),
-        Item::Array(elements) => {
+        MsgpackToken::Null | MsgpackToken::Bool(_) | MsgpackToken::Integer(_) => Ok(()),
+        MsgpackToken::Float(float) if float.is_finite() => Ok(()),
+        MsgpackToken::Float(_) => Err(ReportError::NotFinite),
+        MsgpackToken::Text(text) => check_text(text),
+        MsgpackToken::Binary(_) => Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Array(elements) => {
             let levels = levels.checked_sub(1).ok_or(ReportError::Nesting)?;
             (0..elements).try_for_each(|_| check_value(reader, levels))
         }
-        Item::Map(pairs) => {
+        MsgpackToken::Map(pairs) => {
             let levels = levels.checked_sub(1).ok_or(ReportError::Nesting)?;
             (0..pairs).try_for_each(|_| {
                 check_text(reader.text()?)?;
@@ -355,7 +355,7 @@ mod tests {
             Op::Set { path: Path::from_pointer("/large").unwrap(), value: large },
             Op::Set { path: Path::from_pointer("/small").unwrap(), value: Value::from(7) },
         ];
-        let mut small = Effective::default();
+        let mut small = EffectiveOps::default();
         small.add(1);
         let kept = PackedReport::from(&ops[..]).only(small);
         assert_eq!(kept.unpack(), ops[1..]);

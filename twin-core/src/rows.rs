@@ -114,7 +114,7 @@ impl From<RowKind> for ChangedRows {
 
 /// A twin's rows as stored; `None`: no such row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Rows {
+pub struct TwinRows {
     /// [`RowKind::Home`].
     pub home: Option<Bytes>,
     /// [`RowKind::Hot`].
@@ -129,7 +129,7 @@ pub struct Rows {
     pub alarms: Option<Bytes>,
 }
 
-impl Rows {
+impl TwinRows {
     /// The row of this kind, if there is one.
     pub fn get(&self, kind: RowKind) -> Option<&Bytes> {
         match kind {

@@ -12,27 +12,27 @@ use crate::section::SectionKind;
 use crate::value::{Number, Value};
 
 /// The way from the document's root to a value, on the stack: a pointer is only written where a rule is broken.
-struct Trail<'a> {
-    before: Option<&'a Trail<'a>>,
-    step: Step<'a>,
+struct PointerTrail<'a> {
+    before: Option<&'a PointerTrail<'a>>,
+    step: PointerStep<'a>,
 }
 
-enum Step<'a> {
+enum PointerStep<'a> {
     Key(&'a str),
     Index(usize),
 }
 
-impl<'a> Trail<'a> {
+impl<'a> PointerTrail<'a> {
     fn section(kind: SectionKind) -> Self {
-        Self { before: None, step: Step::Key(kind.name()) }
+        Self { before: None, step: PointerStep::Key(kind.name()) }
     }
 
     fn key(&'a self, key: &'a str) -> Self {
-        Self { before: Some(self), step: Step::Key(key) }
+        Self { before: Some(self), step: PointerStep::Key(key) }
     }
 
     fn index(&'a self, index: usize) -> Self {
-        Self { before: Some(self), step: Step::Index(index) }
+        Self { before: Some(self), step: PointerStep::Index(index) }
     }
 
     fn write(&self, pointer: &mut String) {
@@ -41,8 +41,8 @@ impl<'a> Trail<'a> {
         }
         pointer.push('/');
         match self.step {
-            Step::Key(key) => pointer.push_str(&key.replace('~', "~0").replace('/', "~1")),
-            Step::Index(index) => pointer.push_str(&index.to_string()),
+            PointerStep::Key(key) => pointer.push_str(&key.replace('~', "~0").replace('/', "~1")),
+            PointerStep::Index(index) => pointer.push_str(&index.to_string()),
         }
     }
 
@@ -53,7 +53,7 @@ impl<'a> Trail<'a> {
     }
 }
 
-fn check_key(key: &str, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_key(key: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     if key.len() > KEY_BYTES_MAX {
         let message = format!("a key has {} bytes, the limit is {KEY_BYTES_MAX}", key.len());
         return Err(here.broken("key", message, Some(KEY_BYTES_MAX)));
@@ -66,14 +66,14 @@ fn check_key(key: &str, here: &Trail<'_>) -> Result<(), RuleViolation> {
     Ok(())
 }
 
-fn check_depth(depth: usize, max: usize, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_depth(depth: usize, max: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     if depth > max {
         return Err(here.broken("depth", format!("this is nested {depth} deep, the limit is {max}"), Some(max)));
     }
     Ok(())
 }
 
-fn check_number(number: Number, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_number(number: Number, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     match number {
         Number::Integer(integer) if !(-INTEGER_MAX..=INTEGER_MAX).contains(&integer) => {
             let message = format!("the integer {integer} is beyond +-2^52 ({INTEGER_MAX}): send it as a string");
@@ -86,7 +86,7 @@ fn check_number(number: Number, here: &Trail<'_>) -> Result<(), RuleViolation> {
     }
 }
 
-fn check_string(text: &str, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_string(text: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     if text.len() > STRING_BYTES_MAX {
         let message = format!("a string has {} bytes, the limit is {STRING_BYTES_MAX}", text.len());
         return Err(here.broken("string-length", message, Some(STRING_BYTES_MAX)));
@@ -95,7 +95,7 @@ fn check_string(text: &str, here: &Trail<'_>) -> Result<(), RuleViolation> {
 }
 
 /// A value of a section that stands `depth` keys below the section's own object.
-fn check_value(value: &Value, depth: usize, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_value(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     check_depth(depth, DEPTH_MAX, here)?;
     match value {
         Value::Null | Value::Bool(_) => Ok(()),
@@ -115,8 +115,8 @@ fn check_value(value: &Value, depth: usize, here: &Trail<'_>) -> Result<(), Rule
 /// Calls `check` with the trail to a path whose keys obey the rules.
 fn at_path(
     keys: &[Box<str>],
-    here: &Trail<'_>,
-    check: &mut dyn FnMut(&Trail<'_>) -> Result<(), RuleViolation>,
+    here: &PointerTrail<'_>,
+    check: &mut dyn FnMut(&PointerTrail<'_>) -> Result<(), RuleViolation>,
 ) -> Result<(), RuleViolation> {
     match keys.split_first() {
         None => check(here),
@@ -131,19 +131,19 @@ fn at_path(
 /// Keys and depth of a path that something is to be written to.
 pub fn check_path(path: &Path, kind: SectionKind) -> Result<(), RuleViolation> {
     let depth = path.keys().len();
-    at_path(path.keys(), &Trail::section(kind), &mut |here| check_depth(depth, DEPTH_MAX, here))
+    at_path(path.keys(), &PointerTrail::section(kind), &mut |here| check_depth(depth, DEPTH_MAX, here))
 }
 
 /// A whole section: an object that obeys every rule but size and number of nodes.
 pub fn check_section(value: &Value, kind: SectionKind) -> Result<(), RuleViolation> {
-    let here = Trail::section(kind);
+    let here = PointerTrail::section(kind);
     match value {
         Value::Object(_) => check_value(value, 0, &here),
         _ => Err(not_an_object(&here, value)),
     }
 }
 
-fn not_an_object(here: &Trail<'_>, value: &Value) -> RuleViolation {
+fn not_an_object(here: &PointerTrail<'_>, value: &Value) -> RuleViolation {
     here.broken("not-an-object", format!("an object is needed here, this is {}", type_name(value)), None)
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
         let message = format!("a change of {} operations, the limit is {OPS_MAX}", ops.len());
-        return Err(Trail::section(kind).broken("operations", message, Some(OPS_MAX)));
+        return Err(PointerTrail::section(kind).broken("operations", message, Some(OPS_MAX)));
     }
     check_ops_unbounded(ops, kind)
 }
@@ -173,7 +173,7 @@ pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
 pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     ops.iter().try_for_each(|op| {
         let depth = op.path().keys().len();
-        at_path(op.path().keys(), &Trail::section(kind), &mut |here| match op {
+        at_path(op.path().keys(), &PointerTrail::section(kind), &mut |here| match op {
             Op::Remove { path } if path.is_root() => {
                 Err(here.broken("not-an-object", "a section is not removed: replace it with {}".to_owned(), None))
             }
@@ -200,7 +200,7 @@ pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), R
     })
 }
 
-fn check_no_nulls(members: &crate::value::Members, here: &Trail<'_>) -> Result<(), RuleViolation> {
+fn check_no_nulls(members: &crate::value::Members, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     members.iter().try_for_each(|(key, value)| match value {
         Value::Null => Err(here.key(key).broken("null", "null is not set: leave the property out".to_owned(), None)),
         Value::Object(members) => check_no_nulls(members, &here.key(key)),
@@ -228,7 +228,7 @@ pub fn check_payload(payload: &Value, what: &'static str) -> Result<(), Refusal>
 
 /// As [`check_payload`], with another bound in bytes.
 pub fn check_payload_within(payload: &Value, what: &'static str, bytes_max: usize) -> Result<(), Refusal> {
-    fn check(value: &Value, depth: usize, here: &Trail<'_>) -> Result<(), RuleViolation> {
+    fn check(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
         // An empty array or object is a level too: a reader of the payload counts it before seeing that it is empty.
         let levels = depth + usize::from(matches!(value, Value::Array(_) | Value::Object(_)));
         check_depth(levels, NESTING_MAX, here)?;
@@ -243,7 +243,7 @@ pub fn check_payload_within(payload: &Value, what: &'static str, bytes_max: usiz
             _ => Ok(()),
         }
     }
-    check(payload, 0, &Trail { before: None, step: Step::Key("payload") })?;
+    check(payload, 0, &PointerTrail { before: None, step: PointerStep::Key("payload") })?;
     let size_bytes = compact_len(payload);
     if size_bytes > bytes_max {
         return Err(Refusal::TooLarge {

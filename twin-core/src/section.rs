@@ -17,7 +17,7 @@ mod stamp;
 
 pub(crate) use encode::STAMP_KEY;
 pub use node::{Node, Object};
-pub use packed::{Overwrite, PackedReported};
+pub use packed::{OverwriteOutcome, PackedReported};
 pub use render::{METADATA_KEY, VERSION_KEY};
 pub use stamp::{Base, SectionKind, Stamp, Timed, Unstamped, Versioned};
 

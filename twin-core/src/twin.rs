@@ -19,28 +19,28 @@ mod steer;
 mod store;
 mod will;
 
-use crate::command::{Answer, Command};
-use crate::credentials::{Credentials, Registered};
-use crate::event::{Outbound, OutboundKind};
+use crate::command::{CommandAnswer, TwinCommand};
+use crate::credentials::{CredentialRegistration, DeviceCredentials};
+use crate::event::{TwinEvent, TwinEventKind};
 use crate::fleet_change::FleetStepDone;
-use crate::history::{Author, HistoryEntry, NewEntry};
+use crate::history::{Author, HistoryEntry, NewHistoryEntry};
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 use crate::view::Audience;
-use crate::will::KeptWill;
-use attach::Attaching;
-use both::BothChanges;
-use device::Said;
-use life::Life;
+use crate::will::StoredWillUpdate;
+use attach::AttachAttempt;
+use both::DesiredAndReportedChange;
+use device::StateMessageContent;
+use life::ExistingTwin;
 
 /// Everything known about one id, whether its twin exists or not.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Twin {
     id: TwinId,
     /// Boxed: most ids that are asked about and absent should cost nothing, and grains are many.
-    life: Option<Box<Life>>,
+    life: Option<Box<ExistingTwin>>,
 }
 
 /// The inputs that a step needs from outside the twin.
@@ -50,7 +50,7 @@ pub struct StepContext {
     pub now: WallTime,
     /// Everything that is created now starts above this.
     pub floor: Floor,
-    /// An observer gets reports. If there is none, [`OutboundKind::Reported`] is not made.
+    /// An observer gets reports. If there is none, [`TwinEventKind::Reported`] is not made.
     pub observed: bool,
     /// The gateway that serves the device has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER). Asked for an
     /// attach only.
@@ -59,26 +59,26 @@ pub struct StepContext {
 
 /// The result of a step: the answer, the changed rows and the events.
 #[derive(Debug, PartialEq)]
-pub struct Step {
+pub struct StepResult {
     /// For the caller, once what changed is committed.
-    pub answer: Result<Answer, Refusal>,
+    pub answer: Result<CommandAnswer, Refusal>,
     /// Rows to be committed: [`Twin::encode`] makes them.
     pub changed: ChangedRows,
     /// For observers and gateways, once it is committed.
-    pub events: Vec<Outbound>,
+    pub events: Vec<TwinEvent>,
     /// After a delete: what the home slot's floor must be raised to in the same commit.
     pub delete_floor: Option<Floor>,
     /// The device's new credentials, to be committed with the rows.
-    pub registered: Option<Box<Registered>>,
+    pub registered: Option<Box<CredentialRegistration>>,
     /// Record of a change of many twins, likewise.
     pub fleet_step: Option<Box<FleetStepDone>>,
     /// New state of the device's kept will; `None`: as it is.
-    pub will: Option<KeptWill>,
+    pub will: Option<StoredWillUpdate>,
     /// Entry for the twin's history, to be committed with the rows, where `tags` or `desired` changed.
-    pub history: Option<Box<NewEntry>>,
+    pub history: Option<Box<NewHistoryEntry>>,
 }
 
-impl Step {
+impl StepResult {
     /// Names the author in the step's entry for the history.
     pub(crate) fn by(mut self, author: &Author) -> Self {
         if let Some(new) = &mut self.history {
@@ -88,27 +88,27 @@ impl Step {
     }
 }
 
-/// The effect of a command, before it is turned into a [`Step`].
-struct Effect {
-    answer: Answer,
+/// The effect of a command, before it is turned into a [`StepResult`].
+struct CommandEffect {
+    answer: CommandAnswer,
     changed: ChangedRows,
-    events: Vec<OutboundKind>,
-    credentials: Option<Box<Credentials>>,
-    will: Option<KeptWill>,
+    events: Vec<TwinEventKind>,
+    credentials: Option<Box<DeviceCredentials>>,
+    will: Option<StoredWillUpdate>,
     /// Changed sections; the rest of the entry is filled in with the step.
     history: Option<Box<HistoryEntry>>,
 }
 
-impl Effect {
-    fn unchanged(answer: Answer) -> Self {
+impl CommandEffect {
+    fn unchanged(answer: CommandAnswer) -> Self {
         Self { answer, changed: ChangedRows::NONE, events: Vec::new(), credentials: None, will: None, history: None }
     }
 
     fn done(changed: impl Into<ChangedRows>) -> Self {
-        Self { changed: changed.into(), ..Self::unchanged(Answer::Done) }
+        Self { changed: changed.into(), ..Self::unchanged(CommandAnswer::Done) }
     }
 
-    fn event(mut self, event: OutboundKind) -> Self {
+    fn event(mut self, event: TwinEventKind) -> Self {
         self.events.push(event);
         self
     }
@@ -132,12 +132,12 @@ impl Twin {
 
     /// The site that it is in, if it exists.
     pub fn site(&self) -> Option<&SiteId> {
-        self.life.as_deref().map(Life::site)
+        self.life.as_deref().map(ExistingTwin::site)
     }
 
     /// The gateway that serves the device now, if one does.
     pub(crate) fn gateway(&self) -> Option<&GatewayId> {
-        self.life.as_deref().and_then(Life::gateway)
+        self.life.as_deref().and_then(ExistingTwin::gateway)
     }
 
     /// Reads a little of each part of it that a report needs.
@@ -154,12 +154,12 @@ impl Twin {
     }
 
     /// Carries out one command.
-    pub fn step(&mut self, command: Command, context: StepContext) -> Step {
+    pub fn step(&mut self, command: TwinCommand, context: StepContext) -> StepResult {
         match command {
-            Command::Delete { precondition } => return self.delete(&precondition, context),
-            Command::Deregister { precondition } => return self.deregister(&precondition, context),
-            Command::FleetStep(step) => return self.fleet_step(*step, context),
-            Command::By(authored) => return self.step(authored.command, context).by(&authored.author),
+            TwinCommand::Delete { precondition } => return self.delete(&precondition, context),
+            TwinCommand::Deregister { precondition } => return self.deregister(&precondition, context),
+            TwinCommand::FleetStep(step) => return self.fleet_step(*step, context),
+            TwinCommand::By(authored) => return self.step(authored.command, context).by(&authored.author),
             _ => {}
         }
         let is_of_device = command.is_of_device();
@@ -170,107 +170,111 @@ impl Twin {
         self.step_of(effect, context)
     }
 
-    fn step_of(&self, effect: Result<Effect, Refusal>, context: StepContext) -> Step {
+    fn step_of(&self, effect: Result<CommandEffect, Refusal>, context: StepContext) -> StepResult {
         match effect {
-            Ok(Effect { answer, changed, events, credentials, will, history }) => {
+            Ok(CommandEffect { answer, changed, events, credentials, will, history }) => {
                 let events = self.dress(events, context.now);
                 let life = self.life.as_deref();
                 let registered = credentials.zip(life).map(|(credentials, life)| {
-                    Box::new(Registered { incarnation: life.head.incarnation, credentials: *credentials })
+                    Box::new(CredentialRegistration { incarnation: life.head.incarnation, credentials: *credentials })
                 });
                 let history = history.zip(life).map(|(entry, life)| {
                     let entry = HistoryEntry { version: life.version(), at: context.now, ..*entry };
                     let is_first = changed.contains(RowKind::Home);
-                    Box::new(NewEntry { incarnation: life.head.incarnation, is_first, entry })
+                    Box::new(NewHistoryEntry { incarnation: life.head.incarnation, is_first, entry })
                 });
                 let (delete_floor, fleet_step) = (None, None);
-                Step { answer: Ok(answer), changed, events, delete_floor, registered, fleet_step, will, history }
+                StepResult { answer: Ok(answer), changed, events, delete_floor, registered, fleet_step, will, history }
             }
             Err(refusal) => refused(refusal),
         }
     }
 
-    fn effect_of(&mut self, command: Command, context: StepContext) -> Result<Effect, Refusal> {
+    fn effect_of(&mut self, command: TwinCommand, context: StepContext) -> Result<CommandEffect, Refusal> {
         match command {
-            Command::Put { site, tags, desired, precondition } => {
+            TwinCommand::Put { site, tags, desired, precondition } => {
                 let (effect, created) = self.put(site, Some(tags), Some(desired), &precondition, context)?;
-                Ok(Effect { answer: self.document_answer(created)?, ..effect })
+                Ok(CommandEffect { answer: self.document_answer(created)?, ..effect })
             }
-            Command::PutBriefly { site, tags, desired, precondition, credentials } => {
+            TwinCommand::PutBriefly { site, tags, desired, precondition, credentials } => {
                 let (effect, created) = self.put(site, tags, desired, &precondition, context)?;
-                Ok(Effect { answer: self.life()?.steered(created), credentials, ..effect })
+                Ok(CommandEffect { answer: self.life()?.steered(created), credentials, ..effect })
             }
-            Command::Register(credentials) => {
+            TwinCommand::Register(credentials) => {
                 self.life()?;
-                Ok(Effect { credentials: Some(credentials), ..Effect::unchanged(Answer::Done) })
+                Ok(CommandEffect { credentials: Some(credentials), ..CommandEffect::unchanged(CommandAnswer::Done) })
             }
-            Command::Steer { tags, desired, precondition } => {
+            TwinCommand::Steer { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
                 let effect = self.life_mut()?.steer(tags, desired, context.now)?;
-                Ok(Effect { answer: self.document_answer(false)?, ..effect })
+                Ok(CommandEffect { answer: self.document_answer(false)?, ..effect })
             }
-            Command::SteerBriefly { tags, desired, precondition } => {
+            TwinCommand::SteerBriefly { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
                 let life = self.life_mut()?;
                 let effect = life.steer(tags, desired, context.now)?;
-                Ok(Effect { answer: life.steered(false), ..effect })
+                Ok(CommandEffect { answer: life.steered(false), ..effect })
             }
-            Command::ChangeBoth { site, may_create, desired, reported, state_version } => {
-                let changes = BothChanges { desired, reported, state_version };
+            TwinCommand::ChangeBoth { site, may_create, desired, reported, state_version } => {
+                let changes = DesiredAndReportedChange { desired, reported, state_version };
                 let (effect, before) = self.change_both(site, may_create, changes, context)?;
                 let view = self.view(&Audience::BackOffice)?;
-                Ok(Effect { answer: Answer::BothChanged { view, before }, ..effect })
+                Ok(CommandEffect { answer: CommandAnswer::BothChanged { view, before }, ..effect })
             }
-            Command::Delete { .. }
-            | Command::Deregister { .. }
-            | Command::FleetStep(_)
-            | Command::Once(_)
-            | Command::By(_) => {
+            TwinCommand::Delete { .. }
+            | TwinCommand::Deregister { .. }
+            | TwinCommand::FleetStep(_)
+            | TwinCommand::Once(_)
+            | TwinCommand::By(_) => {
                 Err(Refusal::Invalid { message: "a delete, or a change with a key, is a step of its own".to_owned() })
             }
-            Command::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
-            Command::Read => Ok(Effect::unchanged(self.document_answer(false)?)),
-            Command::View { audience } => Ok(Effect::unchanged(self.view_answer(&audience)?)),
-            Command::ReadDelta { since } => Ok(Effect::unchanged(Answer::Delta(self.life()?.desired.delta(since)))),
-            Command::Attach { sender, saw, may_create, is_new } => {
-                self.attach(&Attaching { sender, saw, is_new }, may_create, context)
+            TwinCommand::InSite { site, command } => self.effect_of(self.unwrap_in_site(&site, *command)?, context),
+            TwinCommand::Read => Ok(CommandEffect::unchanged(self.document_answer(false)?)),
+            TwinCommand::View { audience } => Ok(CommandEffect::unchanged(self.view_answer(&audience)?)),
+            TwinCommand::ReadDelta { since } => {
+                Ok(CommandEffect::unchanged(CommandAnswer::Delta(self.life()?.desired.delta(since))))
             }
-            Command::Detach { sender } => self.life_mut()?.detach(&sender),
-            Command::State { sender, first, last, body } => {
+            TwinCommand::Attach { sender, saw, may_create, is_new } => {
+                self.attach(&AttachAttempt { sender, saw, is_new }, may_create, context)
+            }
+            TwinCommand::Detach { sender } => self.life_mut()?.detach(&sender),
+            TwinCommand::State { sender, first, last, body } => {
                 self.life_mut()?.state(&sender, first, last, body.into(), context)
             }
-            Command::Report { sender, first, last, report } => {
-                self.life_mut()?.state(&sender, first, last, Said::Report(report), context)
+            TwinCommand::Report { sender, first, last, report } => {
+                self.life_mut()?.state(&sender, first, last, StateMessageContent::Report(report), context)
             }
-            Command::Alarm { sender, first, last, alarm } => {
+            TwinCommand::Alarm { sender, first, last, alarm } => {
                 self.life_mut()?.alarm(&sender, first, last, alarm, context)
             }
-            Command::ReadAlarms => Ok(Effect::unchanged(Answer::Alarms(self.life()?.alarms.kept().cloned().collect()))),
-            Command::Event { sender, boot, seq, name, payload } => {
+            TwinCommand::ReadAlarms => {
+                Ok(CommandEffect::unchanged(CommandAnswer::Alarms(self.life()?.alarms.kept().cloned().collect())))
+            }
+            TwinCommand::Event { sender, boot, seq, name, payload } => {
                 self.life_mut()?.event(sender, boot, seq, name, payload)
             }
-            Command::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
-            Command::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
-            Command::Note(note) => self.life_mut()?.note(note),
-            Command::Will(change) => self.life_mut()?.will(*change, context),
-            Command::CallMethod { method, payload, timeout_ms: _ } => self.life_mut()?.call(method, &payload),
-            Command::CloseCall { call, end } => Ok(self.life_mut()?.close_call(call, end)),
+            TwinCommand::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
+            TwinCommand::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
+            TwinCommand::Note(note) => self.life_mut()?.note(note),
+            TwinCommand::Will(change) => self.life_mut()?.will(*change, context),
+            TwinCommand::CallMethod { method, payload, timeout_ms: _ } => self.life_mut()?.call(method, &payload),
+            TwinCommand::CloseCall { call, end } => Ok(self.life_mut()?.close_call(call, end)),
         }
     }
 
-    fn life(&self) -> Result<&Life, Refusal> {
+    fn life(&self) -> Result<&ExistingTwin, Refusal> {
         self.life.as_deref().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
     }
 
-    fn life_mut(&mut self) -> Result<&mut Life, Refusal> {
+    fn life_mut(&mut self) -> Result<&mut ExistingTwin, Refusal> {
         self.life.as_deref_mut().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
     }
 
-    fn dress(&self, kinds: Vec<OutboundKind>, at: WallTime) -> Vec<Outbound> {
+    fn dress(&self, kinds: Vec<TwinEventKind>, at: WallTime) -> Vec<TwinEvent> {
         let Some(life) = &self.life else { return Vec::new() };
         kinds
             .into_iter()
-            .map(|kind| Outbound {
+            .map(|kind| TwinEvent {
                 twin: self.id.clone(),
                 site: life.head.site.clone(),
                 incarnation: life.head.incarnation,
@@ -282,8 +286,8 @@ impl Twin {
     }
 }
 
-fn refused(refusal: Refusal) -> Step {
-    Step {
+fn refused(refusal: Refusal) -> StepResult {
+    StepResult {
         answer: Err(refusal),
         changed: ChangedRows::NONE,
         events: Vec::new(),

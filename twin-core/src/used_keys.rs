@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::IdempotencyKey;
 use crate::limits::IDEMPOTENCY_KEPT_MIN;
 use crate::numbers::OwnerClock;
-use crate::once::{Fingerprint, OwnerTime};
+use crate::once::{OwnerTime, RequestFingerprint};
 use crate::record;
 use crate::refusal::Refusal;
 
@@ -21,7 +21,7 @@ record! {
         /// The key.
         pub key: IdempotencyKey,
         /// Of the change.
-        pub fingerprint: Fingerprint,
+        pub fingerprint: RequestFingerprint,
         /// The change made something new.
         pub created: bool,
         /// Owner whose clock says since when the key is remembered.
@@ -37,7 +37,7 @@ pub struct KeyedChange {
     /// The key.
     pub key: IdempotencyKey,
     /// Of the change.
-    pub fingerprint: Fingerprint,
+    pub fingerprint: RequestFingerprint,
 }
 
 /// The keys that a row remembers, oldest first.
@@ -94,7 +94,7 @@ mod tests {
 
     fn change(key: usize, body: u64) -> KeyedChange {
         let key = IdempotencyKey::new(&format!("k{key}")).expect("a valid key");
-        KeyedChange { key, fingerprint: Fingerprint(body, 0) }
+        KeyedChange { key, fingerprint: RequestFingerprint(body, 0) }
     }
 
     fn at(now: Duration) -> OwnerTime {

@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use crate::convergence::Rejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Item, Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
 use crate::path::Path;
 use crate::section::{Reported, Section, Versioned};
@@ -31,8 +31,8 @@ use crate::value::Value;
 
 pub use converge::Unapplied;
 pub use fields::{Scalar, StoredTwin};
-pub(crate) use pack::{Shown, pack};
-use stored::{Kind, StoredSection};
+pub(crate) use pack::{ViewFields, pack};
+use stored::{StoredSection, StoredSectionKind};
 
 /// For whom a view is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub struct TwinView {
 
 /// The parts of a packed view, located in its bytes.
 #[derive(Clone, Copy)]
-struct Parts<'a> {
+struct ViewParts<'a> {
     incarnation: u64,
     attachment: u64,
     tags_version: u64,
@@ -80,7 +80,7 @@ struct Parts<'a> {
     rejections: &'a [u8],
     desired: StoredSection<'a>,
     reported: StoredSection<'a>,
-    office: Reader<'a>,
+    office: MsgpackReader<'a>,
 }
 
 /// See [`TwinView::state_version`]. Both begin at 1 or above.
@@ -120,20 +120,20 @@ impl TwinView {
         Ok(OpenView(self.parts()?))
     }
 
-    fn parts(&self) -> Result<Parts<'_>, ViewError> {
-        let mut reader = Reader::new(&self.packed);
+    fn parts(&self) -> Result<ViewParts<'_>, ViewError> {
+        let mut reader = MsgpackReader::new(&self.packed);
         if reader.array()? < 9 {
             return Err(Malformed::Expected("a view of 9 fields or more").into());
         }
-        Ok(Parts {
+        Ok(ViewParts {
             incarnation: reader.unsigned()?,
             attachment: reader.unsigned()?,
             tags_version: reader.unsigned()?,
             delivered: reader.unsigned()?,
             acked: reader.unsigned()?,
             rejections: reader.raw()?,
-            desired: StoredSection::read(binary(&mut reader)?, Kind::Desired)?,
-            reported: StoredSection::read(binary(&mut reader)?, Kind::Reported)?,
+            desired: StoredSection::read(binary(&mut reader)?, StoredSectionKind::Desired)?,
+            reported: StoredSection::read(binary(&mut reader)?, StoredSectionKind::Reported)?,
             office: reader,
         })
     }
@@ -236,7 +236,7 @@ impl TwinView {
 }
 
 /// A view of which is known what stands where.
-pub struct OpenView<'a>(Parts<'a>);
+pub struct OpenView<'a>(ViewParts<'a>);
 
 impl OpenView<'_> {
     /// Bytes of `desired` and `reported`, as they are stored.
@@ -246,7 +246,7 @@ impl OpenView<'_> {
 
     /// Version of the whole twin: rises with every effective change of any section.
     pub fn version(&self) -> u64 {
-        let Parts { tags_version, desired, reported, .. } = &self.0;
+        let ViewParts { tags_version, desired, reported, .. } = &self.0;
         // Each is 1 or above; anything else is no view of ours, and must not overflow either.
         let sum = tags_version.wrapping_add(desired.version.get()).wrapping_add(reported.version.get());
         sum.wrapping_sub(2)
@@ -266,36 +266,36 @@ impl OpenView<'_> {
 
     /// The etag that REST's `If-Match` compares: see [`TwinDocument`](crate::document::TwinDocument::steering_etag).
     pub fn steering_etag(&self) -> String {
-        let Parts { incarnation, tags_version, desired, .. } = &self.0;
+        let ViewParts { incarnation, tags_version, desired, .. } = &self.0;
         format!("{incarnation}-{tags_version}-{}", desired.version)
     }
 }
 
-impl<'a> Parts<'a> {
+impl<'a> ViewParts<'a> {
     fn rejections(&self) -> Result<Vec<Rejection>, ViewError> {
         record(self.rejections)
     }
 
     /// At the site of the back office's part, and the tags.
-    fn office(&self) -> Result<Option<(Reader<'a>, StoredSection<'a>)>, ViewError> {
+    fn office(&self) -> Result<Option<(MsgpackReader<'a>, StoredSection<'a>)>, ViewError> {
         let mut reader = self.office;
         match reader.next_item()? {
-            Item::Null => Ok(None),
-            Item::Array(4..) => {
+            MsgpackToken::Null => Ok(None),
+            MsgpackToken::Array(4..) => {
                 let from = reader;
                 for _ in ["site", "gateway", "listens"] {
                     reader.raw()?;
                 }
-                Ok(Some((from, StoredSection::read(binary(&mut reader)?, Kind::Tags)?)))
+                Ok(Some((from, StoredSection::read(binary(&mut reader)?, StoredSectionKind::Tags)?)))
             }
             _ => Err(Malformed::Expected("what the back office is shown").into()),
         }
     }
 }
 
-fn binary<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
+fn binary<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], Malformed> {
     match reader.next_item()? {
-        Item::Binary(bytes) => Ok(bytes),
+        MsgpackToken::Binary(bytes) => Ok(bytes),
         _ => Err(Malformed::Expected("the bytes of a section")),
     }
 }

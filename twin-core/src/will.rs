@@ -26,7 +26,7 @@ record! {
 
 /// A will in terms of the twin.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LastMessage {
+pub enum WillMessage {
     /// Changes of `reported`.
     Report(Vec<Op>),
     /// An event.
@@ -48,7 +48,7 @@ pub enum WillChange {
     /// The device has left in good order, or has no will any more.
     Forget(AttachmentNo),
     /// The device is gone.
-    Publish(AttachmentNo, LastMessage),
+    Publish(AttachmentNo, WillMessage),
 }
 
 impl WillChange {
@@ -63,7 +63,7 @@ impl WillChange {
 
 /// New state of a device's kept will, to be committed with the step that says so.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeptWill {
+pub enum StoredWillUpdate {
     /// The device now has this will.
     Is(Box<Will>),
     /// None.

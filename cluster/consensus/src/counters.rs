@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicU64;
 
 /// Plain counters, which the committer raises.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct CommitCounters {
     /// Entries proposed.
     pub entries: AtomicU64,
     /// Row changes in them.

@@ -1,4 +1,4 @@
-//! A group replicated by Raft. It knows no twins: what computes on its state is a [`Host`], which is given a [`Lead`] while this node leads.
+//! A group replicated by Raft. It knows no twins: what computes on its state is a [`GroupHost`], which is given a [`LeaderHandle`] while this node leads.
 //!
 //! - `group` starts a replica and keeps its log short;
 //! - `commit` turns many changes into one entry, under the chain rule, and proves that reads are the newest;
@@ -11,6 +11,8 @@ pub mod limits;
 pub mod peers;
 pub mod refusals;
 
-pub use commit::{Done, Epoch, Host, Lead, Permit, PlantedBug, Writing, read_index};
-pub use counters::Counters;
-pub use group::{FOUNDING_REPLICA, Group, GroupError, GroupOptions, is_sole_voter};
+pub use commit::{
+    CommitCallback, CommitPermit, GroupHost, LeaderEpoch, LeaderHandle, PlantedBug, WriteGuard, read_index,
+};
+pub use counters::CommitCounters;
+pub use group::{FOUNDING_REPLICA, GroupError, GroupOptions, RaftGroup, is_sole_voter};

@@ -1,7 +1,7 @@
 //! Answers to callers whose change or read a group does not take.
 
 use twin_core::refusal::Refusal;
-use twin_storage::Pressure;
+use twin_storage::Backpressure;
 
 use crate::limits::{RETRY_DISK_FULL_MS, RETRY_UNAVAILABLE_MS};
 
@@ -23,11 +23,11 @@ pub fn disk_full() -> Refusal {
 }
 
 /// The answer to a change of rows for which the storage has no room.
-pub fn out_of(pressure: &Pressure) -> Refusal {
+pub fn out_of(pressure: &Backpressure) -> Refusal {
     let what = match pressure {
-        Pressure::Dirty { .. } => "the budget for rows that wait for a checkpoint",
-        Pressure::Log { .. } => "the budget for log that is not purged",
-        Pressure::Disk { .. } => "the room on the node's disk",
+        Backpressure::Dirty { .. } => "the budget for rows that wait for a checkpoint",
+        Backpressure::Log { .. } => "the budget for log that is not purged",
+        Backpressure::Disk { .. } => "the room on the node's disk",
     };
     Refusal::Busy { what: what.into(), retry_after_ms: pressure.retry_after().as_millis() as u64 }
 }

@@ -10,18 +10,18 @@ use twin_core::limits::ALARM_RESERVE_PART;
 /// **Invariant:** nothing but alarms, and attaches that the gateway says an alarm waits for, is ever counted against the alarms' share, so
 /// that a node full of all else takes them. Who says so untruly takes from that share and from nothing else, as who raises alarms does.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    common: Budget,
-    alarms: Budget,
+pub(crate) struct AdmissionControl {
+    common: ByteBudget,
+    alarms: ByteBudget,
 }
 
 #[derive(Debug)]
-struct Budget {
+struct ByteBudget {
     admitted_bytes: AtomicUsize,
     limit_bytes: usize,
 }
 
-impl Budget {
+impl ByteBudget {
     fn new(limit_bytes: usize) -> Self {
         Self { admitted_bytes: AtomicUsize::new(0), limit_bytes }
     }
@@ -31,33 +31,33 @@ impl Budget {
     }
 }
 
-impl Admission {
+impl AdmissionControl {
     /// A budget of `limit_bytes`, and one part in [`ALARM_RESERVE_PART`] of it more for alarms.
     pub(crate) fn new(limit_bytes: usize) -> Arc<Self> {
-        let alarms = Budget::new(limit_bytes / ALARM_RESERVE_PART as usize);
-        Arc::new(Self { common: Budget::new(limit_bytes), alarms })
+        let alarms = ByteBudget::new(limit_bytes / ALARM_RESERVE_PART as usize);
+        Arc::new(Self { common: ByteBudget::new(limit_bytes), alarms })
     }
 
     /// Admits `bytes`, or `None` if they don't fit. A single command larger than everything is admitted when nothing else
     /// is, so that no command can starve.
-    pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<Admitted> {
+    pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         self.admit_as(bytes, false)
     }
 
     /// As [`Self::admit`], for alarms and what they wait for.
-    pub(crate) fn admit_alarms(self: &Arc<Self>, bytes: usize) -> Option<Admitted> {
+    pub(crate) fn admit_alarms(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         self.admit_as(bytes, true)
     }
 
-    fn admit_as(self: &Arc<Self>, bytes: usize, alarms: bool) -> Option<Admitted> {
+    fn admit_as(self: &Arc<Self>, bytes: usize, alarms: bool) -> Option<AdmissionPermit> {
         let budget = self.budget(alarms);
         let before = budget.admitted_bytes.fetch_add(bytes, Ordering::Relaxed);
         // The permit is made first: dropping it gives the bytes back.
-        let permit = Admitted { admission: self.clone(), bytes, alarms };
+        let permit = AdmissionPermit { admission: self.clone(), bytes, alarms };
         (before == 0 || before + bytes <= budget.limit_bytes).then_some(permit)
     }
 
-    fn budget(&self, alarms: bool) -> &Budget {
+    fn budget(&self, alarms: bool) -> &ByteBudget {
         if alarms { &self.alarms } else { &self.common }
     }
 
@@ -75,13 +75,13 @@ impl Admission {
 
 /// Bytes that were admitted; given back when dropped.
 #[derive(Debug)]
-pub(crate) struct Admitted {
-    admission: Arc<Admission>,
+pub(crate) struct AdmissionPermit {
+    admission: Arc<AdmissionControl>,
     bytes: usize,
     alarms: bool,
 }
 
-impl Drop for Admitted {
+impl Drop for AdmissionPermit {
     fn drop(&mut self) {
         self.admission.budget(self.alarms).admitted_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn past_the_budget_is_refused_and_changes_nothing() {
-        let admission = Admission::new(100);
+        let admission = AdmissionControl::new(100);
         let first = admission.admit(60).unwrap();
         assert!(admission.admit(41).is_none());
         assert_eq!(admission.admitted_bytes(), 60);
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_full_budget_still_takes_alarms() {
-        let admission = Admission::new(160);
+        let admission = AdmissionControl::new(160);
         // Larger than everything, hence alone: not even that takes what is kept for alarms.
         let _all = admission.admit(1000).unwrap();
         assert!(admission.admit(1).is_none());
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_command_larger_than_the_budget_is_admitted_alone() {
-        let admission = Admission::new(100);
+        let admission = AdmissionControl::new(100);
         let large = admission.admit(1000).unwrap();
         assert!(admission.admit(1).is_none());
         drop(large);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Done, Lead};
+use twin_consensus::{CommitCallback, LeaderHandle};
 use twin_core::event::EventNo;
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
@@ -13,8 +13,8 @@ use twin_storage::families::cluster::EventKind;
 
 use super::cell::Cell;
 use crate::FIRST_CELL;
-use crate::events::arrival::Arrival;
-use crate::events::event_ring::{EventId, KeptUpTo};
+use crate::events::arrival::SiteArrival;
+use crate::events::event_ring::{EventId, StoredEventCursor};
 use crate::events::replay::KeptRow;
 
 impl Cell {
@@ -33,14 +33,14 @@ impl Cell {
     /// Id of the newest event. An observer that has reached it lacks nothing that is committed now.
     pub(crate) fn newest_event(&self) -> EventId {
         let newest = self.observers.newest();
-        let kept = KeptUpTo { life: self.life_of_events(), ..newest.kept.unwrap_or_default() };
+        let kept = StoredEventCursor { life: self.life_of_events(), ..newest.kept.unwrap_or_default() };
         EventId { kept: Some(kept), ..newest }
     }
 
     /// Has a new cell keep its events from the first one on, if the first cell keeps any. To be called before the cell serves.
     ///
     /// **Invariant:** an observer of all cells that began before this cell was made misses none of its events, however late it learns of it.
-    pub(super) fn observe_if_new(&self, lead: &Lead) {
+    pub(super) fn observe_if_new(&self, lead: &LeaderHandle) {
         let Some(directory) = self.directory.get().filter(|_| self.reader.cell() != FIRST_CELL) else { return };
         let is_observed = |row: KeptRow| row.events.is_kept || row.alarms.is_kept;
         if KeptRow::read(directory.registry().reader()).is_ok_and(is_observed)
@@ -55,20 +55,20 @@ impl Cell {
     /// Commits the mark that a site comes from a cell whose events ended at an id. Does nothing where no events are kept.
     pub(crate) async fn mark_arrival(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         (from, after): (CellId, EventId),
     ) -> Result<(), Refusal> {
         let (sender, committed) = tokio::sync::oneshot::channel();
         {
-            let arrival = Arrival { no: EventNo::default(), site: site.clone(), from, after };
+            let arrival = SiteArrival { no: EventNo::default(), site: site.clone(), from, after };
             let (mut numbering, mut rows) = (self.kept_events.numbering(), Vec::new());
             let Some(no) = numbering.keep(lead, EventKind::Event, arrival.row(), &mut rows) else { return Ok(()) };
             let observers = Arc::clone(&self.observers);
             // Called in the order of the commits, as events are spread.
-            let done = Done::call(move |outcome| {
+            let done = CommitCallback::call(move |outcome| {
                 if outcome.is_ok() {
-                    observers.site_arrived(Arrival { no, ..arrival });
+                    observers.site_arrived(SiteArrival { no, ..arrival });
                 }
                 let _ = sender.send(outcome);
             });

@@ -9,34 +9,34 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::{out_of, owner_changed};
-use twin_consensus::{Done, Epoch, Host, Lead};
-use twin_core::command::Command;
-use twin_core::event::{EventNo, Outbound};
-use twin_core::grain::{Owner as _, Reply};
+use twin_consensus::{CommitCallback, GroupHost, LeaderEpoch, LeaderHandle};
+use twin_core::command::TwinCommand;
+use twin_core::event::{EventNo, TwinEvent};
+use twin_core::grain::{OwningCell as _, ReplyHandle};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{Floor, OwnerClock};
 use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
 use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, cell as cell_family, home_slot};
-use twin_storage::{Budgets, GroupReader, RowChange};
-use twin_transports::credit::Load;
+use twin_storage::{GroupReader, RowChange, StorageBudgets};
+use twin_transports::credit::NodeLoad;
 use twin_transports::server::Submission;
 
-use super::admission::{Admission, Admitted};
+use super::admission::{AdmissionControl, AdmissionPermit};
 use super::committed_read::or_committed;
-use super::histories::Histories;
-use super::kept_events::KeptEvents;
-use super::leadership::Leadership;
-use super::slots::{Floors, HomeSlotRow};
+use super::histories::HistoryWriteCache;
+use super::kept_events::EventRetention;
+use super::leadership::CellLeadership;
+use super::slots::{HomeSlotRow, VersionFloors};
 use crate::directory::{CellRow, Directory};
-use crate::events::replay::{Replay, Replays, Wants};
-use crate::events::{EventId, Observation, Observers, ReportsOf, Reset};
-use crate::grains::{Grains, Shared, sampled_span};
+use crate::events::replay::{EventPredicate, EventReplay, EventReplayer};
+use crate::events::{EventBroadcaster, EventId, EventSubscription, ReportSelection, StreamResetReason};
+use crate::grains::{BatchContext, GrainTable, sampled_span};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
-use crate::stats::Counters;
+use crate::stats::ClusterCounters;
 
 /// A cell on this node.
 pub(crate) struct Cell {
@@ -45,17 +45,17 @@ pub(crate) struct Cell {
     /// Number of the running epoch; 0: none. What is checked under the locks of the grains' table.
     epoch: AtomicU64,
     term: AtomicU64,
-    leadership: RwLock<Option<Arc<Leadership>>>,
+    leadership: RwLock<Option<Arc<CellLeadership>>>,
     /// Says which sites the cell serves.
     pub(super) directory: OnceLock<Arc<Directory>>,
-    pub(super) grains: Grains<Leadership>,
-    pub(super) floors: Floors,
-    pub(super) kept_events: Arc<KeptEvents>,
-    replays: Replays,
-    pub(super) observers: Arc<Observers>,
-    admission: Arc<Admission>,
-    budgets: Arc<Budgets>,
-    counters: Arc<Counters>,
+    pub(super) grains: GrainTable<CellLeadership>,
+    pub(super) floors: VersionFloors,
+    pub(super) kept_events: Arc<EventRetention>,
+    replays: EventReplayer,
+    pub(super) observers: Arc<EventBroadcaster>,
+    admission: Arc<AdmissionControl>,
+    budgets: Arc<StorageBudgets>,
+    counters: Arc<ClusterCounters>,
     pub(super) runtime: Handle,
     ready: tokio::sync::watch::Sender<bool>,
 }
@@ -65,13 +65,13 @@ impl Cell {
     pub(crate) fn new(
         reader: GroupReader,
         runtime: &Handle,
-        grains: Grains<Leadership>,
-        (observers, kept_events_bytes_max): (Arc<Observers>, u64),
-        admission: Arc<Admission>,
-        budgets: Arc<Budgets>,
-        counters: Arc<Counters>,
+        grains: GrainTable<CellLeadership>,
+        (observers, kept_events_bytes_max): (Arc<EventBroadcaster>, u64),
+        admission: Arc<AdmissionControl>,
+        budgets: Arc<StorageBudgets>,
+        counters: Arc<ClusterCounters>,
     ) -> Arc<Self> {
-        let replays = Replays {
+        let replays = EventReplayer {
             reader: reader.clone(),
             observers: observers.clone(),
             runtime: runtime.clone(),
@@ -85,8 +85,8 @@ impl Cell {
             leadership: RwLock::new(None),
             directory: OnceLock::new(),
             grains,
-            floors: Floors::default(),
-            kept_events: Arc::new(KeptEvents::new(kept_events_bytes_max)),
+            floors: VersionFloors::default(),
+            kept_events: Arc::new(EventRetention::new(kept_events_bytes_max)),
             replays,
             observers,
             admission,
@@ -98,7 +98,7 @@ impl Cell {
     }
 
     /// The table of grains.
-    pub(crate) fn grains(&self) -> &Grains<Leadership> {
+    pub(crate) fn grains(&self) -> &GrainTable<CellLeadership> {
         &self.grains
     }
 
@@ -124,7 +124,7 @@ impl Cell {
 
     /// Resolves once all that was begun on these twins is applied and none of them is in memory: what is asked of them from then on is carried
     /// out on their rows as they are now.
-    pub(crate) async fn passivate(&self, lead: &Lead, twins: &[TwinId]) -> Result<(), Refusal> {
+    pub(crate) async fn passivate(&self, lead: &LeaderHandle, twins: &[TwinId]) -> Result<(), Refusal> {
         for twin in twins {
             while !self.is_passive(lead, twin)? {
                 sleep_until(Instant::now() + GRAIN_LOOK_INTERVAL).await;
@@ -133,7 +133,7 @@ impl Cell {
         Ok(())
     }
 
-    fn is_passive(&self, lead: &Lead, twin: &TwinId) -> Result<bool, Refusal> {
+    fn is_passive(&self, lead: &LeaderHandle, twin: &TwinId) -> Result<bool, Refusal> {
         let leadership = self.leadership.read().clone();
         let leadership = leadership.filter(|now| now.lead.epoch == lead.epoch).ok_or_else(owner_changed)?;
         Ok(self.grains.passivate(&leadership, twin))
@@ -145,13 +145,17 @@ impl Cell {
     }
 
     /// Raises home slots to at least these.
-    pub(crate) async fn raise_slots(&self, lead: &Lead, at_least: &[(HomeSlot, HomeSlotRow)]) -> Result<(), Refusal> {
+    pub(crate) async fn raise_slots(
+        &self,
+        lead: &LeaderHandle,
+        at_least: &[(HomeSlot, HomeSlotRow)],
+    ) -> Result<(), Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.floors.raise_all(at_least, |raised| {
             let put = |(slot, row): (HomeSlot, HomeSlotRow)| {
                 RowChange::put(Family::HomeSlot, home_slot::key(slot), encode(&row))
             };
-            let done = Done::call(move |raised| drop(sender.send(raised)));
+            let done = CommitCallback::call(move |raised| drop(sender.send(raised)));
             lead.commit(raised.into_iter().map(put).collect(), Vec::new(), done)
         });
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
@@ -163,7 +167,7 @@ impl Cell {
     }
 
     /// Lets no twin of these ids be made by a claim up to these numbers, also under later leads. Others of the same slots are asked about anew.
-    pub(crate) async fn void_claims(&self, lead: &Lead, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
+    pub(crate) async fn void_claims(&self, lead: &LeaderHandle, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
         let from: Vec<(TwinId, u64)> = void.iter().map(|(twin, number)| (twin.clone(), number + 1)).collect();
         let raised = self.floors.void_claims(&from);
         self.raise_slots(lead, &raised).await
@@ -175,9 +179,9 @@ impl Cell {
     }
 
     /// How full the fullest of the budgets is by which [`Self::submit_all`] admits.
-    pub(crate) fn load(&self) -> Load {
+    pub(crate) fn load(&self) -> NodeLoad {
         let (budget_bytes, admitted_permille) = self.admission.load();
-        Load { budget_bytes, fill_permille: admitted_permille.max(self.budgets.fill_permille()) }
+        NodeLoad { budget_bytes, fill_permille: admitted_permille.max(self.budgets.fill_permille()) }
     }
 
     /// Bytes of events that are kept for observers. Known to the leader.
@@ -188,10 +192,10 @@ impl Cell {
     /// Begins an observation. All events and alarms of devices that are committed from then on are kept for the observer.
     pub(crate) async fn observe(
         &self,
-        after: Option<Result<EventId, Reset>>,
+        after: Option<Result<EventId, StreamResetReason>>,
         life: u64,
-        reports: &ReportsOf,
-    ) -> Observation {
+        reports: &ReportSelection,
+    ) -> EventSubscription {
         loop {
             let epoch = self.kept_events.keep().await;
             let observation = self.observers.observe(after, life, reports);
@@ -203,8 +207,8 @@ impl Cell {
     }
 
     /// Kept events behind one, or all of them.
-    pub(crate) fn replay(&self, after: Option<EventNo>, wants: Wants) -> Replay {
-        Replay::new(self.replays.clone(), after, wants)
+    pub(crate) fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
+        EventReplay::new(self.replays.clone(), after, wants)
     }
 
     /// Committed rows.
@@ -223,17 +227,17 @@ impl Cell {
     }
 
     /// Gives a command to a twin, if the budgets allow.
-    pub(crate) fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
-        let claim = Claim::of(&command);
+    pub(crate) fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        let claim = BudgetClass::of(&command);
         self.submit_as(claim, twin, command, bytes, reply);
     }
 
     /// As [`Self::submit`], for what alarms wait for: it may use the share that is kept for them.
-    pub(crate) fn submit_urgent(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
-        self.submit_as(Claim::Alarms, twin, command, bytes, reply);
+    pub(crate) fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        self.submit_as(BudgetClass::Alarms, twin, command, bytes, reply);
     }
 
-    fn submit_as(&self, claim: Claim, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+    fn submit_as(&self, claim: BudgetClass, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         let owner = self.leadership.read().clone().ok_or_else(owner_changed);
         match owner.and_then(|leadership| Ok((self.admit(bytes + COMMAND_OVERHEAD_BYTES, claim)?, leadership))) {
             Err(refusal) => reply.send(Err(refusal)),
@@ -251,15 +255,16 @@ impl Cell {
     }
 
     /// As [`Self::submit_all`], for what rests on rows that were read under this lead: refused where it is over.
-    pub(crate) fn submit_all_under(&self, lead: &Lead, batch: Vec<Submission>) {
+    pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<Submission>) {
         let now = self.leadership.read().clone();
         self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);
     }
 
-    fn submit_all_to(&self, owner: Option<Arc<Leadership>>, batch: Vec<Submission>) {
+    fn submit_all_to(&self, owner: Option<Arc<CellLeadership>>, batch: Vec<Submission>) {
         let bytes = batch.iter().map(|submission| submission.bytes + COMMAND_OVERHEAD_BYTES).sum();
         let owner = owner.ok_or_else(owner_changed);
-        let claim = batch.iter().map(|submission| Claim::of(&submission.command)).max().unwrap_or(Claim::Read);
+        let claim =
+            batch.iter().map(|submission| BudgetClass::of(&submission.command)).max().unwrap_or(BudgetClass::Read);
         match owner.and_then(|leadership| Ok((self.admit(bytes, claim)?, leadership))) {
             Err(refusal) => batch.into_iter().for_each(|submission| submission.reply.send(Err(refusal.clone()))),
             Ok((admitted, leadership)) => {
@@ -273,43 +278,45 @@ impl Cell {
         }
     }
 
-    fn admit(&self, bytes: usize, claim: Claim) -> Result<Admitted, Refusal> {
+    fn admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
         let admitted = self.try_admit(bytes, claim);
         if admitted.is_err() {
-            if claim == Claim::Alarms {
-                Counters::count(&self.counters.alarms_busy);
+            if claim == BudgetClass::Alarms {
+                ClusterCounters::count(&self.counters.alarms_busy);
             }
-            Counters::count(&self.counters.commands_busy);
+            ClusterCounters::count(&self.counters.commands_busy);
         }
         admitted
     }
 
-    fn try_admit(&self, bytes: usize, claim: Claim) -> Result<Admitted, Refusal> {
+    fn try_admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
         // What changes rows also needs room in the dirty state, in the log and on the disk; and so do those that are under way.
         match claim {
-            Claim::Read => Ok(()),
-            Claim::Alarms => self.budgets.admit_alarms(bytes as u64),
-            Claim::Rows | Claim::Events => self.budgets.admit((self.admission.admitted_bytes() + bytes) as u64),
+            BudgetClass::Read => Ok(()),
+            BudgetClass::Alarms => self.budgets.admit_alarms(bytes as u64),
+            BudgetClass::Rows | BudgetClass::Events => {
+                self.budgets.admit((self.admission.admitted_bytes() + bytes) as u64)
+            }
         }
         .map_err(|pressure| out_of(&pressure))?;
-        if claim == Claim::Events && !self.load().takes_events() {
+        if claim == BudgetClass::Events && !self.load().takes_events() {
             let what = "the share of memory, log and unwritten rows that events may use".into();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
         let busy = || Refusal::Busy { what: "the memory for commands under way".into(), retry_after_ms: RETRY_BUSY_MS };
         let admitted =
-            if claim == Claim::Alarms { self.admission.admit_alarms(bytes) } else { self.admission.admit(bytes) };
+            if claim == BudgetClass::Alarms { self.admission.admit_alarms(bytes) } else { self.admission.admit(bytes) };
         admitted.ok_or_else(busy)
     }
 
     fn give(
         &self,
-        leadership: &Arc<Leadership>,
-        commands: impl Iterator<Item = (TwinId, Command, Reply)>,
-        admitted: Admitted,
+        leadership: &Arc<CellLeadership>,
+        commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
+        admitted: AdmissionPermit,
     ) {
         let is_current = || self.is_current(leadership.lead.epoch);
-        let shared = Shared { admission: Arc::new(admitted), span: sampled_span() };
+        let shared = BatchContext { admission: Arc::new(admitted), span: sampled_span() };
         self.grains.submit(leadership, is_current, commands, shared);
     }
 
@@ -321,11 +328,11 @@ impl Cell {
         }
     }
 
-    fn is_current(&self, epoch: Epoch) -> bool {
+    fn is_current(&self, epoch: LeaderEpoch) -> bool {
         self.epoch.load(Ordering::Acquire) == epoch.0
     }
 
-    pub(crate) fn lead(&self) -> Result<Lead, Refusal> {
+    pub(crate) fn lead(&self) -> Result<LeaderHandle, Refusal> {
         self.leadership.read().as_ref().map(|leadership| leadership.lead.clone()).ok_or_else(owner_changed)
     }
 
@@ -372,7 +379,7 @@ impl Cell {
 
 /// The budget that commands need room in. For a batch of several kinds, the last counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Claim {
+enum BudgetClass {
     /// Only memory while they are under way.
     Read,
     /// As [`Self::Rows`]; a share of everything is kept for them, and for the attaches that they wait for.
@@ -383,11 +390,11 @@ enum Claim {
     Events,
 }
 
-impl Claim {
-    fn of(command: &Command) -> Self {
+impl BudgetClass {
+    fn of(command: &TwinCommand) -> Self {
         match command {
-            Command::Alarm { .. } => Self::Alarms,
-            Command::Event { .. } => Self::Events,
+            TwinCommand::Alarm { .. } => Self::Alarms,
+            TwinCommand::Event { .. } => Self::Events,
             command if command.is_read() => Self::Read,
             _ => Self::Rows,
         }
@@ -397,8 +404,8 @@ impl Claim {
 /// A command's weight besides its payload: its queue slot, closures, row overhead.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
 
-impl Host for Cell {
-    fn begin(&self, lead: Lead) {
+impl GroupHost for Cell {
+    fn begin(&self, lead: LeaderHandle) {
         let (floors, lineage) = match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?))) {
             Ok(read) => read,
             Err(refusal) => {
@@ -419,12 +426,12 @@ impl Host for Cell {
         self.epoch.store(lead.epoch.0, Ordering::Release);
         let begun = self.grains.clock().monotonic();
         let clock = OwnerClock { cell: self.reader.cell(), lineage, term: lead.term };
-        let histories = Histories::default();
-        *self.leadership.write() = Some(Arc::new(Leadership { cell, lead, clock, begun, histories }));
+        let histories = HistoryWriteCache::default();
+        *self.leadership.write() = Some(Arc::new(CellLeadership { cell, lead, clock, begun, histories }));
         self.ready.send_replace(true);
     }
 
-    fn end(&self, _: Epoch) {
+    fn end(&self, _: LeaderEpoch) {
         self.ready.send_replace(false);
         // First no grain of the old epoch can be added any more, then all go.
         self.epoch.store(0, Ordering::Release);
@@ -433,7 +440,7 @@ impl Host for Cell {
         self.grains.throw_away();
     }
 
-    fn committed(&self, events: Vec<Outbound>) {
+    fn committed(&self, events: Vec<TwinEvent>) {
         self.observers.notify(events);
     }
 }

@@ -4,23 +4,28 @@
 
 use std::sync::Arc;
 
-use twin_core::command::Command;
-use twin_core::grain::Reply;
+use twin_core::command::TwinCommand;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
 use twin_core::twin::StepContext;
 
-use super::leadership::Leadership;
+use super::leadership::CellLeadership;
 use crate::grains::{GrainOwner as _, load};
 
 /// A reply that, where the grain cannot answer a read, gives the answer of the committed rows instead.
-pub(crate) fn or_committed(leadership: &Arc<Leadership>, twin: &TwinId, command: &Command, reply: Reply) -> Reply {
+pub(crate) fn or_committed(
+    leadership: &Arc<CellLeadership>,
+    twin: &TwinId,
+    command: &TwinCommand,
+    reply: ReplyHandle,
+) -> ReplyHandle {
     if !command.is_read() {
         return reply;
     }
     let (leadership, twin, command) = (Arc::clone(leadership), twin.clone(), command.clone());
-    Reply::once(move |answer| match answer {
+    ReplyHandle::once(move |answer| match answer {
         Err(Refusal::Unavailable { .. }) => {
             let runtime = leadership.runtime().clone();
             runtime.spawn(async move { reply.send(read(&leadership, &twin, command).await) });
@@ -29,7 +34,11 @@ pub(crate) fn or_committed(leadership: &Arc<Leadership>, twin: &TwinId, command:
     })
 }
 
-async fn read(leadership: &Leadership, twin: &TwinId, command: Command) -> Result<twin_core::command::Answer, Refusal> {
+async fn read(
+    leadership: &CellLeadership,
+    twin: &TwinId,
+    command: TwinCommand,
+) -> Result<twin_core::command::CommandAnswer, Refusal> {
     let mut loaded = load(leadership.reader(), twin).await?;
     let context = StepContext { now: leadership.now(), floor: Floor::default(), observed: false, gateway_away: false };
     let step = loaded.step(command, context);

@@ -2,33 +2,38 @@
 //!
 //! Grains run ahead of the log and hold no history. So the row that an entry is appended to is the latest one in flight, or else the applied one.
 //!
-//! **Invariant:** a twin's grain is held from [`Histories::append`] to [`Histories::committed_as`], so that no two appends start from one row.
+//! **Invariant:** a twin's grain is held from [`HistoryWriteCache::append`] to [`HistoryWriteCache::committed_as`], so that no two appends start from one row.
 
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use twin_consensus::Lead;
-use twin_core::grain::{Change, Ticket};
+use twin_consensus::LeaderHandle;
+use twin_core::grain::{CommitTicket, TwinCommit};
 use twin_core::history::History;
 use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{GroupReader, RowChange};
 
 /// The rows of histories that one leadership has given to the committer and that may not be applied yet.
 #[derive(Default)]
-pub(super) struct Histories(Mutex<InFlight>);
+pub(super) struct HistoryWriteCache(Mutex<InFlightHistoryRows>);
 
 #[derive(Default)]
-struct InFlight {
+struct InFlightHistoryRows {
     /// The latest row under each key, and its commit.
-    rows: HashMap<Bytes, (Ticket, Option<Bytes>)>,
+    rows: HashMap<Bytes, (CommitTicket, Option<Bytes>)>,
     /// Keys in about the order of their commits.
-    order: VecDeque<(Ticket, Bytes)>,
+    order: VecDeque<(CommitTicket, Bytes)>,
 }
 
-impl Histories {
+impl HistoryWriteCache {
     /// Takes the new entries out of changes, and gives the rows that hold them. Reads and locks nothing for changes without one.
-    pub(super) fn append(&self, reader: &GroupReader, lead: &Lead, changes: &mut [Change]) -> Vec<RowChange> {
+    pub(super) fn append(
+        &self,
+        reader: &GroupReader,
+        lead: &LeaderHandle,
+        changes: &mut [TwinCommit],
+    ) -> Vec<RowChange> {
         let mut rows = Vec::new();
         for change in changes {
             let Some(new) = change.history.take() else { continue };
@@ -48,7 +53,7 @@ impl Histories {
     fn latest(
         &self,
         reader: &GroupReader,
-        lead: &Lead,
+        lead: &LeaderHandle,
         key: &Bytes,
     ) -> Result<Option<Bytes>, Box<dyn std::error::Error>> {
         // An applied one may be out of date: its site may have been in another cell since.
@@ -60,11 +65,11 @@ impl Histories {
     }
 
     /// Remembers the rows of a commit, and forgets those that are applied.
-    pub(super) fn committed_as(&self, lead: &Lead, ticket: Ticket, appended: Vec<RowChange>) {
+    pub(super) fn committed_as(&self, lead: &LeaderHandle, ticket: CommitTicket, appended: Vec<RowChange>) {
         if appended.is_empty() {
             return;
         }
-        let InFlight { rows, order } = &mut *self.0.lock();
+        let InFlightHistoryRows { rows, order } = &mut *self.0.lock();
         while order.front().is_some_and(|(ticket, _)| lead.is_applied(*ticket))
             && let Some((applied, key)) = order.pop_front()
         {

@@ -12,15 +12,15 @@ use bytes::Bytes;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::Notify;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Done, Epoch, Lead};
-use twin_core::event::{EventNo, Outbound};
-use twin_core::grain::Ticket;
+use twin_consensus::{CommitCallback, LeaderEpoch, LeaderHandle};
+use twin_core::event::{EventNo, TwinEvent};
+use twin_core::grain::CommitTicket;
 use twin_core::refusal::Refusal;
 use twin_storage::families::Family;
 use twin_storage::families::cluster::{self, EventKind};
 use twin_storage::{GroupReader, RowChange};
 
-use crate::events::Observers;
+use crate::events::EventBroadcaster;
 use crate::events::replay::{KeptKindRow, KeptRow, kind_of, scan};
 use crate::limits::{
     KEPT_ALARMS_PART, KEPT_EVENTS_COUNTED_BYTES, KEPT_EVENTS_DELETED_MAX, KEPT_EVENTS_FREED_PART,
@@ -29,10 +29,10 @@ use crate::limits::{
 use crate::rows::encode;
 
 /// The numbers and the bytes of kept events.
-pub(super) struct KeptEvents {
+pub(super) struct EventRetention {
     /// Of events; alarms have one part in [`KEPT_ALARMS_PART`] of it for themselves.
     bytes_max: u64,
-    numbers: RwLock<Numbers>,
+    numbers: RwLock<EventCounters>,
     /// Of rows whose deletion is under way.
     deleting_bytes: AtomicU64,
     /// There are too many bytes, or fewer than before, or the epoch is over.
@@ -41,31 +41,31 @@ pub(super) struct KeptEvents {
 
 /// The state from which events are numbered.
 #[derive(Default)]
-pub(super) struct Numbers {
+pub(super) struct EventCounters {
     /// `None`: this node does not lead.
-    lead: Option<Lead>,
+    lead: Option<LeaderHandle>,
     /// The last that was given. It never falls while the process runs, so that none comes twice in a term.
     last: u64,
     /// Some up to this one are deleted.
     gone: EventNo,
-    events: OfKind,
-    alarms: OfKind,
+    events: EventKindState,
+    alarms: EventKindState,
     /// Added since the row was written that says how many there are.
     uncounted_bytes: u64,
     /// The commit that says that events are kept.
-    mark: Ticket,
+    mark: CommitTicket,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct OfKind {
+struct EventKindState {
     /// Without what is being deleted.
     row: KeptKindRow,
     /// The newest when the oldest had to go and there was no observer.
     alone_since: Option<EventNo>,
 }
 
-impl Numbers {
-    fn of(&mut self, kind: EventKind) -> &mut OfKind {
+impl EventCounters {
+    fn of(&mut self, kind: EventKind) -> &mut EventKindState {
         match kind {
             EventKind::Event => &mut self.events,
             EventKind::Alarm => &mut self.alarms,
@@ -79,12 +79,12 @@ impl Numbers {
         }
     }
 
-    fn is_led_by(&self, lead: &Lead) -> bool {
+    fn is_led_by(&self, lead: &LeaderHandle) -> bool {
         self.lead.as_ref().is_some_and(|now| now.epoch == lead.epoch)
     }
 
     /// The row that a commit takes along which is given to the committer before the numbers are given back.
-    fn row(&mut self, lead: &Lead) -> RowChange {
+    fn row(&mut self, lead: &LeaderHandle) -> RowChange {
         self.uncounted_bytes = 0;
         let row = KeptRow {
             gone_term: self.gone.term,
@@ -100,17 +100,17 @@ impl Numbers {
 
 /// The right to number events. **Invariant:** it is held until they are with the committer, so that their numbers rise in the order of their
 /// commits: an observer that has one has all before it.
-pub(super) struct Numbering<'a> {
-    numbers: RwLockWriteGuard<'a, Numbers>,
-    kept: &'a KeptEvents,
+pub(super) struct EventNumberingGuard<'a> {
+    numbers: RwLockWriteGuard<'a, EventCounters>,
+    kept: &'a EventRetention,
 }
 
-impl Numbering<'_> {
+impl EventNumberingGuard<'_> {
     /// Numbers an event, and adds its row to those of its commit. `None`: none of its kind are kept, or the epoch is over, and nothing of it is
     /// committed any more.
     pub(super) fn keep(
         &mut self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         kind: EventKind,
         row: Bytes,
         rows: &mut Vec<RowChange>,
@@ -131,7 +131,7 @@ impl Numbering<'_> {
     }
 }
 
-impl Drop for Numbering<'_> {
+impl Drop for EventNumberingGuard<'_> {
     fn drop(&mut self) {
         if EventKind::ALL.into_iter().any(|kind| self.numbers.of(kind).row.bytes > self.kept.bytes_max_of(kind)) {
             self.kept.look.notify_one();
@@ -143,12 +143,12 @@ impl Drop for Numbering<'_> {
 const KEY_BYTES: u64 = 17;
 
 /// The next action of the task that deletes old events.
-enum Next {
+enum RetentionAction {
     Delete(EventKind, u64),
     Wait,
 }
 
-impl KeptEvents {
+impl EventRetention {
     /// None yet, and at most so many bytes of events.
     pub(super) fn new(bytes_max: u64) -> Self {
         Self { bytes_max, numbers: RwLock::default(), deleting_bytes: AtomicU64::default(), look: Notify::new() }
@@ -162,15 +162,15 @@ impl KeptEvents {
     }
 
     /// `Some`: no event of these kinds is kept, and none will be as long as this is held. Nobody waits for it but a first observer.
-    pub(super) fn keep_none_of(&self, events: &[Outbound]) -> Option<RwLockReadGuard<'_, Numbers>> {
+    pub(super) fn keep_none_of(&self, events: &[TwinEvent]) -> Option<RwLockReadGuard<'_, EventCounters>> {
         let numbers = self.numbers.read();
         let is_kept = events.iter().filter_map(kind_of).any(|kind| numbers.keeps(kind));
         (!is_kept).then_some(numbers)
     }
 
     /// Waits for those who number events now.
-    pub(super) fn numbering(&self) -> Numbering<'_> {
-        Numbering { numbers: self.numbers.write(), kept: self }
+    pub(super) fn numbering(&self) -> EventNumberingGuard<'_> {
+        EventNumberingGuard { numbers: self.numbers.write(), kept: self }
     }
 
     /// Bytes that are kept, as far as this node leads.
@@ -183,15 +183,15 @@ impl KeptEvents {
     }
 
     /// An epoch begins. All events that were committed before have a lower number than this.
-    pub(super) fn begin(&self, lead: &Lead, reader: &GroupReader) -> EventNo {
+    pub(super) fn begin(&self, lead: &LeaderHandle, reader: &GroupReader) -> EventNo {
         // Where it cannot be read, which the log says, nothing is kept until there is an observer, and those of before hear of a gap.
         let (row, uncounted_bytes) = KeptRow::read(reader).and_then(|row| counted(reader, row)).unwrap_or_default();
         let mut numbers = self.numbers.write();
         let last = numbers.last + 1;
-        let of_kind = |row| OfKind { row, alone_since: None };
+        let of_kind = |row| EventKindState { row, alone_since: None };
         let (gone, events, alarms) = (row.gone(), of_kind(row.events), of_kind(row.alarms));
-        let (lead_now, mark) = (Some(lead.clone()), Ticket::default());
-        *numbers = Numbers { lead: lead_now, last, gone, events, alarms, uncounted_bytes, mark };
+        let (lead_now, mark) = (Some(lead.clone()), CommitTicket::default());
+        *numbers = EventCounters { lead: lead_now, last, gone, events, alarms, uncounted_bytes, mark };
         EventNo { term: lead.term, n: last }
     }
 
@@ -202,23 +202,23 @@ impl KeptEvents {
     }
 
     /// The present epoch; the default is none.
-    pub(super) fn epoch(&self) -> Epoch {
+    pub(super) fn epoch(&self) -> LeaderEpoch {
         self.numbers.read().lead.as_ref().map(|lead| lead.epoch).unwrap_or_default()
     }
 
     /// There is an observer: all that is committed from the end of this on in the epoch is kept. An epoch that is over is followed by one that
     /// has to be asked again.
-    pub(super) async fn keep(&self) -> Epoch {
+    pub(super) async fn keep(&self) -> LeaderEpoch {
         let (lead, mark) = {
             let mut numbers = self.numbers.write();
-            let Some(lead) = numbers.lead.clone() else { return Epoch::default() };
+            let Some(lead) = numbers.lead.clone() else { return LeaderEpoch::default() };
             (numbers.events.alone_since, numbers.alarms.alone_since) = (None, None);
             if EventKind::ALL.into_iter().any(|kind| !numbers.keeps(kind)) {
                 (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
                 // Who has an id of before may lack some.
                 numbers.gone = EventNo { term: lead.term, n: numbers.last };
                 let row = numbers.row(&lead);
-                numbers.mark = lead.commit(vec![row], Vec::new(), Done::call(|_| ()));
+                numbers.mark = lead.commit(vec![row], Vec::new(), CommitCallback::call(|_| ()));
             }
             (lead, numbers.mark)
         };
@@ -230,26 +230,31 @@ impl KeptEvents {
     }
 
     /// Keeps all events of a cell that has had none yet, so that none are said to be gone.
-    pub(super) fn keep_from_beginning(&self, lead: &Lead) {
+    pub(super) fn keep_from_beginning(&self, lead: &LeaderHandle) {
         let mut numbers = self.numbers.write();
         (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
         let row = numbers.row(lead);
-        numbers.mark = lead.commit(vec![row], Vec::new(), Done::call(|_| ()));
+        numbers.mark = lead.commit(vec![row], Vec::new(), CommitCallback::call(|_| ()));
     }
 
     /// Deletes the oldest events whenever there are too many bytes. Returns when the epoch is over, or rows cannot be read.
-    pub(super) async fn keep_bounded(self: Arc<Self>, reader: GroupReader, lead: Lead, observers: Arc<Observers>) {
+    pub(super) async fn keep_bounded(
+        self: Arc<Self>,
+        reader: GroupReader,
+        lead: LeaderHandle,
+        observers: Arc<EventBroadcaster>,
+    ) {
         // Up to where they are deleted, or on their way.
         let (mut events, mut alarms) = (EventNo::default(), EventNo::default());
         let mut has_waited = false;
         while let Some(next) = self.next(&lead) {
-            let Next::Delete(kind, enough) = next else {
+            let RetentionAction::Delete(kind, enough) = next else {
                 self.look.notified().await;
                 continue;
             };
             let deleted = if kind == EventKind::Event { &mut events } else { &mut alarms };
             // Said where it was read.
-            let Ok(oldest) = Oldest::read(&reader, kind, *deleted, enough).await else { return };
+            let Ok(oldest) = OldestEvents::read(&reader, kind, *deleted, enough).await else { return };
             if oldest.events.is_empty() {
                 // They are on their way into rows.
                 if has_waited || lead.confirmed().await.is_err() {
@@ -265,7 +270,7 @@ impl KeptEvents {
     }
 
     /// `None`: the epoch is over.
-    fn next(&self, lead: &Lead) -> Option<Next> {
+    fn next(&self, lead: &LeaderHandle) -> Option<RetentionAction> {
         let mut numbers = self.numbers.write();
         if !numbers.is_led_by(lead) {
             return None;
@@ -275,23 +280,23 @@ impl KeptEvents {
             let bytes_max = self.bytes_max_of(kind);
             if is_kept && bytes > bytes_max {
                 let freed = bytes_max / KEPT_EVENTS_FREED_PART;
-                return Some(Next::Delete(kind, bytes - bytes_max + freed));
+                return Some(RetentionAction::Delete(kind, bytes - bytes_max + freed));
             }
             // Nobody waits for the end of this, so one entry goes after the other.
             if !is_kept && bytes > 0 && self.deleting_bytes.load(Ordering::Relaxed) == 0 {
-                return Some(Next::Delete(kind, bytes));
+                return Some(RetentionAction::Delete(kind, bytes));
             }
         }
-        Some(Next::Wait)
+        Some(RetentionAction::Wait)
     }
 
     /// Deletes events in one entry. It asks for no room: it makes some. Nor is it waited for: in a storm it stands behind many others, and the
     /// next ones have to follow at once.
-    fn delete(self: &Arc<Self>, lead: &Lead, kind: EventKind, oldest: Oldest, is_observed: bool) {
-        let Oldest { events, bytes, up_to } = oldest;
+    fn delete(self: &Arc<Self>, lead: &LeaderHandle, kind: EventKind, oldest: OldestEvents, is_observed: bool) {
+        let OldestEvents { events, bytes, up_to } = oldest;
         let mut rows: Vec<_> =
             events.into_iter().map(|no| RowChange::delete(Family::Cluster, cluster::event(kind, no))).collect();
-        let deleting = Deleting::new(self, bytes);
+        let deleting = EventDeletionGuard::new(self, bytes);
         let mut numbers = self.numbers.write();
         if !numbers.is_led_by(lead) {
             return;
@@ -306,24 +311,24 @@ impl KeptEvents {
             of_kind.row.is_kept = false;
         }
         rows.push(numbers.row(lead));
-        lead.commit(rows, Vec::new(), Done::call(move |_| drop(deleting)));
+        lead.commit(rows, Vec::new(), CommitCallback::call(move |_| drop(deleting)));
     }
 }
 
 /// Events that are being deleted, until that is committed or will never be.
-struct Deleting {
-    kept: Arc<KeptEvents>,
+struct EventDeletionGuard {
+    kept: Arc<EventRetention>,
     bytes: u64,
 }
 
-impl Deleting {
-    fn new(kept: &Arc<KeptEvents>, bytes: u64) -> Self {
+impl EventDeletionGuard {
+    fn new(kept: &Arc<EventRetention>, bytes: u64) -> Self {
         kept.deleting_bytes.fetch_add(bytes, Ordering::Relaxed);
         Self { kept: Arc::clone(kept), bytes }
     }
 }
 
-impl Drop for Deleting {
+impl Drop for EventDeletionGuard {
     /// Takes no lock: a committer that has stopped drops this at once, under the one of the numbers.
     fn drop(&mut self) {
         self.kept.deleting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
@@ -351,14 +356,14 @@ fn counted(reader: &GroupReader, mut row: KeptRow) -> Result<(KeptRow, u64), Ref
 
 /// The oldest of the kept events of a kind.
 #[derive(Debug, Default)]
-struct Oldest {
+struct OldestEvents {
     events: Vec<EventNo>,
     bytes: u64,
     /// The last of them.
     up_to: EventNo,
 }
 
-impl Oldest {
+impl OldestEvents {
     /// Reads the events after `after`, until they weigh `enough` or are as many as one entry deletes.
     async fn read(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {
         let reader = reader.clone();

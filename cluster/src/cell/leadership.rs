@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use twin_consensus::refusals::disk_full;
-use twin_consensus::{Lead, Permit};
-use twin_core::event::{Outbound, OutboundKind};
-use twin_core::grain::{Change, Done, Owner, Ticket};
+use twin_consensus::{CommitPermit, LeaderHandle};
+use twin_core::event::{TwinEvent, TwinEventKind};
+use twin_core::grain::{CommitCompletion, CommitTicket, OwningCell, TwinCommit};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{Floor, OwnerClock, WallTime};
 use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
 use twin_core::rows::RowKind;
-use twin_core::will::KeptWill;
+use twin_core::will::StoredWillUpdate;
 use twin_storage::families::cluster::{self as cluster_family, EventKind};
 use twin_storage::families::{
     Family, home, home_slot, site_twin, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks,
@@ -22,29 +22,29 @@ use twin_storage::families::{
 use twin_storage::{GroupReader, RowChange};
 
 use super::cell::Cell;
-use super::histories::Histories;
+use super::histories::HistoryWriteCache;
 use super::wills::WillRow;
 use crate::changes::ChangeTwinRow;
 use crate::directory::certificates::DeviceCertificateRow;
 use crate::events::replay::{kept_row, kind_of};
-use crate::grains::{GrainOwner, Grains};
+use crate::grains::{GrainOwner, GrainTable};
 use crate::rows::encode;
 
 /// A cell while this node leads it with an unbroken chain: what its grains know as their owner. A grain of an earlier leadership holds that
 /// one, and nothing that it gives to it is ever committed.
-pub(crate) struct Leadership {
+pub(crate) struct CellLeadership {
     pub(super) cell: Arc<Cell>,
-    pub(super) lead: Lead,
+    pub(super) lead: LeaderHandle,
     /// The node's monotonic clock, as rows name it.
     pub(super) clock: OwnerClock,
     /// When it began, by this clock: all that earlier owners committed was there before.
     pub(super) begun: Duration,
     /// Rows of twins' histories that are not applied yet.
-    pub(super) histories: Histories,
+    pub(super) histories: HistoryWriteCache,
 }
 
-impl Leadership {
-    /// See [`Lead::proven`].
+impl CellLeadership {
+    /// See [`LeaderHandle::proven`].
     pub(crate) async fn proven(&self) -> Result<(), Refusal> {
         self.lead.proven().await
     }
@@ -58,19 +58,19 @@ impl Leadership {
     }
 
     /// The row of a device's will as the next leaders find it.
-    fn will_change(&self, twin: &TwinId, will: KeptWill) -> RowChange {
+    fn will_change(&self, twin: &TwinId, will: StoredWillUpdate) -> RowChange {
         let key = cluster_family::will(twin);
         match will {
-            KeptWill::Is(will) => {
+            StoredWillUpdate::Is(will) => {
                 RowChange::put(Family::Cluster, key, encode(&WillRow { term: self.clock.term, will: *will }))
             }
-            KeptWill::Gone => RowChange::delete(Family::Cluster, key),
+            StoredWillUpdate::Gone => RowChange::delete(Family::Cluster, key),
         }
     }
 }
 
-impl GrainOwner for Leadership {
-    fn grains(&self) -> &Grains<Self> {
+impl GrainOwner for CellLeadership {
+    fn grains(&self) -> &GrainTable<Self> {
         &self.cell.grains
     }
 
@@ -79,8 +79,8 @@ impl GrainOwner for Leadership {
     }
 }
 
-impl Owner for Leadership {
-    type Admission = Permit;
+impl OwningCell for CellLeadership {
+    type Admission = CommitPermit;
 
     fn floor(&self, twin: &TwinId) -> Floor {
         self.cell.floors.of(twin)
@@ -103,18 +103,18 @@ impl Owner for Leadership {
         self.cell.directory.get()?.closed_to(twin, site)
     }
 
-    fn commit(&self, mut changes: Vec<Change>, done: Done<Permit>) -> Ticket {
+    fn commit(&self, mut changes: Vec<TwinCommit>, done: CommitCompletion<CommitPermit>) -> CommitTicket {
         let histories = self.histories.append(&self.cell.reader, &self.lead, &mut changes);
         let ticket = self.commit_with(changes, &histories, done);
         self.histories.committed_as(&self.lead, ticket, histories);
         ticket
     }
 
-    fn is_applied(&self, ticket: Ticket) -> bool {
+    fn is_applied(&self, ticket: CommitTicket) -> bool {
         self.lead.is_applied(ticket)
     }
 
-    fn confirm(&self, rests_on_in_flight: bool, done: Done<Permit>) {
+    fn confirm(&self, rests_on_in_flight: bool, done: CommitCompletion<CommitPermit>) {
         if rests_on_in_flight && self.lead.is_stalled() {
             return done.tell(Err(disk_full()));
         }
@@ -128,14 +128,21 @@ impl Owner for Leadership {
     }
 }
 
-impl Leadership {
+impl CellLeadership {
     /// Commits changes of twins, and the rows of their histories in the same entry.
-    fn commit_with(&self, changes: Vec<Change>, histories: &[RowChange], done: Done<Permit>) -> Ticket {
+    fn commit_with(
+        &self,
+        changes: Vec<TwinCommit>,
+        histories: &[RowChange],
+        done: CommitCompletion<CommitPermit>,
+    ) -> CommitTicket {
         let mut rows = Vec::with_capacity(changes.len() + histories.len());
         rows.extend_from_slice(histories);
-        let mut events: Vec<Outbound> = Vec::new();
+        let mut events: Vec<TwinEvent> = Vec::new();
         let mut raise = None;
-        for Change { twin, rows: images, events: outbound, delete_floor, registered, fleet_step, will, .. } in changes {
+        for TwinCommit { twin, rows: images, events: outbound, delete_floor, registered, fleet_step, will, .. } in
+            changes
+        {
             rows.extend(images.into_iter().map(|(kind, row)| row_change(kind, &twin, row)));
             rows.extend(outbound.iter().flat_map(life_changes));
             rows.extend(registered.map(|registered| DeviceCertificateRow::change(&twin, *registered)));
@@ -179,11 +186,11 @@ fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
 }
 
 /// The listing of a site follows the twins' lives, and a history ends with its twin, in the same entry.
-fn life_changes(event: &Outbound) -> Vec<RowChange> {
+fn life_changes(event: &TwinEvent) -> Vec<RowChange> {
     let key = || site_twin::key(&event.site, &event.twin);
     match event.kind {
-        OutboundKind::Created => vec![RowChange::put(Family::SiteTwin, key(), Bytes::from_static(&[1]))],
-        OutboundKind::Deleted { .. } => vec![
+        TwinEventKind::Created => vec![RowChange::put(Family::SiteTwin, key(), Bytes::from_static(&[1]))],
+        TwinEventKind::Deleted { .. } => vec![
             RowChange::delete(Family::SiteTwin, key()),
             RowChange::delete(Family::Cluster, cluster_family::history(&event.twin)),
         ],
@@ -195,7 +202,7 @@ fn life_changes(event: &Outbound) -> Vec<RowChange> {
 mod tests {
     use twin_core::clock::SystemClock;
     use twin_storage::families::cell as cell_family;
-    use twin_storage::{Options, Storage};
+    use twin_storage::{Storage, StorageOptions};
 
     use super::*;
     use crate::directory::CellRow;
@@ -204,7 +211,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_recovered_group_counts_by_another_clock_though_its_terms_are_the_same() {
         let data = tempfile::tempdir().unwrap();
-        let storage = Storage::open(Options::in_directory(data.path())).unwrap();
+        let storage = Storage::open(StorageOptions::in_directory(data.path())).unwrap();
         let clock = Arc::new(SystemClock::new());
         let cluster = Cluster::start(storage, ClusterOptions::default(), clock).await.unwrap();
         let before = cluster.inner.cell.time().unwrap().owner;

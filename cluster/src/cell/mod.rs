@@ -10,7 +10,7 @@ mod leadership;
 mod slots;
 mod wills;
 
-pub(crate) use admission::Admission;
+pub(crate) use admission::AdmissionControl;
 pub(crate) use cell::Cell;
 pub(crate) use slots::HomeSlotRow;
 pub use wills::WillPage;

@@ -34,19 +34,19 @@ impl HomeSlotRow {
 
 /// All home slots, as far as they were raised.
 #[derive(Debug)]
-pub(super) struct Floors {
+pub(super) struct VersionFloors {
     slots: Mutex<Vec<HomeSlotRow>>,
     /// Written when claims become void, and read while a twin is made by a claim.
     claims: RwLock<()>,
 }
 
-impl Default for Floors {
+impl Default for VersionFloors {
     fn default() -> Self {
         Self { slots: Mutex::new(vec![HomeSlotRow::default(); usize::from(HOME_SLOTS)]), claims: RwLock::default() }
     }
 }
 
-impl Floors {
+impl VersionFloors {
     /// The floor above which twins in this id's slot start their versions.
     pub(super) fn of(&self, twin: &TwinId) -> Floor {
         self.row(twin).floor

@@ -6,7 +6,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
 use twin_storage::families::Family;
-use twin_storage::families::cluster::{self as cluster_family, About};
+use twin_storage::families::cluster::{self as cluster_family, ClusterRowKind};
 
 use super::cell::Cell;
 use crate::limits::WILLS_PAGE;
@@ -61,7 +61,7 @@ impl Cell {
         let scan = scan.map_err(|error| failed(&error))?;
         let mut page = WillPage::default();
         for (key, row) in &scan.rows {
-            let Ok(About::Will(device)) = cluster_family::decode(key) else { continue };
+            let Ok(ClusterRowKind::Will(device)) = cluster_family::decode(key) else { continue };
             let row: WillRow = decode("will", row).map_err(|error| failed(&error))?;
             page.next = scan.more.then(|| device.clone());
             if row.term < self.term() {

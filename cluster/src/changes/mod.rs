@@ -12,12 +12,12 @@ mod tally;
 mod timeline;
 mod waves;
 
-pub use plan::{ChangeMethod, ChangePlan, Job, Rule, Targets, Wave};
-pub(crate) use rows::{ChangeRow, ChangeTwinRow, GatherCursor, Stage};
-pub use rows::{Hold, Share};
-pub(crate) use rule::{Moment, Verdict, judge};
+pub use plan::{ChangeMethod, ChangePlan, ChangeTargets, Job, RolloutWave, Rule};
+pub(crate) use rows::{ChangeRow, ChangeStage, ChangeTwinRow, GatherCursor};
+pub use rows::{PauseReason, Share};
+pub(crate) use rule::{RolloutDecision, WavePhase, judge};
 pub use tally::Tally;
-pub(crate) use tally::TwinState;
+pub(crate) use tally::TwinRolloutState;
 pub use timeline::ChangeSample;
 pub(crate) use timeline::Timeline;
 pub(crate) use waves::assign;

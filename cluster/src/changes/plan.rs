@@ -11,7 +11,7 @@ record! {
     #[derive(Clone, Debug, PartialEq)]
     pub struct ChangePlan {
         /// Twins to be changed.
-        pub targets: Targets,
+        pub targets: ChangeTargets,
         /// RFC 7396 merge patch of their `tags`.
         pub tags: Option<Value>,
         /// RFC 7396 merge patch of the twins' `desired`.
@@ -19,7 +19,7 @@ record! {
         /// Not before this, by the leader's wall clock.
         pub start_at: Option<WallTime>,
         /// In this order. None: all twins at once.
-        pub waves: Vec<Wave>,
+        pub waves: Vec<RolloutWave>,
         /// When it goes on, and when it stops.
         pub rule: Rule,
         /// Method that is called of each device, in place of the patches.
@@ -55,7 +55,7 @@ record! {
 
 /// The twins of a change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Targets {
+pub enum ChangeTargets {
     /// Twins for which this condition holds when the change begins.
     Where(String),
     /// Twins of a list, each with values of its own.
@@ -66,7 +66,7 @@ pub enum Targets {
 
 /// Sites that are changed together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wave {
+pub enum RolloutWave {
     /// These.
     Sites(Vec<SiteId>),
     /// As many more as bring the twins of all waves so far to this part of all: in hundredths of a percent.

@@ -5,7 +5,7 @@ use twin_core::fleet_change::{FleetStepDone, FleetWork, Touched};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
-use twin_core::recovery::Raise;
+use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
@@ -27,9 +27,9 @@ record! {
         /// When that was.
         pub(crate) made_at: WallTime,
         /// How far it is.
-        pub(crate) stage: Stage,
+        pub(crate) stage: ChangeStage,
         /// Why it does not go on; `None`: it does.
-        pub(crate) hold: Option<Hold>,
+        pub(crate) hold: Option<PauseReason>,
         /// Number of twins, as far as they are known.
         pub(crate) twins: u64,
         /// The present wave, from 0 on.
@@ -51,7 +51,7 @@ record! {
 
 /// How far a change is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Stage {
+pub(crate) enum ChangeStage {
     /// The list is awaited.
     Listing,
     /// Twins are being looked for, from this cursor on.
@@ -81,7 +81,7 @@ record! {
 
 /// Reason for which a change does not go on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Hold {
+pub enum PauseReason {
     /// The back office wants it so.
     Asked,
     /// The rule of the change, and what it found.
@@ -128,9 +128,9 @@ pub(crate) enum ChangeTwinRow {
 
 impl ChangeRow {
     #[cfg(test)]
-    pub(crate) fn for_tests(stage: Stage) -> Self {
+    pub(crate) fn for_tests(stage: ChangeStage) -> Self {
         let rule = super::Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
-        let targets = super::Targets::Where("tags.a = 1".to_owned());
+        let targets = super::ChangeTargets::Where("tags.a = 1".to_owned());
         let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
         Self {
             number: 1,
@@ -152,7 +152,7 @@ impl ChangeRow {
 
     /// Will it never go on?
     pub(crate) fn is_over(&self) -> bool {
-        matches!(self.stage, Stage::Completed | Stage::Cancelled)
+        matches!(self.stage, ChangeStage::Completed | ChangeStage::Cancelled)
     }
 
     /// Are its sites known, and each of their twins?
@@ -163,17 +163,17 @@ impl ChangeRow {
     /// The same in a restored cluster, where somebody has to look first.
     pub(crate) fn restored(self) -> Self {
         let stage = match self.stage {
-            Stage::Completed | Stage::Cancelled => return self,
+            ChangeStage::Completed | ChangeStage::Cancelled => return self,
             // Devices may have been called since the backup, and none is called twice.
             _ if self.plan.method.is_some() => {
                 let ended_at = self.made_at.max(self.begun_at);
-                return Self { stage: Stage::Cancelled, hold: None, ended_at, ..self };
+                return Self { stage: ChangeStage::Cancelled, hold: None, ended_at, ..self };
             }
-            Stage::Listing => Stage::Listing,
-            Stage::Gathering(_) => Stage::Gathering(None),
-            Stage::Changing | Stage::Settling => Stage::Changing,
+            ChangeStage::Listing => ChangeStage::Listing,
+            ChangeStage::Gathering(_) => ChangeStage::Gathering(None),
+            ChangeStage::Changing | ChangeStage::Settling => ChangeStage::Changing,
         };
-        Self { stage, hold: Some(Hold::Restored), is_restored: true, ..self }
+        Self { stage, hold: Some(PauseReason::Restored), is_restored: true, ..self }
     }
 }
 
@@ -185,7 +185,7 @@ impl ChangeTwinRow {
     }
 
     /// The row with its versions raised into a later lineage.
-    pub(crate) fn raised(mut self, raise: Raise) -> Self {
+    pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
         if let Self::Changed(touched) | Self::Waiting(Some(FleetWork::Undo(touched))) = &mut self {
             for touched in touched.iter_mut() {
                 touched.raise(raise);

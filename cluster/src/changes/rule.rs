@@ -5,7 +5,7 @@ use super::tally::Tally;
 
 /// How far a wave is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Moment {
+pub(crate) enum WavePhase {
     /// Twins of the wave are being changed.
     BeingChanged,
     /// All of them are, and the devices have time to answer.
@@ -16,7 +16,7 @@ pub(crate) enum Moment {
 
 /// Decision about a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RolloutDecision {
     /// Too early to say.
     Wait,
     /// The next wave begins.
@@ -27,7 +27,7 @@ pub(crate) enum Verdict {
 
 /// Decides by the twins of the present wave. Only devices that answered count, and only where enough did: one label of a thousand that refuses
 /// first must not stop all, and a store whose gateway is off must not pass for one that is well.
-pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: Moment) -> Verdict {
+pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDecision {
     let (answered, concerned) = (wave.answered(), wave.concerned());
     let needed = rule.at_least.min(concerned);
     let is_enough = answered >= needed && answered > 0;
@@ -40,19 +40,21 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: Moment) -> Verdict {
             wave.rejected,
             shown(most)
         );
-        return Verdict::Pause(why);
+        return RolloutDecision::Pause(why);
     }
     let is_over = match moment {
-        Moment::BeingChanged => false,
-        Moment::Settling => wave.open() == 0,
-        Moment::Settled => true,
+        WavePhase::BeingChanged => false,
+        WavePhase::Settling => wave.open() == 0,
+        WavePhase::Settled => true,
     };
     if !is_over {
-        return Verdict::Wait;
+        return RolloutDecision::Wait;
     }
-    let Some(least) = rule.next_applied.filter(|_| concerned > 0) else { return Verdict::Next };
+    let Some(least) = rule.next_applied.filter(|_| concerned > 0) else { return RolloutDecision::Next };
     if !is_enough {
-        return Verdict::Pause(format!("{answered} of {concerned} devices answered in time, and {needed} are needed"));
+        return RolloutDecision::Pause(format!(
+            "{answered} of {concerned} devices answered in time, and {needed} are needed"
+        ));
     }
     if part(wave.applied, answered) < u64::from(least) {
         let why = format!(
@@ -60,9 +62,9 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: Moment) -> Verdict {
             wave.applied,
             shown(least)
         );
-        return Verdict::Pause(why);
+        return RolloutDecision::Pause(why);
     }
-    Verdict::Next
+    RolloutDecision::Next
 }
 
 fn part(some: u64, all: u64) -> u64 {
@@ -83,52 +85,52 @@ mod tests {
         Tally { pending, applied, rejected, ..Tally::default() }
     }
 
-    fn is_pause(verdict: &Verdict, why: &str) -> bool {
-        matches!(verdict, Verdict::Pause(said) if said.contains(why))
+    fn is_pause(verdict: &RolloutDecision, why: &str) -> bool {
+        matches!(verdict, RolloutDecision::Pause(said) if said.contains(why))
     }
 
     #[test]
     fn the_next_wave_waits_until_all_have_answered_or_their_time_is_over() {
-        assert_eq!(judge(&RULE, &wave(100, 0, 0), Moment::BeingChanged), Verdict::Wait);
-        assert_eq!(judge(&RULE, &wave(99, 0, 1), Moment::Settling), Verdict::Wait);
-        assert_eq!(judge(&RULE, &wave(100, 0, 0), Moment::Settling), Verdict::Next);
-        assert_eq!(judge(&RULE, &wave(50, 0, 1000), Moment::Settled), Verdict::Next);
+        assert_eq!(judge(&RULE, &wave(100, 0, 0), WavePhase::BeingChanged), RolloutDecision::Wait);
+        assert_eq!(judge(&RULE, &wave(99, 0, 1), WavePhase::Settling), RolloutDecision::Wait);
+        assert_eq!(judge(&RULE, &wave(100, 0, 0), WavePhase::Settling), RolloutDecision::Next);
+        assert_eq!(judge(&RULE, &wave(50, 0, 1000), WavePhase::Settled), RolloutDecision::Next);
     }
 
     #[test]
     fn a_refusal_stops_it_at_any_time_once_enough_have_answered() {
-        for moment in [Moment::BeingChanged, Moment::Settling, Moment::Settled] {
+        for moment in [WavePhase::BeingChanged, WavePhase::Settling, WavePhase::Settled] {
             assert!(is_pause(&judge(&RULE, &wave(48, 2, 100), moment), "2 of 50"), "{moment:?}");
         }
-        assert_eq!(judge(&RULE, &wave(47, 2, 100), Moment::Settling), Verdict::Wait);
-        assert_eq!(judge(&RULE, &wave(98, 2, 100), Moment::Settling), Verdict::Wait);
+        assert_eq!(judge(&RULE, &wave(47, 2, 100), WavePhase::Settling), RolloutDecision::Wait);
+        assert_eq!(judge(&RULE, &wave(98, 2, 100), WavePhase::Settling), RolloutDecision::Wait);
     }
 
     #[test]
     fn of_a_small_wave_all_must_answer() {
-        assert_eq!(judge(&RULE, &wave(3, 0, 0), Moment::Settling), Verdict::Next);
-        assert!(is_pause(&judge(&RULE, &wave(2, 0, 1), Moment::Settled), "2 of 3"));
-        assert!(is_pause(&judge(&RULE, &wave(0, 0, 3), Moment::Settled), "0 of 3"));
+        assert_eq!(judge(&RULE, &wave(3, 0, 0), WavePhase::Settling), RolloutDecision::Next);
+        assert!(is_pause(&judge(&RULE, &wave(2, 0, 1), WavePhase::Settled), "2 of 3"));
+        assert!(is_pause(&judge(&RULE, &wave(0, 0, 3), WavePhase::Settled), "0 of 3"));
     }
 
     #[test]
     fn a_wave_of_calls_that_reached_nobody_does_not_pass() {
         let unreached = Tally { failed: 2, unknown: 1, ..Tally::default() };
-        assert!(is_pause(&judge(&RULE, &unreached, Moment::Settling), "0 of 3"));
+        assert!(is_pause(&judge(&RULE, &unreached, WavePhase::Settling), "0 of 3"));
     }
 
     #[test]
     fn too_few_that_applied_it_stop_it() {
         let lenient = Rule { halt_rejected: None, ..RULE };
-        assert!(is_pause(&judge(&lenient, &wave(97, 3, 0), Moment::Settling), "97 of 100"));
-        assert_eq!(judge(&lenient, &wave(98, 2, 0), Moment::Settling), Verdict::Next);
+        assert!(is_pause(&judge(&lenient, &wave(97, 3, 0), WavePhase::Settling), "97 of 100"));
+        assert_eq!(judge(&lenient, &wave(98, 2, 0), WavePhase::Settling), RolloutDecision::Next);
     }
 
     #[test]
     fn without_a_rule_or_devices_it_goes_on() {
         let none = Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
-        assert_eq!(judge(&none, &wave(0, 7, 3), Moment::Settled), Verdict::Next);
+        assert_eq!(judge(&none, &wave(0, 7, 3), WavePhase::Settled), RolloutDecision::Next);
         let all_gone = Tally { gone: 5, superseded: 3, ..Tally::default() };
-        assert_eq!(judge(&RULE, &all_gone, Moment::Settling), Verdict::Next);
+        assert_eq!(judge(&RULE, &all_gone, WavePhase::Settling), RolloutDecision::Next);
     }
 }

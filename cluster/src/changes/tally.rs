@@ -35,7 +35,7 @@ record! {
 
 /// State of a twin of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TwinState {
+pub(crate) enum TwinRolloutState {
     Waiting,
     Pending,
     Delivered,
@@ -47,7 +47,7 @@ pub(crate) enum TwinState {
     Unknown,
 }
 
-impl TwinState {
+impl TwinRolloutState {
     /// Name in documents.
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -87,17 +87,17 @@ impl TwinState {
 
 impl Tally {
     /// Counts a twin.
-    pub(crate) fn add(&mut self, state: TwinState, is_away: bool) {
+    pub(crate) fn add(&mut self, state: TwinRolloutState, is_away: bool) {
         *match state {
-            TwinState::Waiting => &mut self.waiting,
-            TwinState::Pending => &mut self.pending,
-            TwinState::Delivered => &mut self.delivered,
-            TwinState::Applied => &mut self.applied,
-            TwinState::Rejected => &mut self.rejected,
-            TwinState::Superseded => &mut self.superseded,
-            TwinState::Gone => &mut self.gone,
-            TwinState::Failed => &mut self.failed,
-            TwinState::Unknown => &mut self.unknown,
+            TwinRolloutState::Waiting => &mut self.waiting,
+            TwinRolloutState::Pending => &mut self.pending,
+            TwinRolloutState::Delivered => &mut self.delivered,
+            TwinRolloutState::Applied => &mut self.applied,
+            TwinRolloutState::Rejected => &mut self.rejected,
+            TwinRolloutState::Superseded => &mut self.superseded,
+            TwinRolloutState::Gone => &mut self.gone,
+            TwinRolloutState::Failed => &mut self.failed,
+            TwinRolloutState::Unknown => &mut self.unknown,
         } += 1;
         self.away += u64::from(is_away && state.is_open());
     }

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use twin_core::ids::SiteId;
 
-use super::plan::{WHOLE, Wave};
+use super::plan::{RolloutWave, WHOLE};
 
 /// Gives each site its wave, by the number of its twins. A wave takes whole sites: a store with two prices for one article is worse than a late one.
 /// Sites that no wave takes are in the last.
-pub(crate) fn assign(waves: &[Wave], twins: &BTreeMap<SiteId, u64>) -> BTreeMap<SiteId, u32> {
+pub(crate) fn assign(waves: &[RolloutWave], twins: &BTreeMap<SiteId, u64>) -> BTreeMap<SiteId, u32> {
     let total: u64 = twins.values().sum();
     let mut assigned = BTreeMap::new();
     let mut taken = 0;
     for (number, wave) in (0..).zip(waves) {
         match wave {
-            Wave::Sites(sites) => {
+            RolloutWave::Sites(sites) => {
                 for site in sites {
                     if let Some(count) = twins.get(site)
                         && !assigned.contains_key(site)
@@ -24,7 +24,7 @@ pub(crate) fn assign(waves: &[Wave], twins: &BTreeMap<SiteId, u64>) -> BTreeMap<
                     }
                 }
             }
-            Wave::Percent(percent) => {
+            RolloutWave::Percent(percent) => {
                 for (site, count) in twins {
                     if taken * u64::from(WHOLE) >= total * u64::from(*percent) {
                         break;
@@ -52,7 +52,7 @@ mod tests {
         SiteId::new(name).unwrap()
     }
 
-    fn assigned(waves: &[Wave], twins: &[(&str, u64)]) -> Vec<u32> {
+    fn assigned(waves: &[RolloutWave], twins: &[(&str, u64)]) -> Vec<u32> {
         let twins = twins.iter().map(|(name, count)| (site(name), *count)).collect();
         assign(waves, &twins).into_values().collect()
     }
@@ -60,9 +60,13 @@ mod tests {
     #[test]
     fn a_percentage_counts_the_twins_of_all_waves_so_far_and_takes_whole_sites() {
         let twins = [("a", 10), ("b", 10), ("c", 10), ("d", 10), ("e", 60)];
-        let waves = [Wave::Sites(vec![site("d"), site("none")]), Wave::Percent(2_500), Wave::Percent(WHOLE)];
+        let waves = [
+            RolloutWave::Sites(vec![site("d"), site("none")]),
+            RolloutWave::Percent(2_500),
+            RolloutWave::Percent(WHOLE),
+        ];
         assert_eq!(assigned(&waves, &twins), [1, 1, 2, 0, 2]);
-        assert_eq!(assigned(&[Wave::Percent(1), Wave::Percent(WHOLE)], &twins), [0, 1, 1, 1, 1]);
+        assert_eq!(assigned(&[RolloutWave::Percent(1), RolloutWave::Percent(WHOLE)], &twins), [0, 1, 1, 1, 1]);
     }
 
     #[test]

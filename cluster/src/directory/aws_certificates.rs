@@ -4,11 +4,11 @@
 //! devices the SHA-256 of its public key is kept, and a thing counts in the life in which it was registered.
 
 use bytes::Bytes;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::Incarnation;
 use twin_core::record;
-use twin_core::recovery::Raise;
+use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::rows::HomeRow;
 use twin_storage::RowChange;
@@ -45,7 +45,7 @@ record! {
 
 impl AwsCertificateRow {
     /// As it is in a later lineage, where all lives have higher numbers.
-    pub(crate) fn raised(mut self, raise: Raise) -> Self {
+    pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
         for thing in &mut self.things {
             thing.incarnation = Incarnation::new(raise.number(thing.incarnation.get()));
         }
@@ -55,7 +55,7 @@ impl AwsCertificateRow {
 
 /// The things that a certificate may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Touch<'a> {
+pub enum ThingAccess<'a> {
     /// This thing, besides those that it may touch already.
     Thing(&'a TwinId),
     /// All things of the site.
@@ -143,7 +143,12 @@ impl Directory {
     }
 
     /// Lets a certificate touch more. Done twice it changes nothing.
-    pub(crate) async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: Touch<'_>) -> Result<(), Refusal> {
+    pub(crate) async fn let_touch(
+        &self,
+        site: &SiteId,
+        sha256: &[u8; 32],
+        touch: ThingAccess<'_>,
+    ) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         match newest(&writing, self.touching(site, sha256, touch)).await? {
             Some(row) => {
@@ -159,7 +164,7 @@ impl Directory {
         &self,
         site: &SiteId,
         sha256: &[u8; 32],
-        touch: Touch<'_>,
+        touch: ThingAccess<'_>,
     ) -> Result<Option<AwsCertificateRow>, Refusal> {
         self.open_site(site)?;
         let known = self.aws_certificate(sha256)?;
@@ -167,10 +172,10 @@ impl Directory {
         let mut row = known.clone().unwrap_or(new);
         check_site(&row, site)?;
         match touch {
-            Touch::AllThings => row.all_things = true,
+            ThingAccess::AllThings => row.all_things = true,
             // It may already.
-            Touch::Thing(_) if row.all_things => {}
-            Touch::Thing(thing) => {
+            ThingAccess::Thing(_) if row.all_things => {}
+            ThingAccess::Thing(thing) => {
                 let home = self.home(thing)?.ok_or_else(|| Refusal::NotFound { twin: thing.to_string() })?;
                 row.things = self.others(row.things, thing)?;
                 row.things.push(ThingRow { thing: thing.clone(), incarnation: home.incarnation });
@@ -193,7 +198,7 @@ impl Directory {
     }
 
     /// Revokes all certificates of a site, which is being deleted. Done twice it changes nothing.
-    pub(crate) async fn revoke_aws_certificates(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) async fn revoke_aws_certificates(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
         let mut after: Option<Bytes> = None;
         loop {

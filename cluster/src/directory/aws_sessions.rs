@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use twin_consensus::Writing;
+use twin_consensus::WriteGuard;
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::record;
@@ -76,7 +76,7 @@ impl Directory {
     }
 
     /// Removes all sessions of a certificate.
-    pub(super) async fn forget_aws_sessions(&self, writing: &Writing<'_>, sha256: &[u8; 32]) -> Result<(), Refusal> {
+    pub(super) async fn forget_aws_sessions(&self, writing: &WriteGuard<'_>, sha256: &[u8; 32]) -> Result<(), Refusal> {
         let prefix = cluster_family::aws_sessions_of(sha256);
         loop {
             let scan = self.reader().scan(Family::Cluster, &prefix, None, CERTIFICATES_PER_ENTRY);
@@ -126,7 +126,8 @@ impl Directory {
         row: &[u8],
         certificate: &mut Option<([u8; 32], Option<SiteId>)>,
     ) -> Result<bool, Refusal> {
-        let cluster_family::About::AwsSession(sha256, _) = cluster_family::decode(key).map_err(unreadable)? else {
+        let cluster_family::ClusterRowKind::AwsSession(sha256, _) = cluster_family::decode(key).map_err(unreadable)?
+        else {
             return Ok(false);
         };
         let session: AwsSession = decode("session", row).map_err(unreadable)?;

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
 use twin_core::record;
@@ -16,7 +16,7 @@ use twin_storage::{FORMAT_READ, RowChange};
 
 use super::directory::{Directory, unreadable};
 use super::rows::{CellRow, ClusterRow, SiteRow};
-use super::sites::Enrolment;
+use super::sites::EnrolmentPolicy;
 use crate::FIRST_CELL;
 use crate::limits::{CELLS_MAX, RETRY_CELL_MS};
 use crate::refusals::newest;
@@ -156,7 +156,7 @@ impl Directory {
                 self.has_room_for_a_site(writing.lead())?;
                 let floor = self.cluster()?.site_epoch_floor;
                 let claims_from = self.next_claim(writing.lead());
-                let row = SiteRow { cell, claims_from, ..SiteRow::new(Enrolment::default(), floor) };
+                let row = SiteRow { cell, claims_from, ..SiteRow::new(EnrolmentPolicy::default(), floor) };
                 let counted = self.site_count.take(writing.lead());
                 writing.commit(vec![RowChange::put(Family::Site, site_family::key(site), encode(&row))]).await?;
                 if let Some(sites) = counted {
@@ -173,12 +173,16 @@ impl Directory {
     }
 
     /// Number for a new claim: above those of all that were committed before, by whichever leader.
-    pub(crate) fn next_claim(&self, lead: &Lead) -> u64 {
+    pub(crate) fn next_claim(&self, lead: &LeaderHandle) -> u64 {
         (lead.term << 32) | (self.claims_numbered.fetch_add(1, Ordering::Relaxed) & u64::from(u32::MAX))
     }
 
     /// Commits claims, in one entry, if this still is the lead under which it was seen that nobody has the ids.
-    pub(crate) async fn commit_claims(&self, lead: &Lead, claims: &[(TwinId, ClaimRow)]) -> Result<(), Refusal> {
+    pub(crate) async fn commit_claims(
+        &self,
+        lead: &LeaderHandle,
+        claims: &[(TwinId, ClaimRow)],
+    ) -> Result<(), Refusal> {
         let put = |(twin, row): &(TwinId, ClaimRow)| {
             RowChange::put(Family::Cluster, cluster_family::claim(twin), encode(row))
         };

@@ -10,11 +10,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use twin_core::credentials::{Credentials, Proof, Registered};
+use twin_core::credentials::{AuthenticationMethod, CredentialRegistration, DeviceCredentials};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::Incarnation;
 use twin_core::record;
-use twin_core::recovery::Raise;
+use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::rows::{HomeRow, RowKind, decode as decode_twin};
 use twin_storage::RowChange;
@@ -52,28 +52,30 @@ pub(crate) type CredentialRows = Vec<(TwinId, DeviceCertificateRow)>;
 
 const NO_CERTIFICATE: [u8; 32] = [0; 32];
 
-impl From<Registered> for DeviceCertificateRow {
-    fn from(Registered { incarnation, credentials: Credentials { proof, is_disabled } }: Registered) -> Self {
+impl From<CredentialRegistration> for DeviceCertificateRow {
+    fn from(
+        CredentialRegistration { incarnation, credentials: DeviceCredentials { proof, is_disabled } }: CredentialRegistration,
+    ) -> Self {
         let (sha256, keys, thumbprints) = match proof {
-            Proof::DerivedKey => (NO_CERTIFICATE, Vec::new(), Vec::new()),
-            Proof::Keys(keys) => (NO_CERTIFICATE, keys, Vec::new()),
-            Proof::Certificate(sha256) => (sha256, Vec::new(), Vec::new()),
-            Proof::Thumbprints(thumbprints) => (NO_CERTIFICATE, Vec::new(), thumbprints),
+            AuthenticationMethod::DerivedKey => (NO_CERTIFICATE, Vec::new(), Vec::new()),
+            AuthenticationMethod::Keys(keys) => (NO_CERTIFICATE, keys, Vec::new()),
+            AuthenticationMethod::Certificate(sha256) => (sha256, Vec::new(), Vec::new()),
+            AuthenticationMethod::Thumbprints(thumbprints) => (NO_CERTIFICATE, Vec::new(), thumbprints),
         };
         Self { sha256, incarnation, keys, thumbprints, is_disabled }
     }
 }
 
-impl From<DeviceCertificateRow> for Credentials {
+impl From<DeviceCertificateRow> for DeviceCredentials {
     fn from(row: DeviceCertificateRow) -> Self {
         let proof = if row.sha256 != NO_CERTIFICATE {
-            Proof::Certificate(row.sha256)
+            AuthenticationMethod::Certificate(row.sha256)
         } else if !row.thumbprints.is_empty() {
-            Proof::Thumbprints(row.thumbprints)
+            AuthenticationMethod::Thumbprints(row.thumbprints)
         } else if !row.keys.is_empty() {
-            Proof::Keys(row.keys)
+            AuthenticationMethod::Keys(row.keys)
         } else {
-            Proof::DerivedKey
+            AuthenticationMethod::DerivedKey
         };
         Self { proof, is_disabled: row.is_disabled }
     }
@@ -81,14 +83,14 @@ impl From<DeviceCertificateRow> for Credentials {
 
 impl DeviceCertificateRow {
     /// As it is in a later lineage, where all lives have higher numbers.
-    pub(crate) fn raised(self, raise: Raise) -> Self {
+    pub(crate) fn raised(self, raise: CounterRaise) -> Self {
         Self { incarnation: Incarnation::new(raise.number(self.incarnation.get())), ..self }
     }
 
     /// Change of the device's row to these credentials. The default ones need no row.
-    pub(crate) fn change(device: &TwinId, registered: Registered) -> RowChange {
+    pub(crate) fn change(device: &TwinId, registered: CredentialRegistration) -> RowChange {
         let key = cluster_family::device_certificate(device);
-        if registered.credentials == Credentials::default() {
+        if registered.credentials == DeviceCredentials::default() {
             return RowChange::delete(Family::Cluster, key);
         }
         RowChange::put(Family::Cluster, key, encode(&Self::from(registered)))
@@ -112,7 +114,8 @@ impl Directory {
         let scan = self.reader().scan(Family::Cluster, &prefix, after, CERTIFICATES_PER_ENTRY).map_err(unreadable)?;
         let mut found = Vec::new();
         for (key, value) in &scan.rows {
-            if let cluster_family::About::DeviceCertificate(device) = cluster_family::decode(key).map_err(unreadable)?
+            if let cluster_family::ClusterRowKind::DeviceCertificate(device) =
+                cluster_family::decode(key).map_err(unreadable)?
                 && self.is_claimed_without_twin(site, &device)?
             {
                 found.push((device, decode("certificate", value).map_err(unreadable)?));
@@ -127,9 +130,9 @@ impl Directory {
     }
 
     /// Credentials that let a device in, whether its twin exists or not.
-    pub(crate) fn device_credentials(&self, device: &TwinId) -> Result<Credentials, Refusal> {
+    pub(crate) fn device_credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let key = cluster_family::device_certificate(device);
         let row = self.get::<DeviceCertificateRow>(Family::Cluster, &key, "certificate")?;
-        Ok(row.map(Credentials::from).unwrap_or_default())
+        Ok(row.map(DeviceCredentials::from).unwrap_or_default())
     }
 }

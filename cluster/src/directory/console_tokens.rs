@@ -12,7 +12,7 @@ use twin_storage::families::{Family, token as token_family};
 
 use super::directory::Directory;
 use super::site_tokens::text_hash;
-use super::tokens::{Admin, NewToken, TokenError, TokenRow, removal, secret, token_text, view};
+use super::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenRow, removal, secret, token_text, view};
 use crate::limits::{CONSOLE_TOKEN_LIFE, CONSOLE_TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::encode;
@@ -44,7 +44,7 @@ impl Directory {
     /// [`TokenError::NotFound`]: the admin token was revoked, or has ended.
     pub(crate) async fn make_console_token(
         &self,
-        admin: &Admin,
+        admin: &AuthenticatedAdmin,
         now: WallTime,
         random: &dyn SecureRandom,
     ) -> Result<NewToken, TokenError> {
@@ -81,7 +81,7 @@ impl Directory {
     fn before_console_token(
         &self,
         name: &TokenName,
-        admin: &Admin,
+        admin: &AuthenticatedAdmin,
         now: WallTime,
     ) -> Result<(Vec<TokenName>, TokenRow), TokenError> {
         if self.token(name)?.is_some() {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Epoch, FOUNDING_REPLICA, Host, Lead, Writing};
+use twin_consensus::{FOUNDING_REPLICA, GroupHost, LeaderEpoch, LeaderHandle, WriteGuard};
 use twin_core::clock::Clock;
-use twin_core::event::Outbound;
+use twin_core::event::TwinEvent;
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, OwnerClock, WallTime};
 use twin_core::once::OwnerTime;
@@ -26,8 +26,8 @@ use super::rows::{CellRow, ClusterRow, NodeRow, SiteRow};
 use super::sealed_sites::SealedSites;
 use super::site_rows::SiteCount;
 use super::site_tokens::CachedTokenCounts;
-use super::sites::{Enrolment, SiteChange, SiteMade};
-use super::tokens_read::TokensRead;
+use super::sites::{EnrolmentPolicy, SiteChange, SiteChangeOutcome};
+use super::tokens_read::TokenCache;
 use crate::FIRST_CELL;
 use crate::limits::SITE_KEYS_MAX;
 use crate::refusals::newest;
@@ -46,7 +46,7 @@ pub(crate) struct Directory {
     pub(super) claims_numbered: AtomicU64,
     reader: GroupReader,
     clock: Arc<dyn Clock>,
-    lead: RwLock<Option<Lead>>,
+    lead: RwLock<Option<LeaderHandle>>,
     /// The cell's life, see [`crate::recovery`]; 0: there are no rows yet. Only a restore changes it.
     lineage: AtomicU64,
     /// When it began to lead, by the clock.
@@ -56,7 +56,7 @@ pub(crate) struct Directory {
     writing: tokio::sync::Mutex<()>,
     pub(super) site_count: SiteCount,
     pub(super) session_bytes: SessionBytes,
-    pub(crate) tokens_read: TokensRead,
+    pub(crate) tokens_read: TokenCache,
     pub(super) token_counts: CachedTokenCounts,
 }
 
@@ -88,7 +88,7 @@ impl Directory {
             writing: tokio::sync::Mutex::new(()),
             site_count: SiteCount::default(),
             session_bytes: SessionBytes::default(),
-            tokens_read: TokensRead::default(),
+            tokens_read: TokenCache::default(),
             token_counts: CachedTokenCounts::default(),
         })
     }
@@ -122,7 +122,7 @@ impl Directory {
             zone: String::new(),
         };
         let cell = CellRow::first(1);
-        let site = SiteRow::new(Enrolment::Registered, 0);
+        let site = SiteRow::new(EnrolmentPolicy::Registered, 0);
         self.commit(vec![
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&new_cluster())),
             RowChange::put(Family::Node, node_family::key(NodeId::new(1)), encode(&node)),
@@ -174,11 +174,11 @@ impl Directory {
     /// A site as it is made, where the registry has placed it if that is in another group.
     fn new_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
         let Some(registry) = &self.registry else {
-            return Ok(SiteRow::new(Enrolment::default(), self.cluster()?.site_epoch_floor));
+            return Ok(SiteRow::new(EnrolmentPolicy::default(), self.cluster()?.site_epoch_floor));
         };
         let placed = registry.placed(site)?.filter(|placed| placed.cell == self.id);
         let placed = placed.ok_or_else(|| in_another_cell(format_args!("site {site}")))?;
-        Ok(SiteRow { cell: placed.cell, epoch: placed.epoch, ..SiteRow::new(Enrolment::default(), 0) })
+        Ok(SiteRow { cell: placed.cell, epoch: placed.epoch, ..SiteRow::new(EnrolmentPolicy::default(), 0) })
     }
 
     /// Creates a site or changes it. With a key it does so once: a repeat must not undo what others changed meanwhile.
@@ -187,7 +187,7 @@ impl Directory {
         site: &SiteId,
         change: SiteChange,
         once: Option<KeyedChange>,
-    ) -> Result<SiteMade, Refusal> {
+    ) -> Result<SiteChangeOutcome, Refusal> {
         let writing = self.writing().await?;
         let (row, made) = newest(&writing, self.changed_site(writing.lead(), site, change, once)).await?;
         let Some(row) = row else {
@@ -205,11 +205,11 @@ impl Directory {
     /// The row as it is to be; `None`: it is so already, or was so.
     fn changed_site(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         change: SiteChange,
         once: Option<KeyedChange>,
-    ) -> Result<(Option<SiteRow>, SiteMade), Refusal> {
+    ) -> Result<(Option<SiteRow>, SiteChangeOutcome), Refusal> {
         let known = self.site(site)?;
         let created = known.is_none();
         let time = self.time()?;
@@ -220,7 +220,7 @@ impl Directory {
         if let (Some(once), Some(row)) = (&once, &known)
             && let Some(used) = row.keys.find(once, time, SITE_KEYS_MAX, &format_args!("changes of site {site}"))?
         {
-            return Ok((None, SiteMade { created: used.created, replayed: true }));
+            return Ok((None, SiteChangeOutcome { created: used.created, replayed: true }));
         }
         if created {
             self.has_room_for_a_site(lead)?;
@@ -240,7 +240,7 @@ impl Directory {
         if let Some(pinned) = change.pinned {
             row.uplink.pinned = pinned;
         }
-        let made = SiteMade { created, replayed: false };
+        let made = SiteChangeOutcome { created, replayed: false };
         if once.is_none() && known.is_some_and(|known| known == row) {
             return Ok((None, made));
         }
@@ -258,7 +258,7 @@ impl Directory {
     }
 
     /// Marks a site as being deleted. Nothing takes that back.
-    pub(crate) async fn mark_deleting(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) async fn mark_deleting(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
         self.check_stays(site)?;
         let row = SiteRow { deleting: true, ..newest(&writing, self.open_site(site)).await? };
@@ -266,7 +266,7 @@ impl Directory {
     }
 
     /// Deletes the first cell's row of a site which has nothing hanging on it any more, in whichever cell. Done twice it changes nothing.
-    pub(crate) async fn erase_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) async fn erase_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         // Nobody registers another one: the site's gate is closed, or it is marked as being deleted.
         self.revoke_aws_certificates(lead, site).await?;
         let writing = self.writing_under(lead).await?;
@@ -302,14 +302,14 @@ impl Directory {
     }
 
     /// Held while rows are read, changed and written.
-    pub(crate) async fn writing(&self) -> Result<Writing<'_>, Refusal> {
+    pub(crate) async fn writing(&self) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.writing.lock().await;
-        Writing::new(self.lead()?, lock)
+        WriteGuard::new(self.lead()?, lock)
     }
 
     /// Takes the write lock for changes based on rows read under `lead`: nothing is committed once that lead has ended.
-    pub(crate) async fn writing_under(&self, lead: &Lead) -> Result<Writing<'_>, Refusal> {
-        Writing::new(lead.clone(), self.writing.lock().await)
+    pub(crate) async fn writing_under(&self, lead: &LeaderHandle) -> Result<WriteGuard<'_>, Refusal> {
+        WriteGuard::new(lead.clone(), self.writing.lock().await)
     }
 
     /// Runs `find` on the rows applied here. **Invariant:** a refusal leaves only once it is proven that they were the newest: a leader
@@ -324,7 +324,7 @@ impl Directory {
     }
 
     /// Resolves when this lead is over.
-    pub(crate) async fn is_over(&self, lead: &Lead) {
+    pub(crate) async fn is_over(&self, lead: &LeaderHandle) {
         let mut ready = self.readiness();
         while self.lead().is_ok_and(|now| now.epoch == lead.epoch) {
             if ready.changed().await.is_err() {
@@ -348,7 +348,7 @@ impl Directory {
         Ok(OwnerTime { owner, begun: *self.begun.read(), now: self.clock.monotonic() })
     }
 
-    pub(crate) fn lead(&self) -> Result<Lead, Refusal> {
+    pub(crate) fn lead(&self) -> Result<LeaderHandle, Refusal> {
         self.lead.read().clone().ok_or_else(owner_changed)
     }
 
@@ -373,8 +373,8 @@ pub(crate) fn unreadable(error: impl std::fmt::Display) -> Refusal {
     Refusal::Unavailable { message: format!("the directory cannot be read: {error}"), retry_after_ms: 10_000 }
 }
 
-impl Host for Directory {
-    fn begin(&self, lead: Lead) {
+impl GroupHost for Directory {
+    fn begin(&self, lead: LeaderHandle) {
         self.learn_lineage();
         self.look_for_cells();
         *self.begun.write() = self.clock.monotonic();
@@ -382,11 +382,11 @@ impl Host for Directory {
         self.ready.send_replace(true);
     }
 
-    fn end(&self, _: Epoch) {
+    fn end(&self, _: LeaderEpoch) {
         *self.lead.write() = None;
         // Who hears of it finds no lead any more.
         self.ready.send_replace(false);
     }
 
-    fn committed(&self, _: Vec<Outbound>) {}
+    fn committed(&self, _: Vec<TwinEvent>) {}
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use twin_core::grain::Reply;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 
@@ -20,28 +20,28 @@ use super::sealed_sites::SealedSites;
 use crate::limits::RETRY_GATE_MS;
 
 #[derive(Debug, Default)]
-struct Gate {
+struct SiteGate {
     inside: usize,
     is_closed: bool,
 }
 
 /// The gates of all sites. Only those in use are kept.
 #[derive(Debug, Default)]
-pub(crate) struct Gates {
-    used: Mutex<HashMap<SiteId, Gate>>,
+pub(crate) struct SiteGates {
+    used: Mutex<HashMap<SiteId, SiteGate>>,
     changed: Notify,
     /// The gates of these stay closed, also under later leads.
     sealed: Arc<SealedSites>,
 }
 
-impl Gates {
+impl SiteGates {
     /// Gates of a cell of which these sites are sealed.
     pub(crate) fn new(sealed: Arc<SealedSites>) -> Arc<Self> {
         Arc::new(Self { sealed, ..Self::default() })
     }
 
     /// Goes in, unless the gate is closed just now. Whether there is a site at all is to be looked at from inside.
-    pub(crate) fn enter(self: &Arc<Self>, site: &SiteId) -> Result<Inside, Refusal> {
+    pub(crate) fn enter(self: &Arc<Self>, site: &SiteId) -> Result<GateEntryGuard, Refusal> {
         let mut gates = self.used.lock();
         self.sealed.check(site)?;
         let gate = gates.entry(site.clone()).or_default();
@@ -51,23 +51,23 @@ impl Gates {
         }
         gate.inside += 1;
         drop(gates);
-        Ok(Inside { gates: Arc::clone(self), site: site.clone() })
+        Ok(GateEntryGuard { gates: Arc::clone(self), site: site.clone() })
     }
 
     /// Closes the gate until what this returns is dropped, and waits for those inside: a commit's deadline at most.
-    pub(crate) async fn close(self: &Arc<Self>, site: &SiteId) -> Closed {
+    pub(crate) async fn close(self: &Arc<Self>, site: &SiteId) -> ClosedGateGuard {
         self.until(|gates| {
             let gate = gates.entry(site.clone()).or_default();
             !std::mem::replace(&mut gate.is_closed, true)
         })
         .await;
         // Made at once: should the caller give up while it waits, the gate opens again.
-        let closed = Closed { gates: Arc::clone(self), site: site.clone() };
+        let closed = ClosedGateGuard { gates: Arc::clone(self), site: site.clone() };
         self.until(|gates| gates.get(site).is_none_or(|gate| gate.inside == 0)).await;
         closed
     }
 
-    async fn until(&self, holds: impl Fn(&mut HashMap<SiteId, Gate>) -> bool) {
+    async fn until(&self, holds: impl Fn(&mut HashMap<SiteId, SiteGate>) -> bool) {
         loop {
             let mut changed = pin!(self.changed.notified());
             // Before the look: what changes after it wakes this up.
@@ -79,7 +79,7 @@ impl Gates {
         }
     }
 
-    fn change(&self, site: &SiteId, change: impl FnOnce(&mut Gate)) {
+    fn change(&self, site: &SiteId, change: impl FnOnce(&mut SiteGate)) {
         let mut gates = self.used.lock();
         if let Some(gate) = gates.get_mut(site) {
             change(gate);
@@ -96,22 +96,22 @@ impl Gates {
 
 /// A request that is inside a gate, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Inside {
-    gates: Arc<Gates>,
+pub(crate) struct GateEntryGuard {
+    gates: Arc<SiteGates>,
     site: SiteId,
 }
 
-impl Inside {
+impl GateEntryGuard {
     /// Stays inside until the command is answered, whatever becomes of the caller.
-    pub(crate) fn until_answered(self, reply: Reply) -> Reply {
-        Reply::once(move |answer| {
+    pub(crate) fn until_answered(self, reply: ReplyHandle) -> ReplyHandle {
+        ReplyHandle::once(move |answer| {
             reply.send(answer);
             drop(self);
         })
     }
 }
 
-impl Drop for Inside {
+impl Drop for GateEntryGuard {
     fn drop(&mut self) {
         self.gates.change(&self.site, |gate| gate.inside -= 1);
     }
@@ -119,12 +119,12 @@ impl Drop for Inside {
 
 /// A gate that is closed, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Closed {
-    gates: Arc<Gates>,
+pub(crate) struct ClosedGateGuard {
+    gates: Arc<SiteGates>,
     site: SiteId,
 }
 
-impl Drop for Closed {
+impl Drop for ClosedGateGuard {
     fn drop(&mut self) {
         self.gates.change(&self.site, |gate| gate.is_closed = false);
     }
@@ -136,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_gate_closes_when_nobody_is_inside_and_keeps_everybody_out() {
-        let gates = Arc::<Gates>::default();
+        let gates = Arc::<SiteGates>::default();
         let site = SiteId::new("s").unwrap();
         let (one, two) = (gates.enter(&site).unwrap(), gates.enter(&site).unwrap());
         let mut closing = pin!(gates.close(&site));
@@ -145,7 +145,7 @@ mod tests {
         drop(gates.enter(&SiteId::new("other").unwrap()).unwrap());
         drop(one);
         assert!(futures_util::poll!(closing.as_mut()).is_pending());
-        drop(two.until_answered(Reply::once(|_| ())));
+        drop(two.until_answered(ReplyHandle::once(|_| ())));
         let closed = closing.await;
         assert!(gates.enter(&site).is_err());
         let mut again = pin!(gates.close(&site));
@@ -158,7 +158,7 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_gives_up_waiting_leaves_the_gate_open() {
-        let gates = Arc::<Gates>::default();
+        let gates = Arc::<SiteGates>::default();
         let site = SiteId::new("s").unwrap();
         let inside = gates.enter(&site).unwrap();
         {

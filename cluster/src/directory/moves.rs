@@ -97,7 +97,7 @@ impl MoveRow {
 
 /// Relation of a cell to a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Mark {
+pub(crate) enum SiteMoveMark {
     /// The cell has the site.
     Here,
     /// The cell has the site's rows, and answers nothing for it.
@@ -117,7 +117,7 @@ record! {
         /// Number of the move.
         pub number: u64,
         /// Relation of the cell to the site since then.
-        pub mark: Mark,
+        pub mark: SiteMoveMark,
         /// Highest epoch at which the site went to another cell: a row of the registry up to this one is an old copy.
         pub gone_epoch: u64 = 0,
     }
@@ -125,94 +125,100 @@ record! {
 
 /// A request of a move that is over for this cell, or was never for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Outdated;
+pub(crate) struct StaleMoveRequest;
 
 /// The mark as it is to be; `None`: as it is already.
-pub(crate) type Marked = Result<Option<MarkRow>, Outdated>;
+pub(crate) type MoveMarkUpdate = Result<Option<MarkRow>, StaleMoveRequest>;
 
 impl MarkRow {
     #[allow(clippy::unnecessary_wraps, reason = "rules end with it")]
-    fn row(before: Option<Self>, number: u64, mark: Mark) -> Marked {
+    fn row(before: Option<Self>, number: u64, mark: SiteMoveMark) -> MoveMarkUpdate {
         let gone_epoch = before.map_or(0, |before| before.gone_epoch);
         let row = Self { number, mark, gone_epoch };
         Ok(Some(row).filter(|row| before != Some(*row)))
     }
 
     /// Old cell, which has a site of this id: it is sealed for this move.
-    pub(crate) fn seal(before: Option<Self>, number: u64) -> Marked {
+    pub(crate) fn seal(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, .. }) if last > number => Err(Outdated),
-            Some(MarkRow { number: last, mark, .. }) if last == number && mark != Mark::Sealed => Err(Outdated),
-            before => Self::row(before, number, Mark::Sealed),
+            Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
+            Some(MarkRow { number: last, mark, .. }) if last == number && mark != SiteMoveMark::Sealed => {
+                Err(StaleMoveRequest)
+            }
+            before => Self::row(before, number, SiteMoveMark::Sealed),
         }
     }
 
     /// Old cell: the move is cancelled. A seal of it that comes later finds that.
-    pub(crate) fn reopen(before: Option<Self>, number: u64) -> Marked {
+    pub(crate) fn reopen(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, .. }) if last > number => Err(Outdated),
+            Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
             Some(MarkRow { number: last, mark, .. })
-                if last == number && !matches!(mark, Mark::Sealed | Mark::Here) =>
+                if last == number && !matches!(mark, SiteMoveMark::Sealed | SiteMoveMark::Here) =>
             {
-                Err(Outdated)
+                Err(StaleMoveRequest)
             }
-            before => Self::row(before, number, Mark::Here),
+            before => Self::row(before, number, SiteMoveMark::Here),
         }
     }
 
     /// Old cell: the site went to another cell, at this epoch.
-    pub(crate) fn leave(before: Option<Self>, number: u64, epoch: u64) -> Marked {
+    pub(crate) fn leave(before: Option<Self>, number: u64, epoch: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, mark: Mark::Sealed, gone_epoch }) if last == number => {
-                Ok(Some(Self { number, mark: Mark::Gone, gone_epoch: gone_epoch.max(epoch) }))
+            Some(MarkRow { number: last, mark: SiteMoveMark::Sealed, gone_epoch }) if last == number => {
+                Ok(Some(Self { number, mark: SiteMoveMark::Gone, gone_epoch: gone_epoch.max(epoch) }))
             }
-            Some(MarkRow { number: last, mark: Mark::Gone, .. }) if last == number => Ok(None),
-            _ => Err(Outdated),
+            Some(MarkRow { number: last, mark: SiteMoveMark::Gone, .. }) if last == number => Ok(None),
+            _ => Err(StaleMoveRequest),
         }
     }
 
     /// New cell: it copies the site's rows for this move. `has_site`: it has a site of this id.
-    pub(crate) fn come(before: Option<Self>, number: u64, has_site: bool) -> Marked {
+    pub(crate) fn come(before: Option<Self>, number: u64, has_site: bool) -> MoveMarkUpdate {
         match before {
-            _ if has_site => Err(Outdated),
-            Some(MarkRow { number: last, .. }) if last > number => Err(Outdated),
-            Some(MarkRow { number: last, mark, .. }) if last == number && mark != Mark::Coming => Err(Outdated),
-            before => Self::row(before, number, Mark::Coming),
+            _ if has_site => Err(StaleMoveRequest),
+            Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
+            Some(MarkRow { number: last, mark, .. }) if last == number && mark != SiteMoveMark::Coming => {
+                Err(StaleMoveRequest)
+            }
+            before => Self::row(before, number, SiteMoveMark::Coming),
         }
     }
 
     /// New cell: the site is this cell's, which puts its rows in their places.
-    pub(crate) fn begin_opening(before: Option<Self>, number: u64) -> Marked {
+    pub(crate) fn begin_opening(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, mark: Mark::Coming, .. }) if last == number => {
-                Self::row(before, number, Mark::Opening)
+            Some(MarkRow { number: last, mark: SiteMoveMark::Coming, .. }) if last == number => {
+                Self::row(before, number, SiteMoveMark::Opening)
             }
-            Some(MarkRow { number: last, mark: Mark::Opening | Mark::Here, .. }) if last == number => Ok(None),
-            _ => Err(Outdated),
+            Some(MarkRow { number: last, mark: SiteMoveMark::Opening | SiteMoveMark::Here, .. }) if last == number => {
+                Ok(None)
+            }
+            _ => Err(StaleMoveRequest),
         }
     }
 
     /// New cell: the site is here, with all its rows.
-    pub(crate) fn open(before: Option<Self>, number: u64) -> Marked {
+    pub(crate) fn open(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, mark: Mark::Opening, .. }) if last == number => {
-                Self::row(before, number, Mark::Here)
+            Some(MarkRow { number: last, mark: SiteMoveMark::Opening, .. }) if last == number => {
+                Self::row(before, number, SiteMoveMark::Here)
             }
-            Some(MarkRow { number: last, mark: Mark::Here, .. }) if last == number => Ok(None),
-            _ => Err(Outdated),
+            Some(MarkRow { number: last, mark: SiteMoveMark::Here, .. }) if last == number => Ok(None),
+            _ => Err(StaleMoveRequest),
         }
     }
 
     /// New cell: the move is cancelled. A request to copy that comes later finds that.
-    pub(crate) fn stay_away(before: Option<Self>, number: u64) -> Marked {
+    pub(crate) fn stay_away(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
-            Some(MarkRow { number: last, .. }) if last > number => Err(Outdated),
+            Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
             Some(MarkRow { number: last, mark, .. })
-                if last == number && !matches!(mark, Mark::Coming | Mark::Gone) =>
+                if last == number && !matches!(mark, SiteMoveMark::Coming | SiteMoveMark::Gone) =>
             {
-                Err(Outdated)
+                Err(StaleMoveRequest)
             }
-            before => Self::row(before, number, Mark::Gone),
+            before => Self::row(before, number, SiteMoveMark::Gone),
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use twin_consensus::FOUNDING_REPLICA;
-use twin_consensus::peers::Member;
-use twin_consensus::peers::wire::Life;
+use twin_consensus::peers::ClusterMember;
+use twin_consensus::peers::wire::ClusterIncarnation;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
@@ -37,10 +37,10 @@ impl Directory {
     }
 
     /// All nodes, in the form that other nodes need.
-    pub(crate) fn members(&self) -> Result<Vec<Member>, Refusal> {
+    pub(crate) fn members(&self) -> Result<Vec<ClusterMember>, Refusal> {
         let member = |(id, row): (NodeId, NodeRow)| {
             let NodeRow { name, replica, key, peer, http, quic, .. } = row;
-            Member { node: id.get(), name, replica, key, peer, http, quic }
+            ClusterMember { node: id.get(), name, replica, key, peer, http, quic }
         };
         Ok(self.nodes()?.into_iter().map(member).collect())
     }
@@ -57,7 +57,7 @@ impl Directory {
     }
 
     /// Does the directory know this node as it is now? One that was given another node's name keeps its own.
-    pub(crate) fn knows(&self, me: &Member) -> bool {
+    pub(crate) fn knows(&self, me: &ClusterMember) -> bool {
         let Ok(nodes) = self.nodes() else { return false };
         let is_named = |row: &NodeRow| row.name == row.name_when_given(&me.name, &nodes);
         let is_me = |row: &NodeRow| {
@@ -108,7 +108,7 @@ impl Directory {
     ///
     /// **Invariants:** a restored or recovered cluster has another life than the one that it came from, before any other node can reach it.
     /// And no two nodes get one name, but for a node and the one whose place it takes.
-    pub(crate) async fn settle(&self, me: &Member, new_life: Life) -> Result<(), Refusal> {
+    pub(crate) async fn settle(&self, me: &ClusterMember, new_life: ClusterIncarnation) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let (mut cluster, lineage, nodes) = (self.cluster()?, self.cell()?.lineage, self.nodes()?);
         let mut changes = Vec::new();
@@ -198,7 +198,7 @@ fn nodes_of(storage: &Storage) -> Vec<NodeRow> {
 }
 
 /// The address at which gateways reach a node, unless it is empty or a wildcard.
-pub(crate) fn gateway_address(member: Member) -> Option<String> {
+pub(crate) fn gateway_address(member: ClusterMember) -> Option<String> {
     let is_everywhere = |addr: &str| addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_unspecified());
     Some(member.quic).filter(|quic| !quic.is_empty() && !is_everywhere(quic))
 }

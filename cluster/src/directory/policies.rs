@@ -8,7 +8,7 @@ use twin_core::numbers::WallTime;
 use twin_core::record;
 
 use super::directory::Directory;
-use super::tokens::{Admin, NotAdmitted};
+use super::tokens::{AuthenticatedAdmin, TokenRejection};
 
 record! {
     /// The fields that an Azure back office's policy has in addition to a token's.
@@ -34,12 +34,12 @@ impl Directory {
         name: TokenName,
         is_signed: impl FnOnce(&[u8; 32]) -> bool,
         now: WallTime,
-    ) -> Result<(Admin, SiteId), NotAdmitted> {
-        let row = self.token(&name).map_err(NotAdmitted::Unavailable)?.ok_or(NotAdmitted::Unknown)?;
-        let policy = row.policy.as_ref().filter(|policy| is_signed(&policy.key)).ok_or(NotAdmitted::Unknown)?;
+    ) -> Result<(AuthenticatedAdmin, SiteId), TokenRejection> {
+        let row = self.token(&name).map_err(TokenRejection::Unavailable)?.ok_or(TokenRejection::Unknown)?;
+        let policy = row.policy.as_ref().filter(|policy| is_signed(&policy.key)).ok_or(TokenRejection::Unknown)?;
         if row.has_ended(now) {
-            return Err(NotAdmitted::Expired { name });
+            return Err(TokenRejection::Expired { name });
         }
-        Ok((Admin { name, scope: row.scope, site: None, hash: row.hash }, policy.site.clone()))
+        Ok((AuthenticatedAdmin { name, scope: row.scope, site: None, hash: row.hash }, policy.site.clone()))
     }
 }

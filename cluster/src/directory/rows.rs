@@ -8,7 +8,7 @@ use twin_core::record;
 use twin_core::used_keys::UsedKeys;
 use twin_storage::consensus::ReplicaId;
 
-use super::sites::{ConflictPolicy, Enrolment};
+use super::sites::{ConflictPolicy, EnrolmentPolicy};
 use super::uplinks::UplinkRow;
 
 /// Newest format of the state that nodes read which say nothing of it.
@@ -29,7 +29,7 @@ record! {
         pub site_epoch_floor: u64 = 0,
         /// Idempotency keys that made tokens. Here, and not with the tokens: a repeat must not make one again that was revoked.
         pub token_keys: UsedKeys = UsedKeys::default(),
-        /// The cluster's present [life](twin_consensus::peers::wire::Life), and the lineage that it was drawn for.
+        /// The cluster's present [life](twin_consensus::peers::wire::ClusterIncarnation), and the lineage that it was drawn for.
         pub life: [u8; 16] = [0; 16],
         /// Zero: none was drawn.
         pub life_lineage: u64 = 0,
@@ -175,7 +175,7 @@ record! {
         /// Rises with each move.
         pub epoch: u64,
         /// The rule for which devices may have a twin in the site.
-        pub enrolment: Enrolment,
+        pub enrolment: EnrolmentPolicy,
         /// The policy for two gateways with the same credentials.
         pub conflict: ConflictPolicy = ConflictPolicy::Replace,
         /// On its way out with all that hangs on it: nothing new comes in, and the row goes last.
@@ -193,7 +193,7 @@ record! {
 
 impl SiteRow {
     /// A site as it is made, where those deleted before had epochs up to `epoch_floor`.
-    pub(crate) fn new(enrolment: Enrolment, epoch_floor: u64) -> Self {
+    pub(crate) fn new(enrolment: EnrolmentPolicy, epoch_floor: u64) -> Self {
         let (cell, conflict) = (crate::FIRST_CELL, ConflictPolicy::default());
         Self {
             cell,

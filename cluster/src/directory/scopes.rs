@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The permissions of a token. Each scope includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum TokenScope {
     /// Look at twins and sites.
     Read,
     /// Also change twins and call their devices.
@@ -14,7 +14,7 @@ pub enum Scope {
     Operate,
 }
 
-impl Scope {
+impl TokenScope {
     /// All, from the least.
     pub const ALL: [Self; 3] = [Self::Read, Self::Steer, Self::Operate];
 
@@ -39,8 +39,8 @@ mod tests {
 
     #[test]
     fn scopes_include_those_below_them() {
-        assert!(Scope::Operate > Scope::Steer && Scope::Steer > Scope::Read);
-        assert_eq!(Scope::from_text("steer"), Some(Scope::Steer));
-        assert_eq!(Scope::from_text("Steer"), None);
+        assert!(TokenScope::Operate > TokenScope::Steer && TokenScope::Steer > TokenScope::Read);
+        assert_eq!(TokenScope::from_text("steer"), Some(TokenScope::Steer));
+        assert_eq!(TokenScope::from_text("Steer"), None);
     }
 }

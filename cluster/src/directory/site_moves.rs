@@ -2,27 +2,27 @@
 
 use std::collections::HashSet;
 
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
-use twin_storage::families::cluster::About;
+use twin_storage::families::cluster::ClusterRowKind;
 use twin_storage::families::{Family, cluster as cluster_family, site as site_family};
 
 use super::cells::{FIRST_CELL_NAME, in_another_cell};
 use super::directory::{Directory, unreadable};
-use super::moves::{Mark, MarkRow, MoveRow, MoveStep, PlacedBy};
+use super::moves::{MarkRow, MoveRow, MoveStep, PlacedBy, SiteMoveMark};
 use super::rows::{ClusterRow, SiteRow};
 use super::sealed_sites::moves;
-use super::sites::Enrolment;
+use super::sites::EnrolmentPolicy;
 use crate::limits::REASON_BYTES_MAX;
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
 
 /// Outcome of an operator's wish for a site's place.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum MoveAsked {
+pub(crate) enum MoveRequestOutcome {
     /// The site is there, and stays.
     Stays,
     /// The site is on its way there.
@@ -45,7 +45,7 @@ impl Directory {
         let mut found = Vec::new();
         self.each_in_cluster(&cluster_family::site_moves(), |about, value| {
             let row: MoveRow = decode("move", value).map_err(unreadable)?;
-            if let (About::SiteMove(site), true) = (about, row.is_under_way()) {
+            if let (ClusterRowKind::SiteMove(site), true) = (about, row.is_under_way()) {
                 found.push(site);
             }
             Ok(())
@@ -76,7 +76,7 @@ impl Directory {
         let mut sealed = HashSet::new();
         self.each_in_cluster(&cluster_family::site_marks(), |about, value| {
             let row: MarkRow = decode("mark", value).map_err(unreadable)?;
-            if let (About::SiteMark(site), Mark::Sealed) = (about, row.mark) {
+            if let (ClusterRowKind::SiteMark(site), SiteMoveMark::Sealed) = (about, row.mark) {
                 sealed.insert(site);
             }
             Ok(())
@@ -88,7 +88,7 @@ impl Directory {
     fn each_in_cluster(
         &self,
         prefix: &[u8],
-        mut look: impl FnMut(About, &[u8]) -> Result<(), Refusal>,
+        mut look: impl FnMut(ClusterRowKind, &[u8]) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let mut after = None;
         loop {
@@ -135,7 +135,9 @@ impl Directory {
 
     fn has_opened(&self, site: &SiteId, row: &MoveRow) -> bool {
         let mark = self.mark(site).ok().flatten();
-        mark.is_some_and(|mark| mark.number >= row.number && !matches!(mark.mark, Mark::Coming | Mark::Opening))
+        mark.is_some_and(|mark| {
+            mark.number >= row.number && !matches!(mark.mark, SiteMoveMark::Coming | SiteMoveMark::Opening)
+        })
     }
 
     /// Why the cell answers no command for a twin now. `site`: that of the twin, if there is one.
@@ -173,7 +175,7 @@ impl Directory {
         to: CellId,
         reason: String,
         by: PlacedBy,
-    ) -> Result<MoveAsked, Refusal> {
+    ) -> Result<MoveRequestOutcome, Refusal> {
         if reason.len() > REASON_BYTES_MAX {
             let message = format!("a reason has at most {REASON_BYTES_MAX} bytes, and this one has {}", reason.len());
             return Err(Refusal::Invalid { message });
@@ -197,12 +199,12 @@ impl Directory {
                 } else {
                     writing.commit(vec![move_change(site, &MoveRow { reason, by, ..row })]).await?;
                 }
-                return Ok(MoveAsked::UnderWay);
+                return Ok(MoveRequestOutcome::UnderWay);
             }
             if row.step == MoveStep::Copying && row.from == to {
                 let row = row.cancelled("an operator cancelled the move").unwrap_or(row);
                 writing.commit(vec![move_change(site, &MoveRow { by, ..row })]).await?;
-                return Ok(MoveAsked::UnderWay);
+                return Ok(MoveRequestOutcome::UnderWay);
             }
             writing.confirm().await?;
             return Err(moves(site));
@@ -210,7 +212,7 @@ impl Directory {
         if placed.cell == to {
             let row = latest.unwrap_or_else(|| MoveRow::unmoved(to));
             writing.commit(vec![move_change(site, &MoveRow { reason, by, ..row })]).await?;
-            return Ok(MoveAsked::Stays);
+            return Ok(MoveRequestOutcome::Stays);
         }
         newest(&writing, self.check_takes_sites(to).and_then(|()| self.check_takes_sites(placed.cell))).await?;
         let cluster = self.cluster()?;
@@ -220,7 +222,7 @@ impl Directory {
         let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
         let own = RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster));
         writing.commit(vec![move_change(site, &row), own]).await?;
-        Ok(MoveAsked::UnderWay)
+        Ok(MoveRequestOutcome::UnderWay)
     }
 
     /// Refuses for a moment while the site is on its way. To be asked of the registry, with the right to write it.
@@ -240,7 +242,7 @@ impl Directory {
     /// Changes the row of a move, if it still is this move in this step.
     pub(crate) async fn step_move(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         before: &MoveRow,
         next: MoveRow,
@@ -263,7 +265,7 @@ impl Directory {
     /// **Invariant:** this entry is the moment of the move. Before it the site can only stay, after it only go.
     pub(crate) async fn commit_move(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         before: &MoveRow,
         sealed_epoch: u64,
@@ -279,7 +281,7 @@ impl Directory {
             cell: row.to,
             epoch: row.epoch,
             claims_from: placed.claims_from,
-            ..SiteRow::new(Enrolment::default(), 0)
+            ..SiteRow::new(EnrolmentPolicy::default(), 0)
         };
         let placed = RowChange::put(Family::Site, site_family::key(site), encode(&stub));
         let cluster = self.cluster()?;
@@ -294,7 +296,7 @@ impl Directory {
     /// Serves a site that came from another cell, with the last of its rows. `gone`: the copy that is not needed any more.
     pub(crate) async fn open_moved(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         (epoch, mark): (u64, &MarkRow),
         mut rows: Vec<RowChange>,
@@ -314,14 +316,14 @@ impl Directory {
     }
 
     /// Deletes a further cell's row of a site that the registry has no more. The mark keeps an old copy of the registry from making it again.
-    pub(crate) async fn erase_released_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) async fn erase_released_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let Some(row) = self.placed(site)? else { return Ok(()) };
         let number = self.mark(site)?.map_or(0, |mark| mark.number);
-        self.forget_site(lead, site, &MarkRow { number, mark: Mark::Gone, gone_epoch: row.epoch }).await
+        self.forget_site(lead, site, &MarkRow { number, mark: SiteMoveMark::Gone, gone_epoch: row.epoch }).await
     }
 
     /// Forgets a site whose other rows are deleted. The first cell keeps its row, which says where the site is.
-    pub(crate) async fn forget_site(&self, lead: &Lead, site: &SiteId, mark: &MarkRow) -> Result<(), Refusal> {
+    pub(crate) async fn forget_site(&self, lead: &LeaderHandle, site: &SiteId, mark: &MarkRow) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
         let mut rows = vec![Self::mark_change(site, mark)];
         if self.registry.is_some() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use twin_consensus::{Epoch, Lead};
+use twin_consensus::{LeaderEpoch, LeaderHandle};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -15,7 +15,7 @@ use crate::limits::SITES_MAX;
 use crate::rows::decode;
 
 /// A page of sites, ordered by id.
-pub(crate) struct SiteRows {
+pub(crate) struct SiteRowPage {
     pub(crate) rows: Vec<(SiteId, SiteRow)>,
     /// More sites come behind the last row.
     pub(crate) more: bool,
@@ -26,36 +26,36 @@ pub(crate) struct SiteRows {
 /// **Invariant:** a number counts under the lead that found it only, and none is kept while a change of it is under way: other leaders, and
 /// changes whose outcome is unknown, make and delete sites as well.
 #[derive(Default)]
-pub(super) struct SiteCount(Mutex<Option<(Epoch, usize)>>);
+pub(super) struct SiteCount(Mutex<Option<(LeaderEpoch, usize)>>);
 
 impl SiteCount {
     /// The number, if it is known under this lead.
-    fn known(&self, lead: &Lead) -> Option<usize> {
+    fn known(&self, lead: &LeaderHandle) -> Option<usize> {
         self.0.lock().filter(|(epoch, _)| *epoch == lead.epoch).map(|(_, sites)| sites)
     }
 
     /// Takes the number out until the change that begins is committed.
-    pub(super) fn take(&self, lead: &Lead) -> Option<usize> {
+    pub(super) fn take(&self, lead: &LeaderHandle) -> Option<usize> {
         let known = self.known(lead);
         *self.0.lock() = None;
         known
     }
 
     /// Keeps the number that holds under this lead.
-    pub(super) fn keep(&self, lead: &Lead, sites: usize) {
+    pub(super) fn keep(&self, lead: &LeaderHandle, sites: usize) {
         *self.0.lock() = Some((lead.epoch, sites));
     }
 }
 
 impl Directory {
     /// At most `limit` sites behind `after`, as applied here.
-    pub(crate) fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SiteRows, Refusal> {
+    pub(crate) fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SiteRowPage, Refusal> {
         let after = after.map(site_family::key);
         let scan = self.reader().scan(Family::Site, &[], after.as_deref(), limit).map_err(unreadable)?;
         let rows = scan.rows.iter().map(|(key, value)| {
             Ok((site_family::decode(key).map_err(unreadable)?, decode("site", value).map_err(unreadable)?))
         });
-        Ok(SiteRows { rows: rows.collect::<Result<_, Refusal>>()?, more: scan.more })
+        Ok(SiteRowPage { rows: rows.collect::<Result<_, Refusal>>()?, more: scan.more })
     }
 
     /// All sites that are being deleted.
@@ -92,7 +92,7 @@ impl Directory {
     }
 
     /// Refuses where there are as many sites as may be.
-    pub(super) fn has_room_for_a_site(&self, lead: &Lead) -> Result<(), Refusal> {
+    pub(super) fn has_room_for_a_site(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
         if self.number_of_sites(lead)? >= SITES_MAX {
             return Err(Refusal::Invalid { message: format!("a cluster has at most {SITES_MAX} sites") });
         }
@@ -100,7 +100,7 @@ impl Directory {
     }
 
     /// Counts all sites, once a lead.
-    fn number_of_sites(&self, lead: &Lead) -> Result<usize, Refusal> {
+    fn number_of_sites(&self, lead: &LeaderHandle) -> Result<usize, Refusal> {
         if let Some(sites) = self.site_count.known(lead) {
             return Ok(sites);
         }
@@ -123,15 +123,15 @@ mod tests {
     use std::sync::Arc;
 
     use twin_core::clock::SystemClock;
-    use twin_storage::{Options, RowChange, Storage};
+    use twin_storage::{RowChange, Storage, StorageOptions};
 
     use super::*;
-    use crate::directory::Enrolment;
+    use crate::directory::EnrolmentPolicy;
     use crate::rows::encode;
     use crate::{Cluster, ClusterOptions};
 
     async fn start(directory: &Path) -> Cluster {
-        let storage = Storage::open(Options::in_directory(directory)).unwrap();
+        let storage = Storage::open(StorageOptions::in_directory(directory)).unwrap();
         Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap()
     }
 
@@ -139,7 +139,7 @@ mod tests {
     async fn make(cluster: &Cluster, numbers: std::ops::Range<usize>) {
         let numbers: Vec<usize> = numbers.collect();
         for numbers in numbers.chunks(1000) {
-            let row = encode(&SiteRow::new(Enrolment::Open, 0));
+            let row = encode(&SiteRow::new(EnrolmentPolicy::Open, 0));
             let put = |number: &usize| RowChange::put(Family::Site, site_family::key(&site(*number)), row.clone());
             cluster.inner.directory.commit(numbers.iter().map(put).collect()).await.unwrap();
         }
@@ -154,7 +154,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let cluster = start(data.path()).await;
         make(&cluster, 0..20_000).await;
-        let row = SiteRow { deleting: true, ..SiteRow::new(Enrolment::Open, 0) };
+        let row = SiteRow { deleting: true, ..SiteRow::new(EnrolmentPolicy::Open, 0) };
         let key = site_family::key(&site(19_999));
         cluster.inner.directory.commit(vec![RowChange::put(Family::Site, key, encode(&row))]).await.unwrap();
         cluster.shutdown().await;
@@ -187,13 +187,13 @@ mod tests {
         let cluster = start(data.path()).await;
         // With `default`, there is room for one more.
         make(&cluster, 0..SITES_MAX - 2).await;
-        assert!(cluster.put_site(&site(SITES_MAX), Enrolment::Open).await.unwrap());
-        let refused = cluster.put_site(&site(SITES_MAX + 1), Enrolment::Open).await.unwrap_err();
+        assert!(cluster.put_site(&site(SITES_MAX), EnrolmentPolicy::Open).await.unwrap());
+        let refused = cluster.put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap_err();
         assert!(matches!(refused, Refusal::Invalid { .. }), "{refused}");
-        assert!(!cluster.put_site(&site(SITES_MAX), Enrolment::Registered).await.unwrap(), "changed, not made");
+        assert!(!cluster.put_site(&site(SITES_MAX), EnrolmentPolicy::Registered).await.unwrap(), "changed, not made");
         cluster.remove_site(&site(0), false).await.unwrap().done().await.unwrap();
-        assert!(cluster.put_site(&site(SITES_MAX + 1), Enrolment::Open).await.unwrap());
-        cluster.put_site(&site(SITES_MAX + 2), Enrolment::Open).await.unwrap_err();
+        assert!(cluster.put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap());
+        cluster.put_site(&site(SITES_MAX + 2), EnrolmentPolicy::Open).await.unwrap_err();
         cluster.shutdown().await;
     }
 }

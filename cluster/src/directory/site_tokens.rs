@@ -7,7 +7,7 @@
 //! site's, so a later site of that id does not inherit it.
 
 use parking_lot::Mutex;
-use twin_consensus::{Epoch, Lead};
+use twin_consensus::{LeaderEpoch, LeaderHandle};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
@@ -57,21 +57,21 @@ impl TokenCounts {
 ///
 /// **Invariant:** numbers count under the lead that found them only, and every change of tokens takes them out before it commits.
 #[derive(Default)]
-pub(super) struct CachedTokenCounts(Mutex<Option<(Epoch, TokenCounts)>>);
+pub(super) struct CachedTokenCounts(Mutex<Option<(LeaderEpoch, TokenCounts)>>);
 
 impl CachedTokenCounts {
     pub(super) fn clear(&self) {
         *self.0.lock() = None;
     }
 
-    pub(super) fn keep(&self, lead: &Lead, counts: TokenCounts) {
+    pub(super) fn keep(&self, lead: &LeaderHandle, counts: TokenCounts) {
         *self.0.lock() = Some((lead.epoch, counts));
     }
 }
 
 impl Directory {
     /// Takes the numbers of tokens out of the cache, or counts them. For the holder of the lock for writing.
-    pub(super) fn take_token_counts(&self, lead: &Lead) -> Result<TokenCounts, Refusal> {
+    pub(super) fn take_token_counts(&self, lead: &LeaderHandle) -> Result<TokenCounts, Refusal> {
         if let Some((_, counts)) = self.token_counts.0.lock().take().filter(|(epoch, _)| *epoch == lead.epoch) {
             return Ok(counts);
         }

@@ -6,7 +6,7 @@ use twin_core::ids::GatewayName;
 /// The rule for which devices may have a twin in a site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Enrolment {
+pub enum EnrolmentPolicy {
     /// Only devices that were registered over REST.
     #[default]
     Registered,
@@ -32,7 +32,7 @@ pub enum ConflictPolicy {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteChange {
     /// The rule for which devices may have a twin in the site.
-    pub enrolment: Option<Enrolment>,
+    pub enrolment: Option<EnrolmentPolicy>,
     /// The policy for two gateways with the same credentials.
     pub conflict: Option<ConflictPolicy>,
     /// Whether one of the site's gateways holds the uplink for all. If `false`, each has its own.
@@ -45,15 +45,15 @@ pub struct SiteChange {
 
 /// The outcome of a change of a site, made now or earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SiteMade {
+pub struct SiteChangeOutcome {
     /// The change made the site.
     pub created: bool,
     /// The change was made earlier, and this request had no effect.
     pub replayed: bool,
 }
 
-impl From<Enrolment> for SiteChange {
-    fn from(enrolment: Enrolment) -> Self {
+impl From<EnrolmentPolicy> for SiteChange {
+    fn from(enrolment: EnrolmentPolicy) -> Self {
         Self { enrolment: Some(enrolment), ..Self::default() }
     }
 }

@@ -17,7 +17,7 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::digest::{SHA256, digest};
 use ring::rand::SecureRandom;
 use subtle::ConstantTimeEq as _;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::numbers::WallTime;
 use twin_core::record;
@@ -30,7 +30,7 @@ use super::console_tokens::ParentToken;
 use super::directory::{Directory, unreadable};
 use super::policies::PolicyRow;
 use super::rows::ClusterRow;
-pub use super::scopes::Scope;
+pub use super::scopes::TokenScope;
 use super::site_tokens::{TokenCounts, text_hash};
 use crate::limits::{SITE_TOKENS_MAX, TOKEN_KEYS_MAX, TOKENS_MAX};
 use crate::refusals::newest;
@@ -50,7 +50,7 @@ record! {
         /// When it was made.
         pub created_at: WallTime,
         /// The token's permissions.
-        pub scope: Scope,
+        pub scope: TokenScope,
         /// SHA-256 of the token's text, behind a prefix where it has a site; of a policy's, of its key.
         pub hash: [u8; 32],
         /// From then on it is refused; `None`: never.
@@ -76,7 +76,7 @@ pub struct TokenView {
     /// The token's name.
     pub name: TokenName,
     /// The token's permissions.
-    pub scope: Scope,
+    pub scope: TokenScope,
     /// When it was made.
     pub created_at: WallTime,
     /// From then on it is refused; `None`: never.
@@ -93,16 +93,16 @@ pub struct TokenView {
 
 /// A token that is to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TokenWanted {
+pub struct TokenRequest {
     /// The new token's name.
     pub name: TokenName,
     /// The new token's permissions.
-    pub scope: Scope,
+    pub scope: TokenScope,
     /// `None`: it never ends.
     pub lives_for: Option<Duration>,
     /// Makes the token the policy of an Azure back office, whose new devices belong to this site.
     pub policy_site: Option<SiteId>,
-    /// The only site that it is to reach; `None`: all. Not for a policy, nor with [`Scope::Operate`].
+    /// The only site that it is to reach; `None`: all. Not for a policy, nor with [`TokenScope::Operate`].
     pub site: Option<SiteId>,
 }
 
@@ -117,11 +117,11 @@ pub struct NewToken {
 
 /// The holder of a token that was taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Admin {
+pub struct AuthenticatedAdmin {
     /// The token's name.
     pub name: TokenName,
     /// The permissions of the caller's token.
-    pub scope: Scope,
+    pub scope: TokenScope,
     /// The only site that it reaches; `None`: all.
     pub site: Option<SiteId>,
     pub(super) hash: [u8; 32],
@@ -129,7 +129,7 @@ pub struct Admin {
 
 /// Why a token was not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotAdmitted {
+pub enum TokenRejection {
     /// No such token, or revoked: the caller does not learn which.
     Unknown,
     /// The token has expired; only a caller with its secret learns this.
@@ -235,22 +235,23 @@ impl Directory {
 
     /// **Invariant:** whatever is wrong with the token, the same is computed: one hash, one row looked for, one comparison that takes
     /// as long wherever it fails. An attacker learns nothing from the time but whether a name is taken, and names are no secret.
-    pub(crate) fn admit(&self, text: &str, now: WallTime) -> Result<Admin, NotAdmitted> {
+    pub(crate) fn admit(&self, text: &str, now: WallTime) -> Result<AuthenticatedAdmin, TokenRejection> {
         let name = claimed(text);
-        let row = name.as_ref().map(|name| self.token(name)).transpose().map_err(NotAdmitted::Unavailable)?.flatten();
+        let row =
+            name.as_ref().map(|name| self.token(name)).transpose().map_err(TokenRejection::Unavailable)?.flatten();
         let given = text_hash(text, row.as_ref().and_then(|row| row.site.as_ref()));
         let holds = bool::from(row.as_ref().map_or([0; 32], |row| row.hash).ct_eq(&given));
         match (name, row) {
             (Some(name), Some(row)) if holds => {
                 if row.has_ended(now) {
-                    return Err(NotAdmitted::Expired { name });
+                    return Err(TokenRejection::Expired { name });
                 }
-                if self.is_orphan(&row, now).map_err(NotAdmitted::Unavailable)? {
-                    return Err(NotAdmitted::Unknown);
+                if self.is_orphan(&row, now).map_err(TokenRejection::Unavailable)? {
+                    return Err(TokenRejection::Unknown);
                 }
-                Ok(Admin { name, scope: row.scope, site: row.site, hash: given })
+                Ok(AuthenticatedAdmin { name, scope: row.scope, site: row.site, hash: given })
             }
-            _ => Err(NotAdmitted::Unknown),
+            _ => Err(TokenRejection::Unknown),
         }
     }
 
@@ -262,17 +263,20 @@ impl Directory {
 
     /// What `find` gives. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is cut off has
     /// not heard of those that were made since.
-    pub(crate) async fn proven_unknown<T>(&self, find: impl Fn() -> Result<T, NotAdmitted>) -> Result<T, NotAdmitted> {
-        let lead = self.lead().map_err(NotAdmitted::Unavailable)?;
+    pub(crate) async fn proven_unknown<T>(
+        &self,
+        find: impl Fn() -> Result<T, TokenRejection>,
+    ) -> Result<T, TokenRejection> {
+        let lead = self.lead().map_err(TokenRejection::Unavailable)?;
         let found = find();
-        if matches!(found, Err(NotAdmitted::Unknown)) {
-            lead.proven().await.map_err(NotAdmitted::Unavailable)?;
+        if matches!(found, Err(TokenRejection::Unknown)) {
+            lead.proven().await.map_err(TokenRejection::Unavailable)?;
         }
         found
     }
 
     /// Does it still hold?
-    pub(crate) fn still_admits(&self, admin: &Admin, now: WallTime) -> bool {
+    pub(crate) fn still_admits(&self, admin: &AuthenticatedAdmin, now: WallTime) -> bool {
         match self.token(&admin.name) {
             Ok(Some(row)) => row.hash == admin.hash && !row.has_ended(now) && self.is_orphan(&row, now) != Ok(true),
             Ok(None) => false,
@@ -294,13 +298,13 @@ impl Directory {
     /// Makes a token, with secrets from `random`.
     pub(crate) async fn make_token(
         &self,
-        wanted: TokenWanted,
+        wanted: TokenRequest,
         now: WallTime,
         random: &dyn SecureRandom,
         once: Option<KeyedChange>,
     ) -> Result<NewToken, TokenError> {
-        let TokenWanted { name, scope, lives_for, policy_site, site } = wanted;
-        if site.is_some() && (scope == Scope::Operate || policy_site.is_some()) {
+        let TokenRequest { name, scope, lives_for, policy_site, site } = wanted;
+        if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
             let message = "a token of a site has scope read or steer, and is no policy".to_owned();
             return Err(Refusal::Invalid { message }.into());
         }
@@ -327,7 +331,7 @@ impl Directory {
     /// tokens with it.
     fn room_for(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         name: &TokenName,
         site: Option<&SiteId>,
         once: Option<KeyedChange>,
@@ -369,7 +373,8 @@ impl Directory {
     fn may_revoke(&self, name: &TokenName) -> Result<(), TokenError> {
         let row = self.token(name)?.ok_or_else(|| TokenError::NotFound { name: name.clone() })?;
         // A policy makes none.
-        let lasting = |row: &TokenRow| row.scope == Scope::Operate && row.expires_at.is_none() && row.policy.is_none();
+        let lasting =
+            |row: &TokenRow| row.scope == TokenScope::Operate && row.expires_at.is_none() && row.policy.is_none();
         if lasting(&row) && !self.tokens("")?.iter().any(|(other, row)| other != name && lasting(row)) {
             return Err(TokenError::Last { name: name.clone() });
         }
@@ -388,7 +393,7 @@ impl Directory {
         let name = TokenName::new(FIRST_TOKEN).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
         let row = TokenRow {
             created_at: now,
-            scope: Scope::Operate,
+            scope: TokenScope::Operate,
             hash,
             expires_at: None,
             policy: None,
@@ -448,8 +453,8 @@ mod tests {
     /// Of a release that knew no policies.
     #[test]
     fn a_row_without_a_policy_is_a_token() {
-        let earlier = encode(&(WallTime::new(1), Scope::Steer, [7_u8; 32], None::<WallTime>));
+        let earlier = encode(&(WallTime::new(1), TokenScope::Steer, [7_u8; 32], None::<WallTime>));
         let row: TokenRow = decode("token", &earlier).unwrap();
-        assert_eq!((row.scope, row.hash, row.policy), (Scope::Steer, [7; 32], None));
+        assert_eq!((row.scope, row.hash, row.policy), (TokenScope::Steer, [7; 32], None));
     }
 }

@@ -16,16 +16,16 @@ use super::tokens::TokenRow;
 
 /// Rows that were read, at most as many as there are tokens. Names that no token has are not kept: any client may invent them.
 #[derive(Default)]
-pub(crate) struct TokensRead(RwLock<Rows>);
+pub(crate) struct TokenCache(RwLock<CachedTokenRows>);
 
 #[derive(Default)]
-struct Rows {
+struct CachedTokenRows {
     /// The last entry that was applied before all of them were read.
     applied: Option<LogId>,
     rows: HashMap<TokenName, TokenRow>,
 }
 
-impl TokensRead {
+impl TokenCache {
     /// The row of this name: as kept, or by `read`. `applied` says which entry was applied last.
     pub(crate) fn row(
         &self,
@@ -63,7 +63,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::directory::tokens::Scope;
+    use crate::directory::tokens::TokenScope;
     use twin_core::numbers::WallTime;
 
     fn at(index: u64) -> LogId {
@@ -72,20 +72,20 @@ mod tests {
 
     #[test]
     fn a_row_is_read_again_once_anything_was_applied() {
-        let (kept, applied) = (TokensRead::default(), Cell::new(Some(at(1))));
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let name = TokenName::new("ci").unwrap();
         let scope = |now: Option<TokenRow>| kept.row(&name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope);
         assert_eq!(scope(None), None);
-        assert_eq!(scope(Some(row(Scope::Read))), Some(Scope::Read), "that there is none is not kept");
-        assert_eq!(scope(Some(row(Scope::Steer))), Some(Scope::Read), "nothing was applied: as it was read");
+        assert_eq!(scope(Some(row(TokenScope::Read))), Some(TokenScope::Read), "that there is none is not kept");
+        assert_eq!(scope(Some(row(TokenScope::Steer))), Some(TokenScope::Read), "nothing was applied: as it was read");
         applied.set(Some(at(2)));
-        assert_eq!(scope(Some(row(Scope::Steer))), Some(Scope::Steer));
+        assert_eq!(scope(Some(row(TokenScope::Steer))), Some(TokenScope::Steer));
         applied.set(Some(at(3)));
         assert_eq!(scope(None), None, "revoked");
         assert_eq!(scope(None), None);
     }
 
-    fn row(scope: Scope) -> TokenRow {
+    fn row(scope: TokenScope) -> TokenRow {
         TokenRow {
             created_at: WallTime::new(1),
             scope,
@@ -100,11 +100,11 @@ mod tests {
     /// A row that was read belongs to the log position before the read, not to the one after it.
     #[test]
     fn a_row_that_was_read_while_something_was_applied_is_read_again() {
-        let (kept, applied) = (TokensRead::default(), Cell::new(Some(at(1))));
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let name = TokenName::new("ci").unwrap();
         let overtaken = || {
             applied.set(Some(at(2)));
-            Ok(Some(row(Scope::Operate)))
+            Ok(Some(row(TokenScope::Operate)))
         };
         assert!(kept.row(&name, || applied.get(), overtaken).unwrap().is_some());
         assert_eq!(kept.row(&name, || applied.get(), || Ok(None)), Ok(None), "revoked by the second entry");
@@ -112,26 +112,26 @@ mod tests {
 
     #[test]
     fn of_what_was_read_before_an_entry_nothing_is_told_after_it_also_where_another_row_was_read_since() {
-        let (kept, applied) = (TokensRead::default(), Cell::new(Some(at(1))));
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
         let scope = |name: &TokenName, now: Option<TokenRow>| {
             kept.row(name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope)
         };
-        assert_eq!(scope(&one, Some(row(Scope::Read))), Some(Scope::Read));
+        assert_eq!(scope(&one, Some(row(TokenScope::Read))), Some(TokenScope::Read));
         applied.set(Some(at(2)));
-        assert_eq!(scope(&two, Some(row(Scope::Read))), Some(Scope::Read));
+        assert_eq!(scope(&two, Some(row(TokenScope::Read))), Some(TokenScope::Read));
         assert_eq!(scope(&one, None), None, "revoked by the second entry");
     }
 
     /// Two threads: the one that began first comes last.
     #[test]
     fn a_reading_that_was_overtaken_is_not_put_among_newer_ones() {
-        let (kept, applied) = (TokensRead::default(), Cell::new(Some(at(1))));
+        let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
         let overtaken = || {
             applied.set(Some(at(2)));
-            assert!(kept.row(&two, || applied.get(), || Ok(Some(row(Scope::Read)))).unwrap().is_some());
-            Ok(Some(row(Scope::Operate)))
+            assert!(kept.row(&two, || applied.get(), || Ok(Some(row(TokenScope::Read)))).unwrap().is_some());
+            Ok(Some(row(TokenScope::Operate)))
         };
         assert!(kept.row(&one, || applied.get(), overtaken).unwrap().is_some());
         assert_eq!(kept.row(&one, || applied.get(), || Ok(None)), Ok(None), "revoked by the second entry");

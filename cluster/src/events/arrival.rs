@@ -11,7 +11,7 @@ use crate::rows::{decode, encode};
 
 /// A site has moved to this cell. All events of the site in this cell come after the mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Arrival {
+pub struct SiteArrival {
     /// Number of the mark among the kept events.
     pub no: EventNo,
     /// The site.
@@ -23,7 +23,7 @@ pub struct Arrival {
 }
 
 record! {
-    /// An [`Arrival`] among the rows of kept events.
+    /// A [`SiteArrival`] among the rows of kept events.
     struct ArrivalRow {
         /// Always `None`, which tells it from the row of an event.
         twin: Option<TwinId>,
@@ -33,7 +33,7 @@ record! {
     }
 }
 
-impl Arrival {
+impl SiteArrival {
     /// The row that keeps it. Its number is in the key.
     pub(crate) fn row(&self) -> Bytes {
         encode(&ArrivalRow { twin: None, site: self.site.clone(), from: self.from, after: self.after.to_string() })

@@ -1,6 +1,6 @@
 //! The last committed events under their numbers, so that an observer that was cut off hears what it missed.
 //!
-//! **Invariant:** what the ring gives as everything after an id is everything after it, or it is a [`Reset`]: never a silent gap. So a ring
+//! **Invariant:** what the ring gives as everything after an id is everything after it, or it is a [`StreamResetReason`]: never a silent gap. So a ring
 //! that was not kept for a while, because nobody watched, leaves out a number: no id from before it is followed by one from after.
 
 use std::collections::VecDeque;
@@ -8,14 +8,14 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use twin_core::event::{EventNo, Outbound, OutboundKind};
+use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
 use twin_core::op::Op;
 use twin_core::path::Path;
-use twin_transports::link::Way;
+use twin_transports::link::LinkRoute;
 
-use super::arrival::Arrival;
+use super::arrival::SiteArrival;
 use crate::limits::{EVENT_RING_BYTES_MAX, EVENT_RING_EVENTS_MAX};
 
 /// Identifies an event within one start of a node: `5f3a...-1207-90c4...-3-88` as text.
@@ -26,12 +26,12 @@ pub struct EventId {
     /// Rises by one with each event, and is left out where events were.
     pub number: u64,
     /// The last kept event up to there. `None`: an earlier release gave the id.
-    pub kept: Option<KeptUpTo>,
+    pub kept: Option<StoredEventCursor>,
 }
 
 /// An observer that heard all kept events up to one, from whichever node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeptUpTo {
+pub struct StoredEventCursor {
     /// In which life of the cluster: the first half of its random name.
     pub life: u64,
     /// The event.
@@ -46,22 +46,22 @@ impl EventId {
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{}", self.start, self.number)?;
-        let Some(KeptUpTo { life, no }) = self.kept else { return Ok(()) };
+        let Some(StoredEventCursor { life, no }) = self.kept else { return Ok(()) };
         write!(f, "-{life:016x}-{}-{}", no.term, no.n)
     }
 }
 
 impl FromStr for EventId {
-    type Err = Reset;
+    type Err = StreamResetReason;
 
-    fn from_str(text: &str) -> Result<Self, Reset> {
+    fn from_str(text: &str) -> Result<Self, StreamResetReason> {
         let mut parts = text.splitn(5, '-');
         let (start, number) = (random(parts.next())?, count(parts.next())?);
         let kept = match parts.next() {
             None => None,
             life => {
                 let (life, term, n) = (random(life)?, count(parts.next())?, count(parts.next())?);
-                Some(KeptUpTo { life, no: EventNo { term, n } })
+                Some(StoredEventCursor { life, no: EventNo { term, n } })
             }
         };
         Ok(Self { start, number, kept })
@@ -69,19 +69,19 @@ impl FromStr for EventId {
 }
 
 /// 16 hexadecimal digits.
-fn random(text: Option<&str>) -> Result<u64, Reset> {
+fn random(text: Option<&str>) -> Result<u64, StreamResetReason> {
     let text = text.filter(|text| text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
-    text.and_then(|text| u64::from_str_radix(text, 16).ok()).ok_or(Reset::Unknown)
+    text.and_then(|text| u64::from_str_radix(text, 16).ok()).ok_or(StreamResetReason::Unknown)
 }
 
-fn count(text: Option<&str>) -> Result<u64, Reset> {
+fn count(text: Option<&str>) -> Result<u64, StreamResetReason> {
     let text = text.filter(|text| text.bytes().all(|digit| digit.is_ascii_digit()));
-    text.and_then(|text| text.parse().ok()).ok_or(Reset::Unknown)
+    text.and_then(|text| text.parse().ok()).ok_or(StreamResetReason::Unknown)
 }
 
 /// Why an observer must read anew what it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Reset {
+pub enum StreamResetReason {
     /// No id of this node.
     #[error("the id is none of this node's")]
     Unknown,
@@ -93,7 +93,7 @@ pub enum Reset {
     TooOld,
 }
 
-impl Reset {
+impl StreamResetReason {
     /// Stable name, for programs.
     pub const fn code(self) -> &'static str {
         match self {
@@ -112,23 +112,23 @@ pub struct GatewayChange {
     /// When, by this node's clock.
     pub at: WallTime,
     /// The way of its session; `None`: it has none any more.
-    pub way: Option<Way>,
+    pub way: Option<LinkRoute>,
 }
 
 /// An event that observers receive.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum ObserverEvent {
     /// An event about a twin, after its commit.
-    Twin(Outbound),
+    Twin(TwinEvent),
     /// A change of a gateway's session on this node.
     Gateway(GatewayChange),
     /// A site came from another cell. For nodes that merge the events of cells, and not for clients.
-    Arrival(Arrival),
+    Arrival(SiteArrival),
     /// From here on more reports make events than before. Tells ids from before apart from later ones, and is sent to no client.
     MoreReports,
 }
 
-impl Event {
+impl ObserverEvent {
     /// Number among the kept events; `None`: no row keeps it.
     pub fn kept_no(&self) -> Option<EventNo> {
         match self {
@@ -141,11 +141,11 @@ impl Event {
 
 /// An event under its id.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Observed {
+pub struct EventWithId {
     /// The event's id.
     pub id: EventId,
     /// The event itself.
-    pub event: Event,
+    pub event: ObserverEvent,
 }
 
 /// The ring. Plain data: locks and time are its owner's.
@@ -153,9 +153,9 @@ pub struct Observed {
 pub(crate) struct EventRing {
     start: u64,
     /// The last of the events that rows keep, whether it is in the ring or not.
-    kept_up_to: KeptUpTo,
+    kept_up_to: StoredEventCursor,
     /// Each with what it weighs.
-    kept: VecDeque<(Arc<Observed>, usize)>,
+    kept: VecDeque<(Arc<EventWithId>, usize)>,
     bytes: usize,
     /// The last number that was given or left out.
     last: u64,
@@ -170,7 +170,7 @@ impl EventRing {
     }
 
     fn bounded(start: u64, events_max: usize, bytes_max: usize) -> Self {
-        let kept_up_to = KeptUpTo::default();
+        let kept_up_to = StoredEventCursor::default();
         Self { start, kept_up_to, kept: VecDeque::new(), bytes: 0, last: 0, events_max, bytes_max }
     }
 
@@ -204,13 +204,13 @@ impl EventRing {
     }
 
     /// Keeps one more, in place of as many of the oldest as it needs.
-    pub(crate) fn push(&mut self, event: Event) -> Arc<Observed> {
+    pub(crate) fn push(&mut self, event: ObserverEvent) -> Arc<EventWithId> {
         self.last += 1;
         if let Some(no) = event.kept_no() {
             self.pass(no);
         }
         let bytes = weight_bytes(&event);
-        let observed = Arc::new(Observed { id: self.newest(), event });
+        let observed = Arc::new(EventWithId { id: self.newest(), event });
         self.kept.push_back((Arc::clone(&observed), bytes));
         self.bytes += bytes;
         while self.kept.len() > self.events_max || self.bytes > self.bytes_max {
@@ -226,25 +226,25 @@ impl EventRing {
     }
 
     /// All that came after an event.
-    pub(crate) fn after(&self, id: EventId) -> Result<Vec<Arc<Observed>>, Reset> {
+    pub(crate) fn after(&self, id: EventId) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         self.first_after(id, usize::MAX)
     }
 
     /// The first so many of those that came after an event.
-    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
+    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         if id.start != self.start {
-            return Err(Reset::Restarted);
+            return Err(StreamResetReason::Restarted);
         }
-        let missed = self.last.checked_sub(id.number).ok_or(Reset::Unknown)?;
-        let from = (self.kept.len() as u64).checked_sub(missed).ok_or(Reset::TooOld)?;
+        let missed = self.last.checked_sub(id.number).ok_or(StreamResetReason::Unknown)?;
+        let from = (self.kept.len() as u64).checked_sub(missed).ok_or(StreamResetReason::TooOld)?;
         Ok(self.kept.range(from as usize..).take(count).map(|(observed, _)| Arc::clone(observed)).collect())
     }
 }
 
 /// Approximate bytes that an event takes in memory.
-fn weight_bytes(event: &Event) -> usize {
+fn weight_bytes(event: &ObserverEvent) -> usize {
     const HEAD_BYTES: usize = 256;
-    let Event::Twin(event) = event else { return HEAD_BYTES };
+    let ObserverEvent::Twin(event) = event else { return HEAD_BYTES };
     let path_bytes = |path: &Path| path.keys().iter().map(|key| key.len() + 16).sum::<usize>();
     let op_bytes = |op: &Op| {
         let value = match op {
@@ -255,14 +255,14 @@ fn weight_bytes(event: &Event) -> usize {
     };
     HEAD_BYTES
         + match &event.kind {
-            OutboundKind::Reported { ops, .. } => ops.size_bytes() + ops.paths().map(path_bytes).sum::<usize>(),
-            OutboundKind::Desired { ops, .. } | OutboundKind::Tags { ops, .. } => ops.iter().map(op_bytes).sum(),
-            OutboundKind::Rejected { path, reason, .. } => path_bytes(path) + reason.len(),
-            OutboundKind::Alarm { alarm } => {
+            TwinEventKind::Reported { ops, .. } => ops.size_bytes() + ops.paths().map(path_bytes).sum::<usize>(),
+            TwinEventKind::Desired { ops, .. } | TwinEventKind::Tags { ops, .. } => ops.iter().map(op_bytes).sum(),
+            TwinEventKind::Rejected { path, reason, .. } => path_bytes(path) + reason.len(),
+            TwinEventKind::Alarm { alarm } => {
                 let alarm = &alarm.alarm;
                 alarm.name.len() + alarm.payload.heap_bytes()
             }
-            OutboundKind::Event { name, payload } => name.len() + payload.heap_bytes(),
+            TwinEventKind::Event { name, payload } => name.len() + payload.heap_bytes(),
             _ => 0,
         }
 }
@@ -275,19 +275,19 @@ mod tests {
 
     use super::*;
 
-    fn event(payload_bytes: usize) -> Event {
+    fn event(payload_bytes: usize) -> ObserverEvent {
         let payload = "x".repeat(payload_bytes).as_str().into();
-        Event::Twin(Outbound {
+        ObserverEvent::Twin(TwinEvent {
             twin: TwinId::new("label").unwrap(),
             site: SiteId::default_site(),
             incarnation: Incarnation::new(1),
             at: WallTime::new(1),
-            kind: OutboundKind::Event { name: "button".into(), payload },
+            kind: TwinEventKind::Event { name: "button".into(), payload },
             no: None,
         })
     }
 
-    fn numbers(after: Result<Vec<Arc<Observed>>, Reset>) -> Result<Vec<u64>, Reset> {
+    fn numbers(after: Result<Vec<Arc<EventWithId>>, StreamResetReason>) -> Result<Vec<u64>, StreamResetReason> {
         after.map(|events| events.iter().map(|observed| observed.id.number).collect())
     }
 
@@ -295,7 +295,7 @@ mod tests {
     fn an_id_goes_out_and_comes_back_as_text_and_other_text_is_unknown() {
         let of = |number| {
             let no = EventNo { term: number, n: number };
-            [None, Some(KeptUpTo { life: number, no })].map(|kept| EventId { start: number, number, kept })
+            [None, Some(StoredEventCursor { life: number, no })].map(|kept| EventId { start: number, number, kept })
         };
         for id in [of(0), of(u64::MAX)].concat() {
             assert_eq!(id.to_string().parse(), Ok(id));
@@ -316,7 +316,7 @@ mod tests {
             "0000000000000000-1-0000000000000000-1-",
             "0000000000000000-1-0000000000000000-1-1-1",
         ] {
-            assert_eq!(text.parse::<EventId>(), Err(Reset::Unknown), "{text}");
+            assert_eq!(text.parse::<EventId>(), Err(StreamResetReason::Unknown), "{text}");
         }
     }
 
@@ -348,7 +348,7 @@ mod tests {
                     let before = ring.newest();
                     ring.begin();
                     // What happened meanwhile is nowhere.
-                    prop_assert_eq!(numbers(ring.after(before)), Err(Reset::TooOld));
+                    prop_assert_eq!(numbers(ring.after(before)), Err(StreamResetReason::TooOld));
                     prop_assert_eq!(numbers(ring.after(ring.newest())), Ok(Vec::new()));
                     since_break.clear();
                     last_break = ring.newest().number;
@@ -365,13 +365,13 @@ mod tests {
                     prop_assert_eq!(told, all);
                     prop_assert!(asked >= last_break && asked <= newest);
                 }
-                Err(Reset::Unknown) => prop_assert!(asked > newest),
-                Err(Reset::TooOld) => {
+                Err(StreamResetReason::Unknown) => prop_assert!(asked > newest),
+                Err(StreamResetReason::TooOld) => {
                     prop_assert!(asked < last_break || newest - asked > ring.kept.len() as u64);
                 }
-                Err(Reset::Restarted) => prop_assert!(false),
+                Err(StreamResetReason::Restarted) => prop_assert!(false),
             }
-            prop_assert_eq!(numbers(ring.after(EventId { start: 8, number: asked, kept: None })), Err(Reset::Restarted));
+            prop_assert_eq!(numbers(ring.after(EventId { start: 8, number: asked, kept: None })), Err(StreamResetReason::Restarted));
         }
     }
 }

@@ -8,21 +8,21 @@ use std::sync::{Arc, Weak};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
-use super::event_ring::Observed;
-use super::wanted_reports::Hold;
+use super::event_ring::EventWithId;
+use super::wanted_reports::ReportInterestGuard;
 
 /// Everything from the beginning of an observation on.
 #[derive(Debug)]
 pub struct EventStream {
-    events: Receiver<Weak<Observed>>,
+    events: Receiver<Weak<EventWithId>>,
     /// The first event after a run of missed ones.
-    next: Option<Arc<Observed>>,
+    next: Option<Arc<EventWithId>>,
     /// Keeps the reports coming that the observer wants.
-    _hold: Hold,
+    _hold: ReportInterestGuard,
 }
 
 impl EventStream {
-    pub(super) fn new(events: Receiver<Weak<Observed>>, hold: Hold) -> Self {
+    pub(super) fn new(events: Receiver<Weak<EventWithId>>, hold: ReportInterestGuard) -> Self {
         Self { events, next: None, _hold: hold }
     }
 
@@ -30,7 +30,7 @@ impl EventStream {
     ///
     /// # Errors
     /// How many events were missed, or that there will be no more.
-    pub async fn recv(&mut self) -> Result<Arc<Observed>, RecvError> {
+    pub async fn recv(&mut self) -> Result<Arc<EventWithId>, RecvError> {
         if let Some(next) = self.next.take() {
             return Ok(next);
         }
@@ -42,7 +42,7 @@ impl EventStream {
     ///
     /// # Errors
     /// As of [`Self::recv`], or that there is none just now.
-    pub fn try_recv(&mut self) -> Result<Arc<Observed>, TryRecvError> {
+    pub fn try_recv(&mut self) -> Result<Arc<EventWithId>, TryRecvError> {
         if let Some(next) = self.next.take() {
             return Ok(next);
         }

@@ -12,22 +12,22 @@ use crate::limits::FOLLOWERS_MAX;
 
 /// The followers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Debug, Default)]
-pub(crate) struct Followers {
+pub(crate) struct TwinFollowers {
     /// Of all twins; changed under the table's lock only.
     count: AtomicUsize,
     twins: Mutex<HashMap<TwinId, watch::Sender<()>>>,
 }
 
-impl Followers {
+impl TwinFollowers {
     /// Begins to follow a twin. `None`: as many as may do so already.
-    pub(crate) fn follow(self: &Arc<Self>, twin: &TwinId) -> Option<Follower> {
+    pub(crate) fn follow(self: &Arc<Self>, twin: &TwinId) -> Option<TwinFollower> {
         let mut twins = self.twins.lock();
         if self.count.load(Ordering::Relaxed) >= FOLLOWERS_MAX {
             return None;
         }
         let woken = twins.entry(twin.clone()).or_insert_with(|| watch::Sender::new(())).subscribe();
         self.count.fetch_add(1, Ordering::Relaxed);
-        Some(Follower { followers: Arc::clone(self), twin: twin.clone(), woken })
+        Some(TwinFollower { followers: Arc::clone(self), twin: twin.clone(), woken })
     }
 
     /// Has this twin a follower?
@@ -59,13 +59,13 @@ impl Followers {
 
 /// Follows one twin until it is dropped.
 #[derive(Debug)]
-pub struct Follower {
-    followers: Arc<Followers>,
+pub struct TwinFollower {
+    followers: Arc<TwinFollowers>,
     twin: TwinId,
     woken: watch::Receiver<()>,
 }
 
-impl Follower {
+impl TwinFollower {
     /// Resolves once something happened to the twin since this was last asked, or since it was followed. However much happened,
     /// this resolves once.
     pub async fn stirred(&mut self) {
@@ -74,7 +74,7 @@ impl Follower {
     }
 }
 
-impl Drop for Follower {
+impl Drop for TwinFollower {
     fn drop(&mut self) {
         let mut twins = self.followers.twins.lock();
         // This one still counts.
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn who_follows_is_woken_for_its_twin_and_leaves_nothing_behind() {
-        let followers = Arc::<Followers>::default();
+        let followers = Arc::<TwinFollowers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let (mut first, mut second) = (followers.follow(&one).unwrap(), followers.follow(&one).unwrap());
         assert!(followers.follow_any(&one) && !followers.follow_any(&other));
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn followers_are_bounded() {
-        let followers = Arc::<Followers>::default();
+        let followers = Arc::<TwinFollowers>::default();
         let twin = TwinId::new("one").unwrap();
         let mut all: Vec<_> = (0..FOLLOWERS_MAX).map(|_| followers.follow(&twin).unwrap()).collect();
         assert!(followers.follow(&twin).is_none());

@@ -11,8 +11,8 @@ pub mod security;
 mod wanted_reports;
 mod watchers;
 
-pub(crate) use event_ring::{EventId, Reset};
-pub(crate) use followers::Follower;
-pub(crate) use observers::{ConnectedGateways, Observation, Observers};
+pub(crate) use event_ring::{EventId, StreamResetReason};
+pub(crate) use followers::TwinFollower;
+pub(crate) use observers::{ConnectedGateways, EventBroadcaster, EventSubscription};
 pub(crate) use security::{OnSecurityEvent, SecurityEvent};
-pub use wanted_reports::ReportsOf;
+pub use wanted_reports::ReportSelection;

@@ -2,7 +2,7 @@
 //!
 //! Nothing of this costs anything while nobody watches: reports then make no events. So events are numbered and kept only
 //! from the first observer on, and until [`RESUMABLE_FOR`] after the last one left, in which it may come back. Events and alarms of devices
-//! are [kept in rows](super::replay) besides, and for longer. Reports make events only for the twins that [are wanted](super::ReportsOf).
+//! are [kept in rows](super::replay) besides, and for longer. Reports make events only for the twins that [are wanted](super::ReportSelection).
 //!
 //! **Invariant:** an observer that has an id has every kept event up to the one that the id names, or it began after that one. What it lacks
 //! is behind it in the rows.
@@ -15,18 +15,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use twin_core::clock::Clock;
-use twin_core::command::Held;
-use twin_core::event::{EventNo, Outbound, OutboundKind};
+use twin_core::command::LatestAttachment;
+use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::op::Op;
 
-use super::arrival::Arrival;
-use super::event_ring::{Event, EventId, EventRing, GatewayChange, KeptUpTo, Observed, Reset};
+use super::arrival::SiteArrival;
+use super::event_ring::{
+    EventId, EventRing, EventWithId, GatewayChange, ObserverEvent, StoredEventCursor, StreamResetReason,
+};
 use super::event_stream::EventStream;
-use super::followers::Followers;
-use super::wanted_reports::{ReportsOf, WantedReports};
-use super::watchers::Watchers;
+use super::followers::TwinFollowers;
+use super::wanted_reports::{ReportSelection, WantedReports};
+use super::watchers::TwinWatchers;
 use crate::limits::{OBSERVER_BACKLOG_MAX, RESUMABLE_FOR, WANTED_REPORTS_SWEEP_EVENTS};
 
 /// The gateways with sessions on this node, as far as committed events concern them.
@@ -35,7 +37,7 @@ pub(crate) trait ConnectedGateways: Send + Sync {
     fn desired_became(&self, gateway: &GatewayId, twin: &TwinId, version: Version, ops: &[Op]);
 
     /// A twin that this gateway served is another's.
-    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: Held);
+    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: LatestAttachment);
 
     /// A twin that this gateway served was deleted.
     fn deleted(&self, gateway: &GatewayId, twin: &TwinId);
@@ -46,10 +48,10 @@ pub(crate) trait ConnectedGateways: Send + Sync {
 }
 
 /// Spreads committed events.
-pub(crate) struct Observers {
-    kept: Mutex<Kept>,
-    followers: Arc<Followers>,
-    watchers: Arc<Watchers>,
+pub(crate) struct EventBroadcaster {
+    kept: Mutex<BroadcasterState>,
+    followers: Arc<TwinFollowers>,
+    watchers: Arc<TwinWatchers>,
     sessions: Arc<dyn ConnectedGateways>,
     clock: Arc<dyn Clock>,
     /// Changes under the lock of `kept` alone.
@@ -59,8 +61,8 @@ pub(crate) struct Observers {
     watched: AtomicBool,
 }
 
-struct Kept {
-    events: broadcast::Sender<Weak<Observed>>,
+struct BroadcasterState {
+    events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
     /// Since when no event found an observer.
     alone_since: Option<Duration>,
@@ -70,24 +72,24 @@ struct Kept {
 
 /// An observer's subscription: the events that it missed, and the live stream.
 #[derive(Debug)]
-pub struct Observation {
+pub struct EventSubscription {
     /// The reason why the observer must read anew what it follows: `missed` lacks events that it missed.
-    pub reset: Option<Reset>,
+    pub reset: Option<StreamResetReason>,
     /// The last kept event that a resuming observer has. `None` if its id does not say, or names one that this cluster does not have.
     pub heard: Option<EventNo>,
     /// The newest event when it began: with `missed` it has everything up to there.
     pub begun_at: EventId,
     /// The events that the observer missed, oldest first.
-    pub missed: VecDeque<Arc<Observed>>,
+    pub missed: VecDeque<Arc<EventWithId>>,
     /// Everything from then on. An observer that falls behind by more than the backlog learns how many events it missed.
     pub events: EventStream,
 }
 
-impl Observers {
+impl EventBroadcaster {
     /// Creates the registry without any observers. `start` is a random number that differs at each start.
     pub(crate) fn new(sessions: Arc<dyn ConnectedGateways>, clock: Arc<dyn Clock>, start: u64) -> Self {
         Self {
-            kept: Mutex::new(Kept {
+            kept: Mutex::new(BroadcasterState {
                 events: broadcast::Sender::new(OBSERVER_BACKLOG_MAX),
                 ring: EventRing::new(start),
                 alone_since: None,
@@ -119,12 +121,12 @@ impl Observers {
     }
 
     /// The followers, who wait for single twins.
-    pub(crate) fn followers(&self) -> &Arc<Followers> {
+    pub(crate) fn followers(&self) -> &Arc<TwinFollowers> {
         &self.followers
     }
 
     /// Clients that watch single twins.
-    pub(crate) fn watchers(&self) -> &Arc<Watchers> {
+    pub(crate) fn watchers(&self) -> &Arc<TwinWatchers> {
         &self.watchers
     }
 
@@ -134,14 +136,21 @@ impl Observers {
     }
 
     /// A new observer, or one that was cut off after the event with this id. `life`: the cluster's, as ids name it.
-    pub(crate) fn observe(&self, after: Option<Result<EventId, Reset>>, life: u64, reports: &ReportsOf) -> Observation {
+    pub(crate) fn observe(
+        &self,
+        after: Option<Result<EventId, StreamResetReason>>,
+        life: u64,
+        reports: &ReportSelection,
+    ) -> EventSubscription {
         // Under the lock, so that each event is either missed or heard.
         let mut kept = self.kept.lock();
         let newest = kept.ring.newest().kept.unwrap_or_default().no;
         // An event that was not committed is of a disk that was set back since: what followed it there says nothing of what follows here.
-        let is_of_here = |heard: &KeptUpTo| heard.life == life && heard.no <= newest;
+        let is_of_here = |heard: &StoredEventCursor| heard.life == life && heard.no <= newest;
         let (after, heard) = match after {
-            Some(Ok(EventId::BEGINNING)) => (Some(kept.beginning.ok_or(Reset::Restarted)), Some(KeptUpTo::default())),
+            Some(Ok(EventId::BEGINNING)) => {
+                (Some(kept.beginning.ok_or(StreamResetReason::Restarted)), Some(StoredEventCursor::default()))
+            }
             _ => (after, after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here)),
         };
         kept.alone_since = None;
@@ -153,7 +162,7 @@ impl Observers {
         self.reports.sweep(self.clock.monotonic());
         let (hold, since) = self.reports.add(reports, || {
             if !is_first {
-                let mark = kept.ring.push(Event::MoreReports);
+                let mark = kept.ring.push(ObserverEvent::MoreReports);
                 let _ = kept.events.send(Arc::downgrade(&mark));
             }
             kept.ring.newest().number
@@ -161,24 +170,24 @@ impl Observers {
         let events = EventStream::new(kept.events.subscribe(), hold);
         let missed_after = |id: EventId| {
             let missed = kept.ring.after(id)?;
-            if id.number < since { Err(Reset::TooOld) } else { Ok(missed) }
+            if id.number < since { Err(StreamResetReason::TooOld) } else { Ok(missed) }
         };
         let (missed, reset) = match after.map(|id| missed_after(id?)) {
             None => (VecDeque::new(), None),
             Some(Ok(missed)) => (missed.into(), None),
             Some(Err(reset)) => (VecDeque::new(), Some(reset)),
         };
-        Observation { reset, heard: heard.map(|kept| kept.no), begun_at: kept.ring.newest(), missed, events }
+        EventSubscription { reset, heard: heard.map(|kept| kept.no), begun_at: kept.ring.newest(), missed, events }
     }
 
     /// Keeps the events of a new cell in the ring, as if an observer had left before the first one.
     pub(crate) fn observe_from_beginning(&self, life: u64) {
-        let begun_at = self.observe(None, life, &ReportsOf::All).begun_at;
+        let begun_at = self.observe(None, life, &ReportSelection::All).begun_at;
         self.kept.lock().beginning = Some(begun_at);
     }
 
     /// See [`EventRing::first_after`].
-    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
+    pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         self.kept.lock().ring.first_after(id, count)
     }
 
@@ -212,23 +221,23 @@ impl Observers {
     }
 
     /// Sends gateways what concerns them, wakes followers and watchers, and sends observers everything.
-    pub(crate) fn notify(&self, events: Vec<Outbound>) {
+    pub(crate) fn notify(&self, events: Vec<TwinEvent>) {
         for event in events {
             match &event.kind {
-                OutboundKind::Desired { gateway: Some(gateway), version, ops } => {
+                TwinEventKind::Desired { gateway: Some(gateway), version, ops } => {
                     self.sessions.desired_became(gateway, &event.twin, *version, ops);
                 }
-                OutboundKind::Attached { gateway, attachment, before: Some(before) } if before != gateway => {
-                    let held = Held { last: *attachment, gateway: gateway.clone() };
+                TwinEventKind::Attached { gateway, attachment, before: Some(before) } if before != gateway => {
+                    let held = LatestAttachment { last: *attachment, gateway: gateway.clone() };
                     self.sessions.roamed(before, &event.twin, held);
                 }
-                OutboundKind::Deleted { gateway: Some(gateway) } => self.sessions.deleted(gateway, &event.twin),
+                TwinEventKind::Deleted { gateway: Some(gateway) } => self.sessions.deleted(gateway, &event.twin),
                 _ => {}
             }
             self.followers.wake(&event.twin);
             self.watchers.tell(&event.twin);
             if event.no.is_some() || self.watched.load(Ordering::Relaxed) {
-                self.spread(Event::Twin(event));
+                self.spread(ObserverEvent::Twin(event));
             }
         }
     }
@@ -236,16 +245,16 @@ impl Observers {
     /// Sends observers a change of a gateway's session.
     pub(crate) fn gateway_changed(&self, change: GatewayChange) {
         if self.watched.load(Ordering::Relaxed) {
-            self.spread(Event::Gateway(change));
+            self.spread(ObserverEvent::Gateway(change));
         }
     }
 
     /// Sends observers the committed mark of a site's arrival.
-    pub(crate) fn site_arrived(&self, arrival: Arrival) {
-        self.spread(Event::Arrival(arrival));
+    pub(crate) fn site_arrived(&self, arrival: SiteArrival) {
+        self.spread(ObserverEvent::Arrival(arrival));
     }
 
-    fn spread(&self, event: Event) {
+    fn spread(&self, event: ObserverEvent) {
         let mut kept = self.kept.lock();
         // It changes under the lock alone.
         if !self.watched.load(Ordering::Relaxed) {
@@ -279,33 +288,40 @@ mod tests {
     use twin_core::numbers::{Incarnation, WallTime};
 
     use super::*;
-    use crate::gateways::Sessions;
+    use crate::gateways::GatewaySessions;
     use crate::limits::EVENT_RING_BYTES_MAX;
 
-    fn observers() -> (Observers, Arc<ManualClock>) {
+    fn observers() -> (EventBroadcaster, Arc<ManualClock>) {
         let clock = Arc::new(ManualClock::new(WallTime::new(0)));
-        (Observers::new(Arc::new(Sessions::new(clock.clone())), clock.clone(), 7), clock)
+        (EventBroadcaster::new(Arc::new(GatewaySessions::new(clock.clone())), clock.clone(), 7), clock)
     }
 
     fn twin() -> TwinId {
         TwinId::new("label").unwrap()
     }
 
-    fn event() -> Vec<Outbound> {
+    fn event() -> Vec<TwinEvent> {
         let (site, incarnation) = (SiteId::default_site(), Incarnation::new(1));
-        vec![Outbound { twin: twin(), site, incarnation, at: WallTime::new(1), kind: OutboundKind::Created, no: None }]
+        vec![TwinEvent {
+            twin: twin(),
+            site,
+            incarnation,
+            at: WallTime::new(1),
+            kind: TwinEventKind::Created,
+            no: None,
+        }]
     }
 
     #[test]
     fn one_that_was_cut_off_hears_what_it_missed_and_then_what_comes() {
         let (observers, _) = observers();
-        let mut first = observers.observe(None, 1, &ReportsOf::All);
+        let mut first = observers.observe(None, 1, &ReportSelection::All);
         observers.notify(event());
         let heard = first.events.try_recv().unwrap().id;
         assert_eq!(heard.number, first.begun_at.number + 1);
         drop(first);
         observers.notify(event());
-        let mut again = observers.observe(Some(Ok(heard)), 1, &ReportsOf::All);
+        let mut again = observers.observe(Some(Ok(heard)), 1, &ReportSelection::All);
         observers.notify(event());
         let missed: Vec<u64> = again.missed.iter().map(|observed| observed.id.number).collect();
         assert_eq!((again.reset, missed), (None, vec![heard.number + 1]));
@@ -316,18 +332,18 @@ mod tests {
     #[test]
     fn a_slow_observer_keeps_nothing_in_memory_and_learns_what_it_missed() {
         let (observers, _) = observers();
-        let mut slow = observers.observe(None, 1, &ReportsOf::All).events;
+        let mut slow = observers.observe(None, 1, &ReportSelection::All).events;
         let large = || {
             let [event] = event().try_into().unwrap();
             let payload = "x".repeat(EVENT_RING_BYTES_MAX / 4).as_str().into();
-            vec![Outbound { kind: OutboundKind::Event { name: "picture".into(), payload }, ..event }]
+            vec![TwinEvent { kind: TwinEventKind::Event { name: "picture".into(), payload }, ..event }]
         };
         for _ in 0..9 {
             observers.notify(large());
         }
         assert_eq!(slow.try_recv(), Err(TryRecvError::Lagged(6)));
         let heard = std::iter::from_fn(|| slow.try_recv().ok()).map(|observed| observed.id.number).collect::<Vec<_>>();
-        let newest = observers.observe(None, 1, &ReportsOf::All).begun_at.number;
+        let newest = observers.observe(None, 1, &ReportSelection::All).begun_at.number;
         assert_eq!(heard, [newest - 2, newest - 1, newest]);
     }
 
@@ -335,14 +351,14 @@ mod tests {
     fn a_while_after_the_last_left_nothing_is_kept_and_who_comes_back_then_is_told() {
         let (observers, clock) = observers();
         assert!(!observers.hear_of(&twin(), None));
-        let first = observers.observe(None, 1, &ReportsOf::All);
+        let first = observers.observe(None, 1, &ReportSelection::All);
         let last = first.begun_at;
         drop(first);
         observers.notify(event());
         clock.advance(RESUMABLE_FOR / 2);
         observers.notify(event());
         assert!(observers.hear_of(&twin(), None));
-        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportsOf::All).missed.len(), 2);
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::All).missed.len(), 2);
         // That one left at once, so it begins anew.
         observers.notify(event());
         clock.advance(RESUMABLE_FOR);
@@ -352,10 +368,13 @@ mod tests {
         // The newest that was numbered: one more event followed, which no observer got.
         let newest = EventId { number: last.number + 4, ..last };
         for id in [last, newest] {
-            let late = observers.observe(Some(Ok(id)), 1, &ReportsOf::All);
-            assert_eq!(late.reset, Some(Reset::TooOld), "{id}");
+            let late = observers.observe(Some(Ok(id)), 1, &ReportSelection::All);
+            assert_eq!(late.reset, Some(StreamResetReason::TooOld), "{id}");
         }
-        assert_eq!(observers.observe(Some(Err(Reset::Unknown)), 1, &ReportsOf::All).reset, Some(Reset::Unknown));
+        assert_eq!(
+            observers.observe(Some(Err(StreamResetReason::Unknown)), 1, &ReportSelection::All).reset,
+            Some(StreamResetReason::Unknown)
+        );
     }
 
     #[test]
@@ -363,10 +382,10 @@ mod tests {
         let (observers, _) = observers();
         let newest = EventNo { term: 3, n: 7 };
         observers.begin(newest);
-        let begun_at = observers.observe(None, 1, &ReportsOf::All).begun_at;
+        let begun_at = observers.observe(None, 1, &ReportSelection::All).begun_at;
         let heard = |life, no| {
-            let id = EventId { kept: Some(KeptUpTo { life, no }), ..begun_at };
-            observers.observe(Some(Ok(id)), 1, &ReportsOf::All).heard
+            let id = EventId { kept: Some(StoredEventCursor { life, no }), ..begun_at };
+            observers.observe(Some(Ok(id)), 1, &ReportSelection::All).heard
         };
         for no in [EventNo { term: 2, n: 900 }, newest] {
             assert_eq!(heard(1, no), Some(no));
@@ -381,21 +400,21 @@ mod tests {
     fn an_observer_that_comes_back_when_its_reports_made_no_events_for_a_while_is_told() {
         let (observers, clock) = observers();
         let site = SiteId::default_site();
-        let of_site = ReportsOf::Site(site.clone());
-        let _stays = observers.observe(None, 1, &ReportsOf::None);
+        let of_site = ReportSelection::Site(site.clone());
+        let _stays = observers.observe(None, 1, &ReportSelection::None);
         assert!(!observers.hear_of(&twin(), Some(&site)));
         let last = observers.observe(None, 1, &of_site).begun_at;
         assert!(observers.hear_of(&twin(), Some(&site)));
         assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, None);
         for _ in 0..2 {
             clock.advance(RESUMABLE_FOR);
-            observers.observe(None, 1, &ReportsOf::None);
+            observers.observe(None, 1, &ReportSelection::None);
         }
         assert!(!observers.hear_of(&twin(), Some(&site)));
         // No event was numbered since, and another observer of the site is first.
         let other = observers.observe(None, 1, &of_site);
-        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(Reset::TooOld));
-        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportsOf::None).reset, None);
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(StreamResetReason::TooOld));
+        assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::None).reset, None);
         assert_eq!(observers.observe(Some(Ok(other.begun_at)), 1, &of_site).reset, None);
     }
 

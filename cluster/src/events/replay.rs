@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::TakenAlarm;
-use twin_core::event::{EventNo, Outbound, OutboundKind};
+use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::json::{JsonText, parse, to_compact};
 use twin_core::numbers::{Incarnation, WallTime};
@@ -20,8 +20,8 @@ use twin_storage::GroupReader;
 use twin_storage::families::Family;
 use twin_storage::families::cluster::{self, EventKind};
 
-use super::arrival::Arrival;
-use super::observers::Observers;
+use super::arrival::SiteArrival;
+use super::observers::EventBroadcaster;
 use crate::limits::{REPLAY_PAGE_BYTES, REPLAY_PAGE_EVENTS};
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
@@ -93,23 +93,23 @@ impl KeptRow {
 }
 
 /// The kind that the event is stored as; `None` if it is not stored.
-pub(crate) fn kind_of(event: &Outbound) -> Option<EventKind> {
+pub(crate) fn kind_of(event: &TwinEvent) -> Option<EventKind> {
     match event.kind {
-        OutboundKind::Event { .. } => Some(EventKind::Event),
-        OutboundKind::Alarm { .. } => Some(EventKind::Alarm),
+        TwinEventKind::Event { .. } => Some(EventKind::Event),
+        TwinEventKind::Alarm { .. } => Some(EventKind::Alarm),
         _ => None,
     }
 }
 
 /// The row of an event; `None`: it is not kept.
-pub(crate) fn kept_row(event: &Outbound) -> Option<Bytes> {
+pub(crate) fn kept_row(event: &TwinEvent) -> Option<Bytes> {
     let (event_row, alarm, is_quoted) = match &event.kind {
-        OutboundKind::Event { name, payload } => {
+        TwinEventKind::Event { name, payload } => {
             let (text, is_quoted) = (payload.to_text(), payload.to_value().is_err());
             let text = if is_quoted { to_compact(&text.as_str().into()) } else { text };
             (Some((name.clone(), text)), None, is_quoted)
         }
-        OutboundKind::Alarm { alarm } => (None, Some(alarm.clone()), false),
+        TwinEventKind::Alarm { alarm } => (None, Some(alarm.clone()), false),
         _ => return None,
     };
     let (twin, site) = (event.twin.clone(), event.site.clone());
@@ -117,7 +117,7 @@ pub(crate) fn kept_row(event: &Outbound) -> Option<Bytes> {
     Some(encode(&KeptEventRow { twin, site, incarnation, at, event: event_row, alarm, is_quoted }))
 }
 
-fn read_event(no: EventNo, row: &[u8]) -> Result<Outbound, Refusal> {
+fn read_event(no: EventNo, row: &[u8]) -> Result<TwinEvent, Refusal> {
     let KeptEventRow { twin, site, incarnation, at, event, alarm, is_quoted } =
         decode("kept event", row).map_err(|error| unreadable("an event", error))?;
     let kind = match (event, alarm) {
@@ -126,12 +126,12 @@ fn read_event(no: EventNo, row: &[u8]) -> Result<Outbound, Refusal> {
             let quoted = if is_quoted { Some(parse(payload.as_bytes(), "event").map_err(unreadable)?) } else { None };
             let text = quoted.as_ref().and_then(Value::as_str).unwrap_or(&payload);
             let payload = JsonText::parse(text.as_bytes(), "event").map_err(unreadable)?;
-            OutboundKind::Event { name, payload: Payload::Text(payload) }
+            TwinEventKind::Event { name, payload: Payload::Text(payload) }
         }
-        (None, Some(alarm)) => OutboundKind::Alarm { alarm },
+        (None, Some(alarm)) => TwinEventKind::Alarm { alarm },
         (None, None) => return Err(unreadable("an event", "it is of a kind that this release does not know")),
     };
-    Ok(Outbound { twin, site, incarnation, at, kind, no: Some(no) })
+    Ok(TwinEvent { twin, site, incarnation, at, kind, no: Some(no) })
 }
 
 /// Rows of one kind behind a number, oldest first, and whether there are more.
@@ -145,29 +145,29 @@ pub(crate) fn scan(
     let scan = reader.scan_within(Family::Cluster, &cluster::events(kind), Some(&behind), bounds);
     let scan = scan.map_err(|error| unreadable("the events", error))?;
     let numbered = scan.rows.into_iter().map(|(key, row)| match cluster::decode(&key) {
-        Ok(cluster::About::Event(_, no)) => Ok((no, row)),
+        Ok(cluster::ClusterRowKind::Event(_, no)) => Ok((no, row)),
         other => Err(unreadable("the events", format!("{other:?} is among them"))),
     });
     Ok((numbered.collect::<Result<_, _>>()?, scan.more))
 }
 
 /// Does an observer want what happened to this twin of this site?
-pub type Wants = Arc<dyn Fn(&TwinId, &SiteId) -> bool + Send + Sync>;
+pub type EventPredicate = Arc<dyn Fn(&TwinId, &SiteId) -> bool + Send + Sync>;
 
 /// Reads kept events for observers: on the node's own threads, and for a few of them at a time, so that gateways and others have the rest.
 #[derive(Clone)]
-pub(crate) struct Replays {
+pub(crate) struct EventReplayer {
     pub(crate) reader: GroupReader,
-    pub(crate) observers: Arc<Observers>,
+    pub(crate) observers: Arc<EventBroadcaster>,
     pub(crate) runtime: Handle,
     pub(crate) places: Arc<Semaphore>,
 }
 
 /// Kept events behind one of them, page by page. Holds nothing between the pages.
-pub struct Replay {
-    replays: Replays,
+pub struct EventReplay {
+    replays: EventReplayer,
     after: EventNo,
-    wants: Wants,
+    wants: EventPredicate,
     /// The observer may lack some, and has not heard of that yet.
     lacks_some: bool,
     is_lack_told: bool,
@@ -177,18 +177,18 @@ pub struct Replay {
 #[derive(Debug, Default)]
 pub struct ReplayPage {
     /// In the order of their commits.
-    pub events: Vec<Outbound>,
+    pub events: Vec<TwinEvent>,
     /// The mark behind the events, at which the page ends.
-    pub arrival: Option<Arrival>,
+    pub arrival: Option<SiteArrival>,
     /// Others are gone that would have been here, before these, or on a later page. At most one page of a replay says so.
     pub lacks_some: bool,
     /// There may be more behind them. Otherwise that was all that was committed when the page was asked for.
     pub more: bool,
 }
 
-impl Replay {
+impl EventReplay {
     /// `None`: it is not known which events the observer has.
-    pub(crate) fn new(replays: Replays, after: Option<EventNo>, wants: Wants) -> Self {
+    pub(crate) fn new(replays: EventReplayer, after: Option<EventNo>, wants: EventPredicate) -> Self {
         let lacks_some = after.is_none();
         Self { replays, after: after.unwrap_or_default(), wants, lacks_some, is_lack_told: false }
     }
@@ -200,7 +200,7 @@ impl Replay {
 
     /// The next page. Loses nothing if it is dropped.
     pub async fn next_page(&mut self) -> Result<ReplayPage, Refusal> {
-        let Replays { reader, observers, runtime, places } = self.replays.clone();
+        let EventReplayer { reader, observers, runtime, places } = self.replays.clone();
         // It is never closed.
         let place = places.acquire_owned().await;
         let (after, wants) = (self.after, Arc::clone(&self.wants));
@@ -222,7 +222,7 @@ fn read_page(
     reader: &GroupReader,
     after: EventNo,
     newest: EventNo,
-    wants: &Wants,
+    wants: &EventPredicate,
 ) -> Result<(ReplayPage, EventNo), Refusal> {
     let (mut rows, mut up_to) = (Vec::new(), newest.max(after));
     for kind in EventKind::ALL {
@@ -243,7 +243,7 @@ fn read_page(
         if matches!(is_wanted, Ok(false)) {
             continue;
         }
-        if let Some(arrival) = is_wanted.is_err().then(|| Arrival::read(no, &row)).flatten() {
+        if let Some(arrival) = is_wanted.is_err().then(|| SiteArrival::read(no, &row)).flatten() {
             return Ok((ReplayPage { arrival: Some(arrival), more: true, ..page }, no));
         }
         match read_event(no, &row) {
@@ -265,10 +265,10 @@ mod tests {
 
     use super::*;
 
-    fn outbound(kind: OutboundKind) -> Outbound {
+    fn outbound(kind: TwinEventKind) -> TwinEvent {
         let (twin, site) = (TwinId::new("label").unwrap(), SiteId::default_site());
         let no = Some(EventNo { term: 3, n: 9 });
-        Outbound { twin, site, incarnation: Incarnation::new(2), at: WallTime::new(7), kind, no }
+        TwinEvent { twin, site, incarnation: Incarnation::new(2), at: WallTime::new(7), kind, no }
     }
 
     #[test]
@@ -282,18 +282,18 @@ mod tests {
             payload: payload.clone(),
         };
         let alarm = Box::new(TakenAlarm { number: AlarmNo::new(4), gateway, taken_at: WallTime::new(5), alarm });
-        let event = |payload| OutboundKind::Event { name: "button".into(), payload: Payload::Text(payload) };
+        let event = |payload| TwinEventKind::Event { name: "button".into(), payload: Payload::Text(payload) };
         let text = |text: &str| JsonText::parse(text.as_bytes(), "test").unwrap();
         // Of the last two an earlier release reads a string.
         let texts = [r#"{"b":1.10,"a":"x"}"#, r#"{"a":"\n","a":2}"#, "12345678901234567890"];
         let events = texts.map(|of| event(text(of)));
-        for kind in events.into_iter().chain([event((&payload).into()), OutboundKind::Alarm { alarm }]) {
+        for kind in events.into_iter().chain([event((&payload).into()), TwinEventKind::Alarm { alarm }]) {
             let event = outbound(kind);
             let row = kept_row(&event).unwrap();
             assert!(kind_of(&event).is_some());
             assert_eq!(read_event(event.no.unwrap(), &row).unwrap(), event);
         }
-        let created = outbound(OutboundKind::Created);
+        let created = outbound(TwinEventKind::Created);
         assert!(kept_row(&created).is_none() && kind_of(&created).is_none());
     }
 
@@ -301,7 +301,7 @@ mod tests {
     fn the_largest_event_fits_into_an_entry_whatever_it_holds() {
         // Nine bytes each in MessagePack, and four in JSON.
         let payload = Value::Array(vec![0.5.into(); EVENT_BYTES_MAX / 4 - 1]);
-        let row = kept_row(&outbound(OutboundKind::Event { name: "e".into(), payload: payload.into() })).unwrap();
+        let row = kept_row(&outbound(TwinEventKind::Event { name: "e".into(), payload: payload.into() })).unwrap();
         let others = (twin_core::limits::TURNS_BYTES_MAX + 100 * 1024) as u64;
         assert!(row.len() as u64 + others < ENTRY_BYTES_MAX, "{}", row.len());
     }

@@ -15,7 +15,7 @@ use crate::limits::{RESUMABLE_FOR, WANTED_REPORTS_NAMED_MAX};
 
 /// The twins whose reports an observer wants. Their other events reach every observer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReportsOf {
+pub enum ReportSelection {
     /// No twin.
     None,
     /// One twin.
@@ -28,20 +28,20 @@ pub enum ReportsOf {
 
 /// An observer's hold on a wish for reports.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Hold(Arc<()>);
+pub(super) struct ReportInterestGuard(Arc<()>);
 
 #[derive(Debug)]
-struct Wish {
-    hold: Hold,
+struct ReportInterest {
+    hold: ReportInterestGuard,
     /// Number in the ring behind which no report is missing.
     since: u64,
     /// When it was first seen that no observer holds it.
     left_at: Option<Duration>,
 }
 
-impl Wish {
+impl ReportInterest {
     fn new(since: u64) -> Self {
-        Self { hold: Hold::default(), since, left_at: None }
+        Self { hold: ReportInterestGuard::default(), since, left_at: None }
     }
 
     fn lasts(&mut self, now: Duration) -> bool {
@@ -50,16 +50,16 @@ impl Wish {
 }
 
 #[derive(Debug, Default)]
-struct Wishes {
-    all: Option<Wish>,
-    sites: HashMap<SiteId, Wish>,
-    twins: HashMap<TwinId, Wish>,
+struct ReportInterests {
+    all: Option<ReportInterest>,
+    sites: HashMap<SiteId, ReportInterest>,
+    twins: HashMap<TwinId, ReportInterest>,
 }
 
 /// The wishes of a cell's observers.
 #[derive(Debug, Default)]
 pub(super) struct WantedReports {
-    wishes: RwLock<Wishes>,
+    wishes: RwLock<ReportInterests>,
     /// Copies of what `wishes` says, which spare most reports the lock.
     has_all: AtomicBool,
     has_named: AtomicBool,
@@ -79,21 +79,23 @@ impl WantedReports {
 
     /// Adds an observer's wish, and returns its hold and the number behind which the ring lacks none of these reports. `begin` gives that
     /// number where nobody wanted them so far.
-    pub(super) fn add(&self, wanted: &ReportsOf, begin: impl FnOnce() -> u64) -> (Hold, u64) {
+    pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportInterestGuard, u64) {
         let mut guard = self.wishes.write();
         let wishes = &mut *guard;
         let of_all = wishes.all.as_ref().map(|wish| wish.since);
-        let new = || Wish::new(of_all.unwrap_or_else(begin));
+        let new = || ReportInterest::new(of_all.unwrap_or_else(begin));
         let has_room = wishes.sites.len() + wishes.twins.len() < WANTED_REPORTS_NAMED_MAX;
         let wish = match wanted {
-            ReportsOf::None => return (Hold::default(), 0),
-            ReportsOf::Site(site) if has_room || wishes.sites.contains_key(site) => {
+            ReportSelection::None => return (ReportInterestGuard::default(), 0),
+            ReportSelection::Site(site) if has_room || wishes.sites.contains_key(site) => {
                 wishes.sites.entry(site.clone()).or_insert_with(new)
             }
-            ReportsOf::Twin(twin) if has_room || wishes.twins.contains_key(twin) => {
+            ReportSelection::Twin(twin) if has_room || wishes.twins.contains_key(twin) => {
                 wishes.twins.entry(twin.clone()).or_insert_with(new)
             }
-            ReportsOf::Site(_) | ReportsOf::Twin(_) | ReportsOf::All => wishes.all.get_or_insert_with(new),
+            ReportSelection::Site(_) | ReportSelection::Twin(_) | ReportSelection::All => {
+                wishes.all.get_or_insert_with(new)
+            }
         };
         wish.left_at = None;
         let added = (wish.hold.clone(), wish.since);
@@ -113,11 +115,11 @@ impl WantedReports {
     /// Drops all wishes: the ring is not kept any more, or its numbers begin anew.
     pub(super) fn clear(&self) {
         let mut wishes = self.wishes.write();
-        *wishes = Wishes::default();
+        *wishes = ReportInterests::default();
         self.publish(&wishes);
     }
 
-    fn publish(&self, wishes: &Wishes) {
+    fn publish(&self, wishes: &ReportInterests) {
         self.has_all.store(wishes.all.is_some(), Ordering::Relaxed);
         self.has_named.store(!wishes.sites.is_empty() || !wishes.twins.is_empty(), Ordering::Relaxed);
     }
@@ -139,17 +141,17 @@ mod tests {
     fn only_the_named_sites_and_twins_are_wanted() {
         let wanted = WantedReports::default();
         let includes = |id: &str, of: &str| wanted.include(&twin(id), Some(&site(of)));
-        wanted.add(&ReportsOf::None, || unreachable!());
+        wanted.add(&ReportSelection::None, || unreachable!());
         assert!(!includes("a", "s"));
-        wanted.add(&ReportsOf::Site(site("s")), || 1);
-        wanted.add(&ReportsOf::Twin(twin("b")), || 2);
+        wanted.add(&ReportSelection::Site(site("s")), || 1);
+        wanted.add(&ReportSelection::Twin(twin("b")), || 2);
         assert_eq!([includes("a", "s"), includes("b", "t"), includes("a", "t")], [true, true, false]);
     }
 
     #[test]
     fn a_wish_lasts_while_it_is_held_and_for_a_while_after() {
-        let (wanted, of_site) = (WantedReports::default(), ReportsOf::Site(site("s")));
-        let (all, _) = wanted.add(&ReportsOf::All, || 3);
+        let (wanted, of_site) = (WantedReports::default(), ReportSelection::Site(site("s")));
+        let (all, _) = wanted.add(&ReportSelection::All, || 3);
         let (hold, since) = wanted.add(&of_site, || unreachable!());
         assert_eq!(since, 3, "its reports were wanted with all others");
         drop(all);
@@ -170,7 +172,7 @@ mod tests {
         let wanted = WantedReports::default();
         for number in 0..=WANTED_REPORTS_NAMED_MAX {
             assert!(!wanted.include(&twin("other"), Some(&site("s"))));
-            wanted.add(&ReportsOf::Twin(twin(&format!("t{number}"))), || 1);
+            wanted.add(&ReportSelection::Twin(twin(&format!("t{number}"))), || 1);
         }
         assert!(wanted.include(&twin("other"), Some(&site("s"))));
         assert_eq!(wanted.wishes.read().twins.len(), WANTED_REPORTS_NAMED_MAX);

@@ -6,30 +6,30 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use twin_core::ids::TwinId;
-use twin_transports::server::Watcher;
+use twin_transports::server::TwinWatcher;
 
 use crate::limits::WATCHERS_MAX;
 
 /// The watchers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Default)]
-pub(crate) struct Watchers {
+pub(crate) struct TwinWatchers {
     /// Of all twins; changed under the table's lock only.
     count: AtomicUsize,
-    table: Mutex<Table>,
+    table: Mutex<WatcherTable>,
 }
 
-/// A watcher, under the number of its [`Watch`].
-type Numbered = (u64, Arc<dyn Watcher>);
+/// A watcher, under the number of its [`TwinWatchGuard`].
+type NumberedWatcher = (u64, Arc<dyn TwinWatcher>);
 
 #[derive(Default)]
-struct Table {
+struct WatcherTable {
     last: u64,
-    twins: HashMap<TwinId, Vec<Numbered>>,
+    twins: HashMap<TwinId, Vec<NumberedWatcher>>,
 }
 
-impl Watchers {
+impl TwinWatchers {
     /// Begins to watch a twin. `None`: as many do so as may.
-    pub(crate) fn watch(self: &Arc<Self>, twin: &TwinId, watcher: Arc<dyn Watcher>) -> Option<Watch> {
+    pub(crate) fn watch(self: &Arc<Self>, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<TwinWatchGuard> {
         let mut table = self.table.lock();
         if self.count.load(Ordering::Relaxed) >= WATCHERS_MAX {
             return None;
@@ -38,7 +38,7 @@ impl Watchers {
         let number = table.last;
         table.twins.entry(twin.clone()).or_default().push((number, watcher));
         self.count.fetch_add(1, Ordering::Relaxed);
-        Some(Watch { watchers: Arc::clone(self), twin: twin.clone(), number })
+        Some(TwinWatchGuard { watchers: Arc::clone(self), twin: twin.clone(), number })
     }
 
     /// Is this twin watched?
@@ -56,13 +56,13 @@ impl Watchers {
 }
 
 /// Watches one twin until it is dropped.
-pub(crate) struct Watch {
-    watchers: Arc<Watchers>,
+pub(crate) struct TwinWatchGuard {
+    watchers: Arc<TwinWatchers>,
     twin: TwinId,
     number: u64,
 }
 
-impl Drop for Watch {
+impl Drop for TwinWatchGuard {
     fn drop(&mut self) {
         let mut table = self.watchers.table.lock();
         if let Some(watching) = table.twins.get_mut(&self.twin) {
@@ -82,7 +82,7 @@ mod tests {
     #[derive(Default)]
     struct Told(AtomicUsize);
 
-    impl Watcher for Told {
+    impl TwinWatcher for Told {
         fn changed(&self, _: &TwinId) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn who_watches_is_told_of_its_twin_until_it_stops_and_leaves_nothing_behind() {
-        let watchers = Arc::<Watchers>::default();
+        let watchers = Arc::<TwinWatchers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let told = [Arc::<Told>::default(), Arc::<Told>::default()];
         let [first, second] = told.each_ref().map(|told| watchers.watch(&one, told.clone()).unwrap());

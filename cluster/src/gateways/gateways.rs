@@ -6,7 +6,7 @@ use std::time::Duration;
 use ring::rand::SecureRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
-use twin_consensus::{Lead, Writing};
+use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{Boot, WallTime};
 use twin_core::refusal::Refusal;
@@ -29,14 +29,14 @@ const RETIRED_OUTBOXES_MAX: usize = 16;
 const LOCKS: usize = 64;
 
 /// The gateways of a cell.
-pub(crate) struct Gateways {
+pub(crate) struct CellGateways {
     pub(super) cell: Arc<Cell>,
     /// New gateways come one at a time, as one may take the place of another's row. Taken before those below.
     adding: tokio::sync::Mutex<()>,
     writing: Vec<tokio::sync::Mutex<()>>,
 }
 
-impl Gateways {
+impl CellGateways {
     /// Of this cell.
     pub(crate) fn new(cell: Arc<Cell>) -> Self {
         Self {
@@ -47,17 +47,17 @@ impl Gateways {
     }
 
     /// The right to write the gateway's row, until this is dropped: meanwhile it is neither made, nor does it open a session.
-    pub(super) async fn lock(&self, gateway: &GatewayId) -> Result<Writing<'_>, Refusal> {
+    pub(super) async fn lock(&self, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
-        Writing::new(self.cell.lead()?, lock)
+        WriteGuard::new(self.cell.lead()?, lock)
     }
 
     /// Locks a gateway's row for changes based on rows read under `lead`: nothing is committed once that lead has ended.
-    pub(crate) async fn lock_under(&self, lead: &Lead, gateway: &GatewayId) -> Result<Writing<'_>, Refusal> {
+    pub(crate) async fn lock_under(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
-        Writing::new(lead.clone(), lock)
+        WriteGuard::new(lead.clone(), lock)
     }
 
     /// Resolves once nobody writes a row who began before the call.
@@ -87,7 +87,7 @@ impl Gateways {
     }
 
     /// The row of a gateway that is to be changed.
-    pub(super) async fn known(&self, writing: &Writing<'_>, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
+    pub(super) async fn known(&self, writing: &WriteGuard<'_>, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
         let row = self.get(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
         newest(writing, row).await
     }
@@ -121,7 +121,7 @@ impl Gateways {
         &self,
         gateway: &GatewayId,
         product_key: String,
-        (key, title): (NewKey, String),
+        (key, title): (CredentialKind, String),
         now: WallTime,
         random: &(dyn SecureRandom + Sync),
         once: Option<KeyedChange>,
@@ -166,7 +166,7 @@ impl Gateways {
     }
 
     /// Finds what a new gateway starts from: its predecessor's row, the idempotency keys used by then, and the row that is dropped to make room.
-    fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<Room, Refusal> {
+    fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<RoomForGateway, Refusal> {
         let before = self.row(gateway)?;
         let rows = self.rows_of_site(&gateway.site)?;
         // The request is to the site, not to one gateway: with another name it is another request, as it is with tokens.
@@ -202,7 +202,7 @@ impl Gateways {
     pub(crate) async fn rotate(
         &self,
         gateway: &GatewayId,
-        key: NewKey,
+        key: CredentialKind,
         overlap: Duration,
         now: WallTime,
         random: &(dyn SecureRandom + Sync),
@@ -278,45 +278,45 @@ impl Gateways {
         hello: &VerifiedHello,
         policy: ConflictPolicy,
         in_use: impl FnOnce() -> Option<String>,
-    ) -> Result<Welcomed<'_>, (Refusal, Option<String>)> {
+    ) -> Result<CommittedHello<'_>, (Refusal, Option<String>)> {
         let plain = |refusal| (refusal, None);
         let writing = self.lock(&hello.gateway).await.map_err(plain)?;
         let row = self.known(&writing, &hello.gateway).await.map_err(plain)?;
         let verdict = judge(&row, hello);
         let standing = match verdict {
             // Its own outbox, in its own order: the same gateway, whose older link may be dead.
-            Hello::Reconnect | Hello::NewBoot => None,
-            Hello::NewOutbox | Hello::Stale { .. } => in_use(),
+            HelloKind::Reconnect | HelloKind::NewBoot => None,
+            HelloKind::NewOutbox | HelloKind::Stale { .. } => in_use(),
         };
         if policy == ConflictPolicy::DenyNew && standing.is_some() {
             writing.confirm().await.map_err(plain)?;
             return Err((Refusal::CredentialInUse { gateway: hello.gateway.to_string() }, standing));
         }
         match commit_hello(&writing, hello, row, verdict).await {
-            Ok(()) => Ok(Welcomed { standing, _writing: writing }),
+            Ok(()) => Ok(CommittedHello { standing, _writing: writing }),
             Err(refusal) => Err((refusal, standing)),
         }
     }
 }
 
 async fn commit_hello(
-    writing: &Writing<'_>,
+    writing: &WriteGuard<'_>,
     hello: &VerifiedHello,
     mut row: GatewayRow,
-    verdict: Hello,
+    verdict: HelloKind,
 ) -> Result<(), Refusal> {
     match verdict {
-        Hello::Reconnect => writing.confirm().await,
-        Hello::Stale { committed } => {
+        HelloKind::Reconnect => writing.confirm().await,
+        HelloKind::Stale { committed } => {
             writing.confirm().await?;
             Err(Refusal::StaleBoot { boot: hello.boot, committed })
         }
-        Hello::NewBoot => {
+        HelloKind::NewBoot => {
             row.boot = hello.boot;
             row.boot_nonce = hello.boot_nonce;
             put(writing, &hello.gateway, &row).await
         }
-        Hello::NewOutbox => {
+        HelloKind::NewOutbox => {
             row.retired.extend(row.outbox.replace(hello.outbox));
             let excess = row.retired.len().saturating_sub(RETIRED_OUTBOXES_MAX);
             row.retired.drain(..excess);
@@ -327,19 +327,19 @@ async fn commit_hello(
     }
 }
 
-pub(super) async fn put(writing: &Writing<'_>, gateway: &GatewayId, row: &GatewayRow) -> Result<(), Refusal> {
+pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &GatewayRow) -> Result<(), Refusal> {
     writing.commit(vec![RowChange::put(Family::Gateway, gateway_family::key(gateway), encode(row))]).await
 }
 
 /// A hello that is committed. To be kept until its session is in the table.
-pub(crate) struct Welcomed<'a> {
+pub(crate) struct CommittedHello<'a> {
     /// From where a session of another outbox is open, which is about to be closed.
     pub standing: Option<String>,
-    _writing: Writing<'a>,
+    _writing: WriteGuard<'a>,
 }
 
 /// The row before it, the used keys, and the row that goes.
-type Room = (Option<GatewayRow>, UsedKeys, Option<RowChange>);
+type RoomForGateway = (Option<GatewayRow>, UsedKeys, Option<RowChange>);
 
 pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
     Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() }
@@ -347,7 +347,7 @@ pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
 
 /// The kind of credentials that a gateway is to authenticate with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NewKey {
+pub enum CredentialKind {
     /// A secret that is made.
     Secret,
     /// A certificate of its owner's, by the SHA-256 of its public key.
@@ -355,8 +355,8 @@ pub enum NewKey {
 }
 
 /// The seed of a key pair, if one is made, and the key to keep.
-fn new_key(new: NewKey, random: &dyn SecureRandom) -> Result<(Option<[u8; 32]>, GatewayKey), Refusal> {
-    if let NewKey::Certificate(sha256) = new {
+fn new_key(new: CredentialKind, random: &dyn SecureRandom) -> Result<(Option<[u8; 32]>, GatewayKey), Refusal> {
+    if let CredentialKind::Certificate(sha256) = new {
         return Ok((None, GatewayKey::Certificate(sha256)));
     }
     let mut secret = [0; 32];
@@ -367,25 +367,25 @@ fn new_key(new: NewKey, random: &dyn SecureRandom) -> Result<(Option<[u8; 32]>, 
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Hello {
+enum HelloKind {
     Reconnect,
     NewBoot,
     NewOutbox,
     Stale { committed: Boot },
 }
 
-fn judge(row: &GatewayRow, hello: &VerifiedHello) -> Hello {
+fn judge(row: &GatewayRow, hello: &VerifiedHello) -> HelloKind {
     if row.outbox != Some(hello.outbox) {
         return if row.retired.contains(&hello.outbox) {
-            Hello::Stale { committed: row.boot }
+            HelloKind::Stale { committed: row.boot }
         } else {
-            Hello::NewOutbox
+            HelloKind::NewOutbox
         };
     }
     match hello.boot.cmp(&row.boot) {
-        std::cmp::Ordering::Greater => Hello::NewBoot,
-        std::cmp::Ordering::Equal if hello.boot_nonce == row.boot_nonce => Hello::Reconnect,
-        _ => Hello::Stale { committed: row.boot },
+        std::cmp::Ordering::Greater => HelloKind::NewBoot,
+        std::cmp::Ordering::Equal if hello.boot_nonce == row.boot_nonce => HelloKind::Reconnect,
+        _ => HelloKind::Stale { committed: row.boot },
     }
 }
 
@@ -401,7 +401,7 @@ fn no_entropy() -> Refusal {
 #[cfg(test)]
 mod tests {
     use twin_core::numbers::OutboxId;
-    use twin_transports::link::Way;
+    use twin_transports::link::LinkRoute;
 
     use super::*;
 
@@ -431,7 +431,7 @@ mod tests {
             boot_nonce: [nonce; 16],
             agent: String::new(),
             peer: String::new(),
-            way: Way::Direct,
+            way: LinkRoute::Direct,
             lan: None,
             key: GatewayKey::Secret([0; 32]),
             ends_at: None,
@@ -440,7 +440,7 @@ mod tests {
 
     #[test]
     fn a_rolled_back_disk_cannot_pass_for_a_new_boot() {
-        let stale = Hello::Stale { committed: Boot::new(5) };
+        let stale = HelloKind::Stale { committed: Boot::new(5) };
         assert_eq!(judge(&row(), &hello(1, 4, 4)), stale, "rolled back by two boots");
         assert_eq!(judge(&row(), &hello(1, 5, 6)), stale, "rolled back by one boot: same number, other run");
         assert_eq!(judge(&row(), &hello(9, 77, 1)), stale, "an outbox from the drawer");
@@ -448,8 +448,8 @@ mod tests {
 
     #[test]
     fn reconnects_and_new_boots_and_new_outboxes_are_let_in() {
-        assert_eq!(judge(&row(), &hello(1, 5, 5)), Hello::Reconnect);
-        assert_eq!(judge(&row(), &hello(1, 6, 6)), Hello::NewBoot);
-        assert_eq!(judge(&row(), &hello(2, 1, 1)), Hello::NewOutbox);
+        assert_eq!(judge(&row(), &hello(1, 5, 5)), HelloKind::Reconnect);
+        assert_eq!(judge(&row(), &hello(1, 6, 6)), HelloKind::NewBoot);
+        assert_eq!(judge(&row(), &hello(2, 1, 1)), HelloKind::NewOutbox);
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use twin_core::ids::{GatewayId, IdempotencyKey, TwinId};
 use twin_core::numbers::CallNo;
-use twin_core::once::{CallAnswer, Fingerprint};
+use twin_core::once::{CallAnswer, RequestFingerprint};
 use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
@@ -26,7 +26,7 @@ pub struct MethodAnswer {
 
 /// The outcome of a method call with an idempotency key, made now or earlier.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeyedAnswer {
+pub struct IdempotentCallAnswer {
     /// The call's number.
     pub call: CallNo,
     /// The call was made before.
@@ -35,58 +35,58 @@ pub struct KeyedAnswer {
     pub answer: CallAnswer,
 }
 
-struct Waiting {
+struct PendingCall {
     gateway: GatewayId,
     answer: oneshot::Sender<CallOutcome>,
 }
 
 /// How a call with an idempotency key ended.
-pub(crate) type Outcome = Result<KeyedAnswer, Refusal>;
+pub(crate) type IdempotentCallResult = Result<IdempotentCallAnswer, Refusal>;
 
 /// A call with a key that is under way.
-struct UnderWay {
-    fingerprint: Fingerprint,
-    outcome: watch::Receiver<Option<Outcome>>,
+struct InFlightIdempotentCall {
+    fingerprint: RequestFingerprint,
+    outcome: watch::Receiver<Option<IdempotentCallResult>>,
 }
 
-type Keyed = Arc<Mutex<HashMap<(TwinId, IdempotencyKey), UnderWay>>>;
+type IdempotentCallTable = Arc<Mutex<HashMap<(TwinId, IdempotencyKey), InFlightIdempotentCall>>>;
 
 /// Calls sent down and not yet answered.
 #[derive(Default)]
 pub(crate) struct MethodCalls {
-    waiting: Mutex<HashMap<(TwinId, CallNo), Waiting>>,
+    waiting: Mutex<HashMap<(TwinId, CallNo), PendingCall>>,
     /// From before they are opened until their end is committed.
-    keyed: Keyed,
+    keyed: IdempotentCallTable,
 }
 
 /// The part that a caller with a key has in its call.
-pub(crate) enum Joined {
+pub(crate) enum CallerRole {
     /// The caller is the first, and must make the call.
-    First(Place),
+    First(IdempotentCallGuard),
     /// Another caller makes it.
-    UnderWay(watch::Receiver<Option<Outcome>>),
+    UnderWay(watch::Receiver<Option<IdempotentCallResult>>),
 }
 
 /// The place of a call with a key, which others find until it is dropped.
-pub(crate) struct Place {
-    keyed: Keyed,
+pub(crate) struct IdempotentCallGuard {
+    keyed: IdempotentCallTable,
     at: (TwinId, IdempotencyKey),
-    sender: watch::Sender<Option<Outcome>>,
+    sender: watch::Sender<Option<IdempotentCallResult>>,
 }
 
-impl Place {
+impl IdempotentCallGuard {
     /// Gives the outcome, once there is one.
-    pub(crate) fn outcome(&self) -> watch::Receiver<Option<Outcome>> {
+    pub(crate) fn outcome(&self) -> watch::Receiver<Option<IdempotentCallResult>> {
         self.sender.subscribe()
     }
 
     /// Gives it to all callers that wait.
-    pub(crate) fn complete(self, outcome: Outcome) {
+    pub(crate) fn complete(self, outcome: IdempotentCallResult) {
         self.sender.send_replace(Some(outcome));
     }
 }
 
-impl Drop for Place {
+impl Drop for IdempotentCallGuard {
     fn drop(&mut self) {
         self.keyed.lock().remove(&self.at);
     }
@@ -105,27 +105,27 @@ impl MethodCalls {
             return Err(too_many());
         }
         let (answer, receiver) = oneshot::channel();
-        waiting.insert((twin.clone(), call), Waiting { gateway, answer });
+        waiting.insert((twin.clone(), call), PendingCall { gateway, answer });
         Ok(receiver)
     }
 
     /// Finds the call with this key, or takes its place.
-    pub(crate) fn join(&self, twin: &TwinId, once: &KeyedChange) -> Result<Joined, Refusal> {
+    pub(crate) fn join(&self, twin: &TwinId, once: &KeyedChange) -> Result<CallerRole, Refusal> {
         let at = (twin.clone(), once.key.clone());
         let mut keyed = self.keyed.lock();
-        if let Some(UnderWay { fingerprint, outcome }) = keyed.get(&at) {
+        if let Some(InFlightIdempotentCall { fingerprint, outcome }) = keyed.get(&at) {
             if *fingerprint != once.fingerprint {
                 let used_for = format!("a method call of twin {twin} that is under way");
                 return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
             }
-            return Ok(Joined::UnderWay(outcome.clone()));
+            return Ok(CallerRole::UnderWay(outcome.clone()));
         }
         if keyed.len() >= METHOD_CALLS_MAX {
             return Err(too_many());
         }
         let (sender, outcome) = watch::channel(None);
-        keyed.insert(at.clone(), UnderWay { fingerprint: once.fingerprint, outcome });
-        Ok(Joined::First(Place { keyed: self.keyed.clone(), at, sender }))
+        keyed.insert(at.clone(), InFlightIdempotentCall { fingerprint: once.fingerprint, outcome });
+        Ok(CallerRole::First(IdempotentCallGuard { keyed: self.keyed.clone(), at, sender }))
     }
 
     /// A gateway answered. Answers of a gateway that the call was not sent to, and late ones, are ignored.

@@ -8,11 +8,11 @@ mod sessions;
 mod summary;
 mod uplinks;
 
-pub(crate) use gateways::Gateways;
-pub use gateways::NewKey;
-pub(crate) use methods::{Joined, MethodCalls, Outcome};
-pub use methods::{KeyedAnswer, MethodAnswer};
+pub(crate) use gateways::CellGateways;
+pub use gateways::CredentialKind;
+pub(crate) use methods::{CallerRole, IdempotentCallResult, MethodCalls};
+pub use methods::{IdempotentCallAnswer, MethodAnswer};
 pub(crate) use rows::GatewayRow;
-pub(crate) use sessions::Sessions;
+pub(crate) use sessions::GatewaySessions;
 pub use summary::{GatewayStatus, GatewaysSummary, RSSI_STEPS_DBM};
-pub(crate) use uplinks::Uplinks;
+pub(crate) use uplinks::UplinkArbiter;

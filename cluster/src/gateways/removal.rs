@@ -1,19 +1,19 @@
 //! Gateways that are removed, and those of them whose twins go as well.
 
 use bytes::Bytes;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_core::ids::GatewayId;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, gateway as gateway_family};
 
-use super::gateways::{Gateways, not_found, put, unreadable};
+use super::gateways::{CellGateways, not_found, put, unreadable};
 use super::rows::GatewayRow;
 use crate::limits::SITE_GATEWAYS_MAX;
 use crate::refusals::newest;
 use crate::rows::decode;
 
-impl Gateways {
+impl CellGateways {
     /// Removes a gateway's credentials.
     pub(crate) async fn remove(&self, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock(gateway).await?;
@@ -22,7 +22,7 @@ impl Gateways {
     }
 
     /// Removes a gateway, even one that was removed before, and marks that its twins are being deleted.
-    pub(crate) async fn remove_with_twins(&self, lead: &Lead, gateway: &GatewayId) -> Result<(), Refusal> {
+    pub(crate) async fn remove_with_twins(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         let row = self.row(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
         let row = newest(&writing, row).await?;
@@ -33,7 +33,7 @@ impl Gateways {
     }
 
     /// The twins of a removed gateway are deleted. Done twice it changes nothing.
-    pub(crate) async fn twins_are_gone(&self, lead: &Lead, gateway: &GatewayId) -> Result<(), Refusal> {
+    pub(crate) async fn twins_are_gone(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         match self.row(gateway)? {
             Some(row) if row.loses_twins => put(&writing, gateway, &GatewayRow { loses_twins: false, ..row }).await,
@@ -42,7 +42,7 @@ impl Gateways {
     }
 
     /// Removes all that is known of a gateway, together with its site: the twins that had its numbers go, too.
-    pub(crate) async fn erase(&self, lead: &Lead, gateway: &GatewayId) -> Result<(), Refusal> {
+    pub(crate) async fn erase(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         writing.commit(vec![RowChange::delete(Family::Gateway, gateway_family::key(gateway))]).await
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use twin_core::clock::Clock;
-use twin_core::command::Held;
+use twin_core::command::LatestAttachment;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::numbers::{OutboxId, Version, WallTime};
@@ -16,15 +16,15 @@ use twin_transports::frames::device::Call;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::frames::survey::Survey;
 use twin_transports::frames::uplink::{HolderAsked, Uplink};
-use twin_transports::link::Way;
-use twin_transports::server::{CallPayloads, Downlink, VerifiedHello};
+use twin_transports::link::LinkRoute;
+use twin_transports::server::{CallPayloadLimits, Downlink, VerifiedHello};
 
 use super::summary::{GatewayStatus, GatewaysSummary};
 use crate::events::ConnectedGateways;
 use crate::events::event_ring::GatewayChange;
 
 /// A gateway's session.
-pub(crate) struct Session {
+pub(crate) struct GatewaySession {
     /// Unique for the node's run.
     pub number: u64,
     /// How it introduced itself.
@@ -36,7 +36,7 @@ pub(crate) struct Session {
 
 /// The last known state of a gateway, kept after its session ends.
 #[derive(Clone, Default)]
-pub(crate) struct LastHeard {
+pub(crate) struct LastGatewayState {
     /// When.
     pub at: WallTime,
     /// When its last session ended, by the node's monotonic clock.
@@ -48,10 +48,10 @@ pub(crate) struct LastHeard {
 }
 
 #[derive(Default)]
-struct Table {
-    open: HashMap<GatewayId, Session>,
+struct SessionTable {
+    open: HashMap<GatewayId, GatewaySession>,
     /// An entry for each gateway with credentials, so bounded by their number and removed with them.
-    heard: HashMap<GatewayId, LastHeard>,
+    heard: HashMap<GatewayId, LastGatewayState>,
     /// Gateways whose session was opened with a key that is not the current one. Of those with a session only.
     on_old_keys: HashSet<GatewayId>,
     last_number: u64,
@@ -59,9 +59,9 @@ struct Table {
     generation: u64,
 }
 
-impl Table {
+impl SessionTable {
     /// Takes a gateway's session out.
-    fn end(&mut self, gateway: &GatewayId, now: Duration) -> Option<Session> {
+    fn end(&mut self, gateway: &GatewayId, now: Duration) -> Option<GatewaySession> {
         self.on_old_keys.remove(gateway);
         let session = self.open.remove(gateway)?;
         self.heard.entry(gateway.clone()).or_default().ended = now;
@@ -70,16 +70,16 @@ impl Table {
 }
 
 /// Hears of gateways that come, go or take another way, in this order. Called under the table's lock.
-type OnChange = Box<dyn Fn(GatewayChange) + Send + Sync>;
+type OnGatewayChange = Box<dyn Fn(GatewayChange) + Send + Sync>;
 
 /// The table of sessions.
-pub(crate) struct Sessions {
-    table: RwLock<Table>,
-    on_change: OnceLock<OnChange>,
+pub(crate) struct GatewaySessions {
+    table: RwLock<SessionTable>,
+    on_change: OnceLock<OnGatewayChange>,
     clock: Arc<dyn Clock>,
 }
 
-impl Sessions {
+impl GatewaySessions {
     /// None yet.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { table: RwLock::default(), on_change: OnceLock::new(), clock }
@@ -91,7 +91,7 @@ impl Sessions {
         let _ = self.on_change.set(Box::new(hear));
     }
 
-    fn changed(&self, gateway: &GatewayId, way: Option<Way>) {
+    fn changed(&self, gateway: &GatewayId, way: Option<LinkRoute>) {
         if let Some(hear) = self.on_change.get() {
             hear(GatewayChange { gateway: gateway.clone(), at: self.clock.wall(), way });
         }
@@ -131,7 +131,8 @@ impl Sessions {
             } else {
                 table.on_old_keys.remove(&gateway);
                 let way = hello.way.clone();
-                let old = table.open.insert(gateway.clone(), Session { number, hello, opened_at: now, downlink });
+                let old =
+                    table.open.insert(gateway.clone(), GatewaySession { number, hello, opened_at: now, downlink });
                 if old.as_ref().is_none_or(|old| old.hello.way != way) {
                     self.changed(&gateway, Some(way));
                 }
@@ -162,7 +163,7 @@ impl Sessions {
 
     /// Ends the sessions of a site that another cell has now, which is served at `next`, where that is known. Says whose.
     pub(crate) fn hand_on_site(&self, site: &SiteId, next: Option<&str>) -> Vec<GatewayId> {
-        let ended: Vec<(GatewayId, Session)> = {
+        let ended: Vec<(GatewayId, GatewaySession)> = {
             let mut table = self.table.write();
             table.heard.retain(|gateway, _| gateway.site != *site);
             let gateways: Vec<GatewayId> = table.open.keys().filter(|gateway| gateway.site == *site).cloned().collect();
@@ -172,7 +173,7 @@ impl Sessions {
             };
             gateways.into_iter().filter_map(take).collect()
         };
-        let hand_on = |(gateway, session): (GatewayId, Session)| {
+        let hand_on = |(gateway, session): (GatewayId, GatewaySession)| {
             session.downlink.hand_on(next);
             gateway
         };
@@ -196,8 +197,8 @@ impl Sessions {
         let table = self.table.read();
         table.open.get(gateway).filter(|session| session.hello.outbox != outbox).map(|session| {
             match &session.hello.way {
-                Way::Via(through) => format!("{} through gateway {through}", session.hello.peer),
-                Way::Direct | Way::Tcp => session.hello.peer.clone(),
+                LinkRoute::Via(through) => format!("{} through gateway {through}", session.hello.peer),
+                LinkRoute::Direct | LinkRoute::Tcp => session.hello.peer.clone(),
             }
         })
     }
@@ -226,7 +227,7 @@ impl Sessions {
     /// Asks a gateway whether it still holds the uplink. Gives its usual round trip in microseconds; `None`: it has no link of its own.
     pub(crate) fn ask_holder(&self, gateway: &GatewayId, asked: HolderAsked) -> Option<u32> {
         let table = self.table.read();
-        let session = table.open.get(gateway).filter(|session| !matches!(session.hello.way, Way::Via(_)))?;
+        let session = table.open.get(gateway).filter(|session| !matches!(session.hello.way, LinkRoute::Via(_)))?;
         session.downlink.ask_holder(asked);
         let status = table.heard.get(gateway).and_then(|heard| heard.status);
         Some(status.and_then(|status| status.health.round_trip_us).unwrap_or(0))
@@ -236,7 +237,7 @@ impl Sessions {
     pub(crate) fn with_own_links(&self) -> HashMap<SiteId, Vec<GatewayName>> {
         let mut by_site: HashMap<SiteId, Vec<GatewayName>> = HashMap::new();
         for (gateway, session) in &self.table.read().open {
-            if !matches!(session.hello.way, Way::Via(_)) {
+            if !matches!(session.hello.way, LinkRoute::Via(_)) {
                 by_site.entry(gateway.site.clone()).or_default().push(gateway.name.clone());
             }
         }
@@ -267,7 +268,7 @@ impl Sessions {
     /// node has led `since` then.
     pub(crate) fn has_lost_link(&self, gateway: &GatewayId, since: Duration) -> bool {
         let is_carried =
-            self.look(gateway, |session, _| session.map(|session| matches!(session.hello.way, Way::Via(_))));
+            self.look(gateway, |session, _| session.map(|session| matches!(session.hello.way, LinkRoute::Via(_))));
         is_carried.unwrap_or_else(|| self.is_gone(gateway, since))
     }
 
@@ -291,12 +292,12 @@ impl Sessions {
 
     /// Ends the sessions whose certificates have ended by now. Says whose.
     pub(crate) fn end_expired(&self, now: WallTime) -> Vec<GatewayId> {
-        let has_ended = |session: &Session| session.hello.ends_at.is_some_and(|ends_at| ends_at <= now);
+        let has_ended = |session: &GatewaySession| session.hello.ends_at.is_some_and(|ends_at| ends_at <= now);
         // Once a second, while others read too; there is almost never one.
         if !self.table.read().open.values().any(has_ended) {
             return Vec::new();
         }
-        let ended: Vec<(GatewayId, Session)> = {
+        let ended: Vec<(GatewayId, GatewaySession)> = {
             let mut table = self.table.write();
             let expired =
                 table.open.iter().filter(|(_, session)| has_ended(session)).map(|(gateway, _)| gateway.clone());
@@ -309,7 +310,7 @@ impl Sessions {
             };
             expired.into_iter().filter_map(end).collect()
         };
-        let close = |(gateway, session): (GatewayId, Session)| {
+        let close = |(gateway, session): (GatewayId, GatewaySession)| {
             session.downlink.close("certificate-expired", "the gateway's certificate has ended: renew it");
             gateway
         };
@@ -372,7 +373,7 @@ impl Sessions {
     }
 
     /// Payloads of method calls that the devices of this gateway take; `None`: it is not connected.
-    pub(crate) fn call_payloads(&self, gateway: &GatewayId) -> Option<CallPayloads> {
+    pub(crate) fn call_payloads(&self, gateway: &GatewayId) -> Option<CallPayloadLimits> {
         self.table.read().open.get(gateway).map(|session| session.downlink.call_payloads())
     }
 
@@ -390,7 +391,7 @@ impl Sessions {
     pub(crate) fn look<T>(
         &self,
         gateway: &GatewayId,
-        read: impl FnOnce(Option<&Session>, Option<&LastHeard>) -> T,
+        read: impl FnOnce(Option<&GatewaySession>, Option<&LastGatewayState>) -> T,
     ) -> T {
         let table = self.table.read();
         read(table.open.get(gateway), table.heard.get(gateway))
@@ -413,7 +414,7 @@ impl Sessions {
     }
 }
 
-impl ConnectedGateways for Sessions {
+impl ConnectedGateways for GatewaySessions {
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool {
         let serves = self.look(gateway, |session, _| session.map(|session| session.downlink.serves(twin)));
         serves.map_or_else(|| self.is_gone(gateway, since), |serves| !serves)
@@ -425,7 +426,7 @@ impl ConnectedGateways for Sessions {
         }
     }
 
-    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: Held) {
+    fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: LatestAttachment) {
         if let Some(session) = self.table.read().open.get(gateway) {
             session.downlink.roamed(twin, held);
         }
@@ -448,7 +449,7 @@ mod tests {
     #[test]
     fn gateways_whose_site_has_just_come_are_waited_for() {
         let clock = Arc::new(ManualClock::default());
-        let sessions = Sessions::new(clock.clone());
+        let sessions = GatewaySessions::new(clock.clone());
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("gw-1").unwrap() };
         clock.advance(TAKEOVER_AFTER * 10);
         assert!(sessions.is_gone(&gateway, Duration::ZERO), "nobody heard of it");

@@ -7,19 +7,19 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_transports::frames::uplink::HolderAnswer;
-use twin_transports::uplink::granting::Changes;
+use twin_transports::uplink::granting::HolderChanges;
 
 /// Of this node.
 #[derive(Default)]
-pub(crate) struct Uplinks(Mutex<State>);
+pub(crate) struct UplinkArbiter(Mutex<UplinkArbiterState>);
 
 #[derive(Default)]
-struct State {
+struct UplinkArbiterState {
     /// Sites with a claim under way. Each has one at a time, so that its holder is asked one question.
     claiming: HashSet<SiteId>,
     asked: HashMap<GatewayId, oneshot::Sender<HolderAnswer>>,
     /// Of sites whose uplink one gateway holds.
-    changes: HashMap<SiteId, Changes>,
+    changes: HashMap<SiteId, HolderChanges>,
     /// Sites whose gateways will soon be told the uplink's state.
     telling: HashSet<SiteId>,
     /// Gateways that are stopping, from which the uplink is being taken back.
@@ -29,34 +29,34 @@ struct State {
 }
 
 /// The only release of a gateway that is under way, until dropped.
-pub(crate) struct Releasing<'a>(&'a Uplinks, GatewayId);
+pub(crate) struct UplinkReleaseGuard<'a>(&'a UplinkArbiter, GatewayId);
 
-impl Drop for Releasing<'_> {
+impl Drop for UplinkReleaseGuard<'_> {
     fn drop(&mut self) {
         self.0.0.lock().releasing.remove(&self.1);
     }
 }
 
 /// The right to claim, until dropped.
-pub(crate) struct Claiming<'a>(&'a Uplinks, SiteId);
+pub(crate) struct UplinkClaimGuard<'a>(&'a UplinkArbiter, SiteId);
 
-impl Drop for Claiming<'_> {
+impl Drop for UplinkClaimGuard<'_> {
     fn drop(&mut self) {
         self.0.0.lock().claiming.remove(&self.1);
     }
 }
 
-impl Uplinks {
+impl UplinkArbiter {
     /// `None`: another claim is under way.
-    pub(crate) fn claim(&self, site: &SiteId) -> Option<Claiming<'_>> {
+    pub(crate) fn claim(&self, site: &SiteId) -> Option<UplinkClaimGuard<'_>> {
         let is_first = self.0.lock().claiming.insert(site.clone());
-        is_first.then(|| Claiming(self, site.clone()))
+        is_first.then(|| UplinkClaimGuard(self, site.clone()))
     }
 
     /// `None`: the uplink is being taken back from this gateway already.
-    pub(crate) fn release(&self, gateway: &GatewayId) -> Option<Releasing<'_>> {
+    pub(crate) fn release(&self, gateway: &GatewayId) -> Option<UplinkReleaseGuard<'_>> {
         let is_first = self.0.lock().releasing.insert(gateway.clone());
-        is_first.then(|| Releasing(self, gateway.clone()))
+        is_first.then(|| UplinkReleaseGuard(self, gateway.clone()))
     }
 
     /// Records the ruling on the pinned gateway's claim: whether fewer of its neighbours reach it than reach the holder.
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn one_release_of_a_gateway_is_under_way_at_a_time() {
-        let uplinks = Uplinks::default();
+        let uplinks = UplinkArbiter::default();
         let gateway = |name| GatewayId { site: SiteId::default_site(), name: GatewayName::new(name).unwrap() };
         let first = uplinks.release(&gateway("g1"));
         assert!(

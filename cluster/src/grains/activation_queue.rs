@@ -12,14 +12,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use ractor::ActorRef;
 
-use super::activator::{PendingGrain, WakeUp, Worker};
+use super::activator::{ActivationWorker, PendingGrain, WakeUp};
 use super::owner::GrainOwner;
 use crate::limits::LOAD_TWINS_MAX;
 
 /// The queue of one activator.
-pub(super) struct ActivationQueue<O: GrainOwner>(Mutex<State<O>>);
+pub(super) struct ActivationQueue<O: GrainOwner>(Mutex<ActivationQueueState<O>>);
 
-struct State<O> {
+struct ActivationQueueState<O> {
     activator: Option<ActorRef<WakeUp>>,
     /// A wake-up is under way.
     is_woken: bool,
@@ -35,7 +35,7 @@ struct State<O> {
 
 impl<O: GrainOwner> Default for ActivationQueue<O> {
     fn default() -> Self {
-        Self(Mutex::new(State {
+        Self(Mutex::new(ActivationQueueState {
             activator: None,
             is_woken: false,
             pending: VecDeque::new(),
@@ -52,21 +52,21 @@ impl<O: GrainOwner> ActivationQueue<O> {
         let mut state = self.0.lock();
         if state.is_closed {
             drop(state);
-            return drop(Worker::new(owner, grains, Arc::clone(self)));
+            return drop(ActivationWorker::new(owner, grains, Arc::clone(self)));
         }
         state.pending.push_back((owner, grains));
         state.wake();
     }
 
     /// Takes the oldest batch. The activator gets another wake-up for the next one.
-    pub(super) fn next_pending(self: &Arc<Self>) -> Option<Worker<O>> {
+    pub(super) fn next_pending(self: &Arc<Self>) -> Option<ActivationWorker<O>> {
         let mut state = self.0.lock();
         let next = state.pending.pop_front();
         state.is_woken = false;
         if !state.pending.is_empty() {
             state.wake();
         }
-        next.map(|(owner, grains)| Worker::new(owner, grains, Arc::clone(self)))
+        next.map(|(owner, grains)| ActivationWorker::new(owner, grains, Arc::clone(self)))
     }
 
     /// Adds grains whose twins must be loaded.
@@ -75,7 +75,7 @@ impl<O: GrainOwner> ActivationQueue<O> {
     }
 
     /// Takes what is to be loaded next, all of one owner, unless a load is under way.
-    pub(super) fn next_load(self: &Arc<Self>) -> Option<Load<O>> {
+    pub(super) fn next_load(self: &Arc<Self>) -> Option<GrainLoadJob<O>> {
         let mut state = self.0.lock();
         if state.is_loading {
             return None;
@@ -90,8 +90,8 @@ impl<O: GrainOwner> ActivationQueue<O> {
         }
         state.is_loading = true;
         drop(state);
-        let under_way = LoadUnderWay(Arc::clone(self));
-        Some(Load { worker: Worker::new(owner, grains, Arc::clone(self)), under_way })
+        let under_way = GrainLoadGuard(Arc::clone(self));
+        Some(GrainLoadJob { worker: ActivationWorker::new(owner, grains, Arc::clone(self)), under_way })
     }
 
     /// A new activator takes the queue over, and gets a wake-up.
@@ -115,7 +115,10 @@ impl<O: GrainOwner> ActivationQueue<O> {
             (std::mem::take(&mut state.pending), std::mem::take(&mut state.cold))
         };
         let cold = cold.into_iter().map(|(owner, grain)| (owner, vec![grain]));
-        pending.into_iter().chain(cold).for_each(|(owner, grains)| drop(Worker::new(owner, grains, Arc::clone(self))));
+        pending
+            .into_iter()
+            .chain(cold)
+            .for_each(|(owner, grains)| drop(ActivationWorker::new(owner, grains, Arc::clone(self))));
     }
 
     #[cfg(test)]
@@ -125,15 +128,15 @@ impl<O: GrainOwner> ActivationQueue<O> {
 }
 
 /// Grains whose twins are to be loaded.
-pub(super) struct Load<O: GrainOwner> {
-    pub(super) worker: Worker<O>,
-    pub(super) under_way: LoadUnderWay<O>,
+pub(super) struct GrainLoadJob<O: GrainOwner> {
+    pub(super) worker: ActivationWorker<O>,
+    pub(super) under_way: GrainLoadGuard<O>,
 }
 
 /// The next load may begin when this is dropped, also by a panic.
-pub(super) struct LoadUnderWay<O: GrainOwner>(Arc<ActivationQueue<O>>);
+pub(super) struct GrainLoadGuard<O: GrainOwner>(Arc<ActivationQueue<O>>);
 
-impl<O: GrainOwner> Drop for LoadUnderWay<O> {
+impl<O: GrainOwner> Drop for GrainLoadGuard<O> {
     fn drop(&mut self) {
         let mut state = self.0.0.lock();
         state.is_loading = false;
@@ -143,7 +146,7 @@ impl<O: GrainOwner> Drop for LoadUnderWay<O> {
     }
 }
 
-impl<O> State<O> {
+impl<O> ActivationQueueState<O> {
     fn wake(&mut self) {
         if !self.is_woken
             && let Some(activator) = &self.activator

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use twin_consensus::refusals::owner_changed;
-use twin_core::grain::{Grain, Turns};
+use twin_core::grain::{Grain, TurnBatch};
 use twin_core::ids::TwinId;
 use twin_core::twin::Twin;
 
-use super::activation_queue::{ActivationQueue, Load};
+use super::activation_queue::{ActivationQueue, GrainLoadJob};
 use super::loader::load_many;
 use super::owner::GrainOwner;
 
@@ -33,15 +33,15 @@ pub(super) struct PendingGrain {
 pub(super) struct WakeUp;
 
 /// The actor's behaviour. Its state is the queue, which outlives it.
-pub(super) struct Activator<O>(PhantomData<fn(O)>);
+pub(super) struct GrainActivator<O>(PhantomData<fn(O)>);
 
-impl<O> Default for Activator<O> {
+impl<O> Default for GrainActivator<O> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
 
-impl<O: GrainOwner> Actor for Activator<O> {
+impl<O: GrainOwner> Actor for GrainActivator<O> {
     type Msg = WakeUp;
     type State = Arc<ActivationQueue<O>>;
     type Arguments = Arc<ActivationQueue<O>>;
@@ -63,7 +63,7 @@ impl<O: GrainOwner> Actor for Activator<O> {
         if let Some(worker) = queue.next_pending() {
             worker.run();
         }
-        if let Some(Load { worker, under_way }) = queue.next_load() {
+        if let Some(GrainLoadJob { worker, under_way }) = queue.next_load() {
             // A cold read may wait for the disk: not on a thread that runs tasks.
             tokio::task::spawn_blocking(move || {
                 // Dropped last, also by a panic.
@@ -76,13 +76,13 @@ impl<O: GrainOwner> Actor for Activator<O> {
 }
 
 /// Carries out what waits for some grains, which no other worker has. What is left when it is dropped is refused.
-pub(super) struct Worker<O: GrainOwner> {
+pub(super) struct ActivationWorker<O: GrainOwner> {
     owner: Arc<O>,
     grains: Vec<PendingGrain>,
     queue: Arc<ActivationQueue<O>>,
 }
 
-impl<O: GrainOwner> Worker<O> {
+impl<O: GrainOwner> ActivationWorker<O> {
     pub(super) fn new(owner: Arc<O>, grains: Vec<PendingGrain>, queue: Arc<ActivationQueue<O>>) -> Self {
         Self { owner, grains, queue }
     }
@@ -126,7 +126,7 @@ impl<O: GrainOwner> Worker<O> {
         let owner = Arc::clone(&self.owner);
         let table = owner.grains();
         let now = table.clock().wall();
-        let mut turns = Turns::new(&owner, now);
+        let mut turns = TurnBatch::new(&owner, now);
         let mut loaded = loaded.into_iter();
         for pending in &self.grains {
             let seat = match loaded.next() {
@@ -146,7 +146,7 @@ impl<O: GrainOwner> Worker<O> {
     }
 }
 
-impl<O: GrainOwner> Drop for Worker<O> {
+impl<O: GrainOwner> Drop for ActivationWorker<O> {
     fn drop(&mut self) {
         for pending in &self.grains {
             self.owner.grains().fail(pending, &owner_changed());

@@ -7,7 +7,7 @@
 //! - A grain leaves the table only when no command is being carried out on it or waits for it and its last commit is applied, so that the
 //!   next activation reads all of it; or it could not be loaded; or the whole table is thrown away with its leadership.
 //! - No command overtakes another: a grain's lock (its seat) is taken in place only while no command waits, under the lock of the table's
-//!   shard. Of commands that waited a worker may still be carrying out the last (`Active::waiting`).
+//!   shard. Of commands that waited a worker may still be carrying out the last (`ActiveGrain::waiting`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,47 +20,47 @@ use parking_lot::Mutex;
 use ractor::{ActorRef, ActorRuntime, SpawnErr};
 use tokio::runtime::Handle;
 use tracing::Span;
-use twin_consensus::Permit;
+use twin_consensus::CommitPermit;
 use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
-use twin_core::command::Command;
-use twin_core::grain::{Ask, Grain, Reply, SEATED_MAX, SeatTaken, Seated, Turns};
+use twin_core::command::TwinCommand;
+use twin_core::grain::{Grain, GrainGuard, LockedCommands, QueuedCommand, ReplyHandle, SEATED_MAX, TurnBatch};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
 use super::activation_queue::ActivationQueue;
 use super::activator::PendingGrain;
 use super::owner::GrainOwner;
-use super::supervisor::Supervisor;
+use super::supervisor::ActivatorSupervisor;
 use crate::limits::{ACTIVATORS, GRAIN_SHARDS, RETRY_BUSY_MS, ROOM_CANDIDATES};
-use crate::stats::Counters;
+use crate::stats::ClusterCounters;
 use crate::twin_hash::twin_hash;
 
 /// The admission permit and span that the commands of a batch share.
-pub(crate) struct Shared {
+pub(crate) struct BatchContext {
     /// Held until they are answered.
-    pub admission: Permit,
+    pub admission: CommitPermit,
     /// The span that they are part of, if they are traced.
     pub span: Span,
 }
 
-struct Active {
+struct ActiveGrain {
     grain: Grain,
     used_at: Duration,
     /// Commands that wait, in their order. `Some`: the grain is with its activator, which may still be carrying out the last of them.
     /// Boxed, as of most grains there are none.
-    waiting: Option<Box<Waiting>>,
+    waiting: Option<Box<QueuedCommands>>,
 }
 
 /// Commands in the order in which they came.
 #[derive(Default)]
-struct Waiting {
-    asks: VecDeque<Ask<Permit>>,
+struct QueuedCommands {
+    asks: VecDeque<QueuedCommand<CommitPermit>>,
 }
 
 /// The result of trying to lock a grain.
-enum Try {
-    Taken(SeatTaken),
+enum TryLockOutcome {
+    Taken(GrainGuard),
     /// Another batch has it, or this one does.
     Held,
     /// The twin is not active, or commands wait already.
@@ -68,39 +68,39 @@ enum Try {
 }
 
 /// Grains for which the first command waits, by their activators.
-type Pending = [Vec<PendingGrain>; ACTIVATORS];
+type PendingGrains = [Vec<PendingGrain>; ACTIVATORS];
 
 /// A part of the table.
 #[derive(Default)]
-struct Shard {
-    grains: IndexMap<TwinId, Active, RandomState>,
+struct GrainShard {
+    grains: IndexMap<TwinId, ActiveGrain, RandomState>,
     /// The position at which the last search for a grain to evict stopped.
     hand: usize,
 }
 
 /// The active grains of one owner.
-pub(crate) struct Grains<O: GrainOwner> {
-    shards: Vec<Mutex<Shard>>,
+pub(crate) struct GrainTable<O: GrainOwner> {
+    shards: Vec<Mutex<GrainShard>>,
     active: AtomicUsize,
     shard_grains_max: usize,
     /// Of the activators, each with its share of the twins.
     queues: [Arc<ActivationQueue<O>>; ACTIVATORS],
     supervisor: ActorRef<()>,
     clock: Arc<dyn Clock>,
-    counters: Arc<Counters>,
+    counters: Arc<ClusterCounters>,
 }
 
-impl<O: GrainOwner> Grains<O> {
+impl<O: GrainOwner> GrainTable<O> {
     /// An empty table for at most `grains_max` grains (spread over the shards, each with its share), and its activators on the runtime.
     pub(crate) fn new(
         grains_max: usize,
         clock: Arc<dyn Clock>,
-        counters: Arc<Counters>,
+        counters: Arc<ClusterCounters>,
         runtime: &Handle,
     ) -> Result<Self, SpawnErr> {
         let _runtime = runtime.enter();
         let queues: [Arc<ActivationQueue<O>>; ACTIVATORS] = Default::default();
-        let (supervisor, _) = ActorRuntime::spawn_instant(None, Supervisor::default(), queues.to_vec())?;
+        let (supervisor, _) = ActorRuntime::spawn_instant(None, ActivatorSupervisor::default(), queues.to_vec())?;
         Ok(Self {
             shards: (0..GRAIN_SHARDS).map(|_| Mutex::default()).collect(),
             active: AtomicUsize::new(0),
@@ -122,7 +122,7 @@ impl<O: GrainOwner> Grains<O> {
         self.active.load(Ordering::Relaxed)
     }
 
-    fn shard(&self, twin: &TwinId) -> &Mutex<Shard> {
+    fn shard(&self, twin: &TwinId) -> &Mutex<GrainShard> {
         &self.shards[twin_hash(twin) as usize % GRAIN_SHARDS]
     }
 
@@ -139,13 +139,13 @@ impl<O: GrainOwner> Grains<O> {
         &self,
         owner: &Arc<O>,
         is_current: impl Fn() -> bool,
-        commands: impl Iterator<Item = (TwinId, Command, Reply)>,
-        Shared { admission, span }: Shared,
+        commands: impl Iterator<Item = (TwinId, TwinCommand, ReplyHandle)>,
+        BatchContext { admission, span }: BatchContext,
     ) {
         let now = self.clock.monotonic();
-        let mut turns = Turns::new(owner, self.clock.wall());
-        let mut seated = Seated::new();
-        let mut pending = Pending::default();
+        let mut turns = TurnBatch::new(owner, self.clock.wall());
+        let mut seated = LockedCommands::new();
+        let mut pending = PendingGrains::default();
         let mut count = 0;
         for (twin, command, reply) in commands {
             count += 1;
@@ -154,20 +154,20 @@ impl<O: GrainOwner> Grains<O> {
             // The grain is locked under the shard's lock: this is what orders the commands of one twin, and what keeps the grain in the
             // table.
             let mut tried = shard.lock().try_sit(&twin, now, &is_current);
-            if matches!(tried, Try::Held) && !(seated.is_empty() && turns.is_empty()) {
+            if matches!(tried, TryLockOutcome::Held) && !(seated.is_empty() && turns.is_empty()) {
                 // It may be this batch that has the grain.
                 turns.take_seated(&mut seated, &admission, &span);
                 turns.give();
                 tried = shard.lock().try_sit(&twin, now, &is_current);
             }
-            if let Try::Taken(seat) = tried {
+            if let TryLockOutcome::Taken(seat) = tried {
                 seated.push((seat, command, reply));
                 if seated.len() == SEATED_MAX {
                     turns.take_seated(&mut seated, &admission, &span);
                 }
                 continue;
             }
-            let ask = Ask { command, reply, admission: admission.clone(), span: span.clone() };
+            let ask = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
             let mut shard = shard.lock();
             // Answers leave outside the lock.
             match self.activated(&mut shard, owner, &is_current, &twin, now) {
@@ -185,7 +185,7 @@ impl<O: GrainOwner> Grains<O> {
     }
 
     /// Gives grains for which commands wait to their activators.
-    fn activate(&self, owner: &Arc<O>, pending: Pending) {
+    fn activate(&self, owner: &Arc<O>, pending: PendingGrains) {
         for (queue, grains) in self.queues.iter().zip(pending) {
             if !grains.is_empty() {
                 queue.push(owner.clone(), grains);
@@ -196,12 +196,12 @@ impl<O: GrainOwner> Grains<O> {
     /// The twin's grain, which is put into the table if it is not there.
     fn activated<'a>(
         &self,
-        shard: &'a mut Shard,
+        shard: &'a mut GrainShard,
         owner: &O,
         is_current: impl Fn() -> bool,
         twin: &TwinId,
         now: Duration,
-    ) -> Result<&'a mut Active, Refusal> {
+    ) -> Result<&'a mut ActiveGrain, Refusal> {
         if !is_current() {
             return Err(owner_changed());
         }
@@ -214,7 +214,7 @@ impl<O: GrainOwner> Grains<O> {
     }
 
     /// Puts a new grain for the twin into the table.
-    fn put_new(&self, shard: &mut Shard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
+    fn put_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
         // A grain whose step panicked is broken but still listed: it is replaced, once all that it did before is applied and
         // the next one will read it, and nobody waits for it any more.
         if let Some(broken) = shard.grains.get(twin) {
@@ -228,15 +228,18 @@ impl<O: GrainOwner> Grains<O> {
             let what = "the number of active twins".into();
             return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
         }
-        Counters::count(&self.counters.activations);
+        ClusterCounters::count(&self.counters.activations);
         self.active.fetch_add(1, Ordering::Relaxed);
-        let active = Active { grain: Grain::default(), used_at: Duration::ZERO, waiting: None };
+        let active = ActiveGrain { grain: Grain::default(), used_at: Duration::ZERO, waiting: None };
         shard.grains.insert(twin.clone(), active);
         Ok(())
     }
 
     /// Takes the commands that wait for a grain. None, if the grain is not in the table any more: then they were answered.
-    pub(super) fn take_waiting(&self, PendingGrain { twin, grain }: &PendingGrain) -> VecDeque<Ask<Permit>> {
+    pub(super) fn take_waiting(
+        &self,
+        PendingGrain { twin, grain }: &PendingGrain,
+    ) -> VecDeque<QueuedCommand<CommitPermit>> {
         let mut shard = self.shard(twin).lock();
         let active = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain));
         active
@@ -288,8 +291,8 @@ impl<O: GrainOwner> Grains<O> {
     }
 
     /// Passivates a grain of the shard that is quiet and was not used for long.
-    fn make_room(&self, shard: &mut Shard, owner: &O) -> bool {
-        let Shard { grains, hand } = shard;
+    fn make_room(&self, shard: &mut GrainShard, owner: &O) -> bool {
+        let GrainShard { grains, hand } = shard;
         let mut looked_at = 0;
         while looked_at < grains.len() {
             let candidates = ROOM_CANDIDATES.min(grains.len() - looked_at);
@@ -314,7 +317,7 @@ impl<O: GrainOwner> Grains<O> {
 
     fn count_passivated(&self) {
         self.active.fetch_sub(1, Ordering::Relaxed);
-        Counters::count(&self.counters.passivations);
+        ClusterCounters::count(&self.counters.passivations);
     }
 
     /// Passivates grains that had no command for `idle_after`.
@@ -327,7 +330,8 @@ impl<O: GrainOwner> Grains<O> {
             let grains = &mut shard.grains;
             // Backwards: what takes the place of one that goes was looked at before.
             for at in (0..grains.len()).rev() {
-                let is_idle = |(_, active): (&TwinId, &Active)| active.used_at <= before && is_quiet(active, owner);
+                let is_idle =
+                    |(_, active): (&TwinId, &ActiveGrain)| active.used_at <= before && is_quiet(active, owner);
                 if grains.get_index(at).is_some_and(is_idle) {
                     gone.extend(grains.swap_remove_index(at));
                     self.count_passivated();
@@ -349,25 +353,25 @@ impl<O: GrainOwner> Grains<O> {
     }
 }
 
-impl<O: GrainOwner> Drop for Grains<O> {
+impl<O: GrainOwner> Drop for GrainTable<O> {
     fn drop(&mut self) {
         self.supervisor.stop(None);
     }
 }
 
-impl Shard {
-    fn try_sit(&mut self, twin: &TwinId, now: Duration, is_current: impl Fn() -> bool) -> Try {
+impl GrainShard {
+    fn try_sit(&mut self, twin: &TwinId, now: Duration, is_current: impl Fn() -> bool) -> TryLockOutcome {
         let Some(active) = self.grains.get_mut(twin).filter(|active| active.waiting.is_none() && is_current()) else {
-            return Try::Behind;
+            return TryLockOutcome::Behind;
         };
         active.used_at = now;
-        active.grain.try_sit().map_or(Try::Held, Try::Taken)
+        active.grain.try_sit().map_or(TryLockOutcome::Held, TryLockOutcome::Taken)
     }
 }
 
-impl Active {
+impl ActiveGrain {
     /// The command waits. If it is the first, the grain must be given to its activator.
-    fn wait(&mut self, twin: TwinId, ask: Ask<Permit>) -> Option<PendingGrain> {
+    fn wait(&mut self, twin: TwinId, ask: QueuedCommand<CommitPermit>) -> Option<PendingGrain> {
         let is_first = self.waiting.is_none();
         self.waiting.get_or_insert_default().asks.push_back(ask);
         is_first.then(|| PendingGrain { twin, grain: self.grain.clone() })
@@ -383,6 +387,6 @@ pub(crate) fn sampled_span() -> Span {
 }
 
 /// No command waits or is being carried out, and all that the grain did is applied.
-fn is_quiet(active: &Active, owner: &impl GrainOwner) -> bool {
+fn is_quiet(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
     active.waiting.is_none() && active.grain.is_applied(|ticket| owner.is_applied(ticket))
 }

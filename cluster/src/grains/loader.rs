@@ -4,17 +4,17 @@ use bytes::Bytes;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
-use twin_core::rows::Rows;
+use twin_core::rows::TwinRows;
 use twin_core::twin::Twin;
 use twin_storage::GroupReader;
 use twin_storage::families::{Family, home, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks};
 
 use crate::refusals::unreadable;
 
-type KeyOf = fn(&TwinId) -> Bytes;
+type RowKeyFn = fn(&TwinId) -> Bytes;
 
 /// A row of each is what a twin consists of.
-const KEYS: [(Family, KeyOf); 6] = [
+const KEYS: [(Family, RowKeyFn); 6] = [
     (Family::Home, home::key),
     (Family::TwinHot, twin_hot::key),
     (Family::TwinHead, twin_head::key),
@@ -37,7 +37,7 @@ pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Re
     let load = |(twin, place): (&TwinId, usize)| {
         let [home, hot, head, desired, marks, alarms] =
             std::array::from_fn(|family| rows[family * twins.len() + place].take());
-        Twin::load(twin.clone(), Rows { home, hot, head, desired, marks, alarms })
+        Twin::load(twin.clone(), TwinRows { home, hot, head, desired, marks, alarms })
             .map_err(|error| unreadable(twin, error))
     };
     Ok(twins.iter().zip(places).map(load).collect())

@@ -1,15 +1,15 @@
 //! The interface through which active twins use the cell that owns them.
 
-use twin_consensus::Permit;
-use twin_core::grain::Owner;
+use twin_consensus::CommitPermit;
+use twin_core::grain::OwningCell;
 use twin_storage::GroupReader;
 
-use super::grains::Grains;
+use super::grains::GrainTable;
 
 /// The owner of a table of grains: in one leadership, the cell.
-pub(crate) trait GrainOwner: Owner<Admission = Permit> + Sized {
+pub(crate) trait GrainOwner: OwningCell<Admission = CommitPermit> + Sized {
     /// The table.
-    fn grains(&self) -> &Grains<Self>;
+    fn grains(&self) -> &GrainTable<Self>;
 
     /// Committed rows, from which twins are loaded.
     fn reader(&self) -> &GroupReader;

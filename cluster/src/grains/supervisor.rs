@@ -6,27 +6,31 @@ use std::sync::Arc;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr, SupervisionEvent};
 
 use super::activation_queue::ActivationQueue;
-use super::activator::Activator;
+use super::activator::GrainActivator;
 use super::owner::GrainOwner;
 
 /// The actor's behaviour. Its activators end with it.
-pub(super) struct Supervisor<O>(PhantomData<fn(O)>);
+pub(super) struct ActivatorSupervisor<O>(PhantomData<fn(O)>);
 
-impl<O> Default for Supervisor<O> {
+impl<O> Default for ActivatorSupervisor<O> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
 
 /// The queues of all activators.
-type Queues<O> = Vec<Arc<ActivationQueue<O>>>;
+type ActivationQueues<O> = Vec<Arc<ActivationQueue<O>>>;
 
-impl<O: GrainOwner> Actor for Supervisor<O> {
+impl<O: GrainOwner> Actor for ActivatorSupervisor<O> {
     type Msg = ();
-    type State = Queues<O>;
-    type Arguments = Queues<O>;
+    type State = ActivationQueues<O>;
+    type Arguments = ActivationQueues<O>;
 
-    async fn pre_start(&self, myself: ActorRef<()>, queues: Queues<O>) -> Result<Queues<O>, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<()>,
+        queues: ActivationQueues<O>,
+    ) -> Result<ActivationQueues<O>, ActorProcessingErr> {
         for queue in &queues {
             start(queue, myself.get_cell()).await?;
         }
@@ -37,7 +41,7 @@ impl<O: GrainOwner> Actor for Supervisor<O> {
         &self,
         myself: ActorRef<()>,
         event: SupervisionEvent,
-        queues: &mut Queues<O>,
+        queues: &mut ActivationQueues<O>,
     ) -> Result<(), ActorProcessingErr> {
         let (gone, why) = match event {
             SupervisionEvent::ActorFailed(gone, why) => (gone, why.to_string()),
@@ -55,7 +59,7 @@ impl<O: GrainOwner> Actor for Supervisor<O> {
 }
 
 async fn start<O: GrainOwner>(queue: &Arc<ActivationQueue<O>>, supervisor: ActorCell) -> Result<(), SpawnErr> {
-    let (activator, _) = Actor::spawn_linked(None, Activator::default(), Arc::clone(queue), supervisor).await?;
+    let (activator, _) = Actor::spawn_linked(None, GrainActivator::default(), Arc::clone(queue), supervisor).await?;
     queue.set_activator(activator);
     Ok(())
 }
@@ -66,36 +70,36 @@ mod tests {
 
     use tokio::sync::mpsc;
     use twin_core::clock::SystemClock;
-    use twin_core::command::{Answer, Command, Precondition};
-    use twin_core::grain::{Answers, Reply};
+    use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+    use twin_core::grain::{AnswerReceiver, ReplyHandle};
     use twin_core::ids::TwinId;
     use twin_core::refusal::Refusal;
     use twin_core::value::Value;
-    use twin_storage::{Options, Storage};
+    use twin_storage::{Storage, StorageOptions};
     use twin_transports::server::Submission;
 
-    use super::super::grains::Grains;
+    use super::super::grains::GrainTable;
     use super::*;
     use crate::{Cluster, ClusterOptions};
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
-    struct Collected(mpsc::UnboundedSender<Result<Answer, Refusal>>);
+    struct Collected(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-    impl Answers for Collected {
-        fn answer(&self, _: u32, answer: Result<Answer, Refusal>) {
+    impl AnswerReceiver for Collected {
+        fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
             self.0.send(answer).unwrap();
         }
     }
 
-    fn put() -> Command {
+    fn put() -> TwinCommand {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());
-        Command::Put { site: None, tags, desired, precondition: Precondition::None }
+        TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }
     }
 
     /// New twins of one queue, under names that begin so.
     fn of_one_queue<O: GrainOwner>(
-        grains: &Grains<O>,
+        grains: &GrainTable<O>,
         name: &str,
         count: usize,
     ) -> (Arc<ActivationQueue<O>>, Vec<TwinId>) {
@@ -105,24 +109,24 @@ mod tests {
         (queue, of_queue)
     }
 
-    fn submit(cluster: &Cluster, twins: &[TwinId]) -> mpsc::UnboundedReceiver<Result<Answer, Refusal>> {
+    fn submit(cluster: &Cluster, twins: &[TwinId]) -> mpsc::UnboundedReceiver<Result<CommandAnswer, Refusal>> {
         let (sender, answers) = mpsc::unbounded_channel();
-        let sender: Arc<dyn Answers> = Arc::new(Collected(sender));
+        let sender: Arc<dyn AnswerReceiver> = Arc::new(Collected(sender));
         let submission = |twin: &TwinId| Submission {
             twin: twin.clone(),
             command: put(),
             bytes: 10,
-            reply: Reply::shared(Arc::clone(&sender), 0),
+            reply: ReplyHandle::shared(Arc::clone(&sender), 0),
         };
         cluster.submit_all(twins.iter().map(submission).collect());
         answers
     }
 
-    async fn all_done(mut answers: mpsc::UnboundedReceiver<Result<Answer, Refusal>>, count: usize) {
+    async fn all_done(mut answers: mpsc::UnboundedReceiver<Result<CommandAnswer, Refusal>>, count: usize) {
         for at in 0..count {
             let answer = tokio::time::timeout(PATIENCE, answers.recv()).await;
             let answer = answer.unwrap_or_else(|_| panic!("{at} of {count} are answered, and the others never"));
-            assert!(matches!(answer, Some(Ok(Answer::Document { .. }))), "{answer:?}");
+            assert!(matches!(answer, Some(Ok(CommandAnswer::Document { .. }))), "{answer:?}");
         }
     }
 
@@ -130,18 +134,18 @@ mod tests {
     async fn what_waits_for_an_activator_that_is_killed_is_carried_out_by_the_next() {
         const WAITING: usize = 300;
         let directory = tempfile::tempdir().unwrap();
-        let storage = Storage::open(Options::in_directory(directory.path())).unwrap();
+        let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
         let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
         cluster.ready().await;
 
         // An answer that does not return holds up the load under way, and with it all that is to be loaded.
         let (is_held, held) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
-        let hold = Reply::once(move |_| {
+        let hold = ReplyHandle::once(move |_| {
             is_held.send(()).unwrap();
             let _ = released.recv_timeout(PATIENCE);
         });
-        cluster.submit(&TwinId::new("held").unwrap(), Command::Read, 0, hold);
+        cluster.submit(&TwinId::new("held").unwrap(), TwinCommand::Read, 0, hold);
         held.await.unwrap();
         let (queue, twins) = of_one_queue(cluster.inner.cell.grains(), "waits", WAITING);
         let answers = submit(&cluster, &twins);

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
-use twin_consensus::peers::{Member, Nodes as _};
+use twin_consensus::peers::{ClusterMember, MemberLookup as _};
 use twin_storage::FORMAT_READ;
 
-use super::given_up::GivenUp;
+use super::given_up::NodeStopReason;
 use super::joining::{JoinAnswer, JoinError, JoinRequest, ask};
 use super::peers_options::PeersOptions;
 use super::taking_part::Membership;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADERLESS_AFTER};
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// The cluster's answer to a member's announcement.
-enum Heard {
+enum AnnouncementAnswer {
     /// Nothing is wrong.
     Well,
     /// The node is no longer a member.
@@ -52,9 +52,9 @@ impl Membership {
                 let announced = self.announce_once(&me, turn, unanswered).await;
                 unanswered = if announced.is_ok() { 0 } else { unanswered.saturating_add(1) };
                 match announced {
-                    Ok(Heard::Well) => {}
-                    Ok(Heard::Removed(why)) => {
-                        self.given_up.send_replace(Some(GivenUp::Removed { why }));
+                    Ok(AnnouncementAnswer::Well) => {}
+                    Ok(AnnouncementAnswer::Removed(why)) => {
+                        self.given_up.send_replace(Some(NodeStopReason::Removed { why }));
                         return;
                     }
                     Err(error) if is_known => tracing::debug!(%error, "no active node says that this one is a member"),
@@ -70,32 +70,37 @@ impl Membership {
         }
     }
 
-    async fn announce_once(&self, me: &Member, turn: usize, unanswered: u32) -> Result<Heard, String> {
+    async fn announce_once(
+        &self,
+        me: &ClusterMember,
+        turn: usize,
+        unanswered: u32,
+    ) -> Result<AnnouncementAnswer, String> {
         let to = match self.route.role() {
-            Role::Active => {
+            NodeRole::Active => {
                 let settled = self.directory.settle(me, [0; 16]).await;
-                return settled.map(|()| Heard::Well).map_err(|refusal| refusal.to_string());
+                return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
             }
-            Role::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),
+            NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),
             // None is active, or the one that led when this node stopped is silent. So this one asks the others in turn, and the one that it was told
             // of at its start: all may have come back at new addresses.
-            Role::Standby { .. } | Role::TakingOver => {
+            NodeRole::Standby { .. } | NodeRole::TakingOver => {
                 let told_of = self.own.options.as_ref().and_then(|options| options.join_at.clone());
                 let others: Vec<String> = self.others().into_iter().map(|other| other.peer).chain(told_of).collect();
                 others.get(turn % others.len().max(1)).cloned()
             }
         };
-        let (Some(to), Some(options)) = (to, &self.own.options) else { return Ok(Heard::Well) };
+        let (Some(to), Some(options)) = (to, &self.own.options) else { return Ok(AnnouncementAnswer::Well) };
         self.announce_to(me, to, options, unanswered).await.map_err(|error| error.to_string())
     }
 
     async fn announce_to(
         &self,
-        me: &Member,
+        me: &ClusterMember,
         to: String,
         options: &PeersOptions,
         unanswered: u32,
-    ) -> Result<Heard, JoinError> {
+    ) -> Result<AnnouncementAnswer, JoinError> {
         let request = JoinRequest {
             secret: None,
             name: me.name.clone(),
@@ -117,7 +122,7 @@ impl Membership {
         }
         match answer {
             // A restored backup of this cluster, or a recovered node, may have come to a member's address.
-            JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(Heard::Removed(why)),
+            JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(AnnouncementAnswer::Removed(why)),
             JoinAnswer::Refused { why } => Err(JoinError::Refused(why)),
             JoinAnswer::Member { joined, .. } => {
                 let known = joined.members.iter().find(|member| member.replica == me.replica);
@@ -129,9 +134,9 @@ impl Membership {
                     );
                 }
                 self.roster.hear(joined);
-                Ok(Heard::Well)
+                Ok(AnnouncementAnswer::Well)
             }
-            _ => Ok(Heard::Well),
+            _ => Ok(AnnouncementAnswer::Well),
         }
     }
 }

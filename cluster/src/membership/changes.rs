@@ -3,7 +3,7 @@
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, Raft};
 
-use super::handing_over::Successor;
+use super::handing_over::SuccessorRequirement;
 use super::overview::{ClusterView, NodeState};
 use super::taking_part::Membership;
 
@@ -80,7 +80,7 @@ impl Membership {
                 "{name} takes the place of another node, and gets its vote once it has caught up: try again then"
             )));
         }
-        self.hand_over_to(raft, Successor::Is(row.replica)).await?;
+        self.hand_over_to(raft, SuccessorRequirement::Is(row.replica)).await?;
         Ok(())
     }
 }

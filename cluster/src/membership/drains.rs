@@ -11,10 +11,10 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use twin_storage::consensus::Raft;
 
 use super::changes::NodeChangeError;
-use super::handing_over::Successor;
+use super::handing_over::SuccessorRequirement;
 use super::taking_part::Membership;
 use crate::limits::{DRAIN_LOOK_INTERVAL, DRAIN_TELL_PAUSE, LEADERLESS_AFTER};
-use crate::routing::Route;
+use crate::routing::LeaderRoute;
 
 impl Membership {
     /// Has this node leave the lead to the others, and gives it away if it is here. Refused, and nothing changed, where no other node can
@@ -27,8 +27,11 @@ impl Membership {
             )));
         }
         self.route.set_drained(true);
-        let left =
-            if self.route.role().is_active() { self.hand_over_to(raft, Successor::NotDrained).await } else { Ok(()) };
+        let left = if self.route.role().is_active() {
+            self.hand_over_to(raft, SuccessorRequirement::NotDrained).await
+        } else {
+            Ok(())
+        };
         if left.is_err() {
             self.route.set_drained(false);
         }
@@ -50,7 +53,7 @@ impl Membership {
     }
 
     /// Keeps this node from the lead of a cell while it is drained and others can have it. Runs until the cluster stops.
-    pub(crate) async fn keep_drain(self: Arc<Self>, raft: Raft, route: Arc<Route>) {
+    pub(crate) async fn keep_drain(self: Arc<Self>, raft: Raft, route: Arc<LeaderRoute>) {
         let mut looks = interval(DRAIN_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_held_back = false;
@@ -71,7 +74,7 @@ impl Membership {
             is_held_back = is_drained && has_leader;
             if is_drained
                 && route.role().is_active()
-                && let Err(refusal) = self.hand_over_to(&raft, Successor::NotDrained).await
+                && let Err(refusal) = self.hand_over_to(&raft, SuccessorRequirement::NotDrained).await
             {
                 tracing::debug!(%refusal, "this node leads although it is drained");
             }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use twin_consensus::peers::{Member, Peers};
+use twin_consensus::peers::{ClusterMember, PeerLinks};
 
 use super::taking_part::Membership;
 
 impl Membership {
     /// Members at whose addresses a node of another cluster answers.
-    pub(crate) fn displaced(&self) -> Vec<Member> {
-        let displaced = self.own.peers.as_ref().map(Peers::displaced).unwrap_or_default();
+    pub(crate) fn displaced(&self) -> Vec<ClusterMember> {
+        let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
         self.others().into_iter().filter(|other| displaced.contains(&other.replica)).collect()
     }
 
@@ -20,6 +20,6 @@ impl Membership {
         if !self.others().is_empty() {
             return BTreeSet::new();
         }
-        self.own.peers.as_ref().map(Peers::called_by_foreign_nodes).unwrap_or_default()
+        self.own.peers.as_ref().map(PeerLinks::called_by_foreign_nodes).unwrap_or_default()
     }
 }

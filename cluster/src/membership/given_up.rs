@@ -3,17 +3,17 @@
 use std::future::pending;
 
 use tokio::sync::watch;
-use twin_consensus::peers::Nodes as _;
+use twin_consensus::peers::MemberLookup as _;
 
-use super::lineages::OtherLineage;
+use super::lineages::LineageMismatch;
 use super::taking_part::Membership;
 
 /// Why a node takes no part any more, and should stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum GivenUp {
+pub enum NodeStopReason {
     /// Another lineage has taken its cluster's place.
     #[error(transparent)]
-    OtherLineage(#[from] OtherLineage),
+    OtherLineage(#[from] LineageMismatch),
     /// The node was removed, or another has taken its place.
     #[error("the cluster goes on without this node: {why}")]
     Removed {
@@ -42,12 +42,12 @@ pub enum GivenUp {
 
 impl Membership {
     /// Turns to `Some`, with the reason, when this node must stop.
-    pub(crate) fn given_up(&self) -> watch::Receiver<Option<GivenUp>> {
+    pub(crate) fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.given_up.subscribe()
     }
 
     /// Resolves if another process answers with this node's key where the cluster reached it before.
-    pub(super) async fn copied(&self) -> GivenUp {
+    pub(super) async fn copied(&self) -> NodeStopReason {
         let me = self.own_member();
         let before = self.roster.by_replica(me.replica).filter(|_| !self.directory.is_new_lineage());
         if let (Some(peers), Some(before)) = (&self.own.peers, before)
@@ -56,7 +56,7 @@ impl Membership {
             && before.key == me.key
             && matches!(peers.is_doubled_at(&before.peer, me.key).await, Ok(true))
         {
-            return GivenUp::Copied { peer: before.peer };
+            return NodeStopReason::Copied { peer: before.peer };
         }
         pending().await
     }

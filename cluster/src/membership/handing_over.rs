@@ -14,7 +14,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
-use twin_consensus::peers::Peers;
+use twin_consensus::peers::PeerLinks;
 use twin_consensus::peers::wire::Condition;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
@@ -22,12 +22,12 @@ use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 use super::overview::answers;
 use super::slow_disk::is_slow_beside;
 use super::taking_part::Membership;
-use super::voters::Voters;
+use super::voters::VoterSets;
 use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 
 /// The requirement for the node that takes over the lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Successor {
+pub(crate) enum SuccessorRequirement {
     /// Any that votes, a drained one last. For a node that stops: where all stop, none is to be left with a vote that it had for a moment.
     Voter,
     /// Any that is not drained.
@@ -46,7 +46,7 @@ fn unavailable(message: String) -> Refusal {
 
 impl Membership {
     /// Gives the lead away, and resolves when another node has it. Refused where none has caught up that may have it.
-    pub(crate) async fn hand_over_to(&self, raft: &Raft, wanted: Successor) -> Result<(), Refusal> {
+    pub(crate) async fn hand_over_to(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let settled = timeout(HANDOVER_STEP_TIMEOUT, self.settled_voters(raft)).await;
         let _settled =
             settled.unwrap_or_else(|_| Err(unavailable("the voters are changing: the lead stays here".into())))?;
@@ -64,7 +64,7 @@ impl Membership {
         })?;
         // One that has just started, or stands still, does not take the lead, and then any other may.
         match (wanted, led.current_leader) {
-            (Successor::Is(wanted), Some(leader)) if leader != wanted => {
+            (SuccessorRequirement::Is(wanted), Some(leader)) if leader != wanted => {
                 let name = self.by_replica(leader).map_or_else(|| "another node".to_owned(), |member| member.name);
                 Err(unavailable(format!("{name} took the lead, as that node was not ready for it yet: try again")))
             }
@@ -73,27 +73,27 @@ impl Membership {
     }
 
     /// The node that would get the lead.
-    pub(super) fn successor(&self, raft: &Raft, wanted: Successor) -> Result<Next, Refusal> {
-        let drained = self.own.peers.as_ref().map(Peers::drained).unwrap_or_default();
-        let conditions = self.own.peers.as_ref().map(Peers::conditions).unwrap_or_default();
+    pub(super) fn successor(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<SuccessorCandidate, Refusal> {
+        let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
+        let conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         let next = successor(&raft.metrics().borrow_watched(), wanted, &drained, &conditions);
         next.ok_or_else(|| {
             unavailable(match wanted {
-                Successor::NotDrained if !drained.is_empty() => {
+                SuccessorRequirement::NotDrained if !drained.is_empty() => {
                     "no other node that may lead has caught up, or it is being drained \
                     (`twinctl node resume NAME` ends that): the lead stays here"
                         .into()
                 }
-                Successor::Voter | Successor::NotDrained => {
+                SuccessorRequirement::Voter | SuccessorRequirement::NotDrained => {
                     "no other node that may lead has caught up: the lead stays here".into()
                 }
-                Successor::TakesWrites => {
+                SuccessorRequirement::TakesWrites => {
                     "no other node that may lead has caught up and has a disk that takes writes".into()
                 }
-                Successor::IsQuicker(_) => {
+                SuccessorRequirement::IsQuicker(_) => {
                     "no other node that may lead has caught up and has a much quicker disk".into()
                 }
-                Successor::Is(_) => "that node has not caught up: the lead stays here".into(),
+                SuccessorRequirement::Is(_) => "that node has not caught up: the lead stays here".into(),
             })
         })
     }
@@ -115,10 +115,11 @@ impl Membership {
     async fn settled_voters(&self, raft: &Raft) -> Result<MutexGuard<'_, ()>, Refusal> {
         loop {
             let wait = raft.wait(Some(HANDOVER_STEP_TIMEOUT));
-            let settled = wait.metrics(|metrics| Voters::of(metrics).are_settled(), "the voters do not change").await;
+            let settled =
+                wait.metrics(|metrics| VoterSets::of(metrics).are_settled(), "the voters do not change").await;
             settled.map_err(|_| unavailable("the voters are changing: the lead stays here".into()))?;
             let guard = self.changing_voters.lock().await;
-            if Voters::of(&raft.metrics().borrow_watched()).are_settled() {
+            if VoterSets::of(&raft.metrics().borrow_watched()).are_settled() {
                 return Ok(guard);
             }
         }
@@ -143,7 +144,7 @@ fn voters_with(metrics: &RaftMetrics, replica: ReplicaId) -> BTreeSet<ReplicaId>
 
 /// A node that can take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Next {
+pub(super) struct SuccessorCandidate {
     replica: ReplicaId,
     /// Otherwise it gets the vote first.
     votes: bool,
@@ -153,10 +154,10 @@ pub(super) struct Next {
 /// takes no writes, then those whose disk was full lately, and before these those whose disk is slow. A node without a vote is among them only where this one votes alone, or if it was named.
 fn successor(
     metrics: &RaftMetrics,
-    wanted: Successor,
+    wanted: SuccessorRequirement,
     drained: &BTreeSet<ReplicaId>,
     conditions: &BTreeMap<ReplicaId, Condition>,
-) -> Option<Next> {
+) -> Option<SuccessorCandidate> {
     let has_room = |replica: &ReplicaId| conditions.get(replica).map(|condition| condition.has_room);
     let takes_writes = |replica: &ReplicaId| conditions.get(replica).map(Condition::takes_writes);
     let log_round = |replica: &ReplicaId| conditions.get(replica).and_then(Condition::log_round);
@@ -165,23 +166,23 @@ fn successor(
         log_round(replica).zip(quickest).is_some_and(|(own, quickest)| is_slow_beside(own, quickest))
     };
     let voters: BTreeSet<ReplicaId> = metrics.membership_config.voter_ids().collect();
-    let votes_alone = voters.len() == 1 && voters.contains(&metrics.id) && wanted != Successor::Voter;
-    let gets_vote = votes_alone || matches!(wanted, Successor::Is(_));
+    let votes_alone = voters.len() == 1 && voters.contains(&metrics.id) && wanted != SuccessorRequirement::Voter;
+    let gets_vote = votes_alone || matches!(wanted, SuccessorRequirement::Is(_));
     let may = |replica: &ReplicaId| {
         *replica != metrics.id
             && (gets_vote || voters.contains(replica))
             && answers(metrics, *replica)
             && match wanted {
-                Successor::Voter => true,
-                Successor::NotDrained => !drained.contains(replica),
-                Successor::TakesWrites => !drained.contains(replica) && takes_writes(replica) == Some(true),
-                Successor::IsQuicker(than) => {
+                SuccessorRequirement::Voter => true,
+                SuccessorRequirement::NotDrained => !drained.contains(replica),
+                SuccessorRequirement::TakesWrites => !drained.contains(replica) && takes_writes(replica) == Some(true),
+                SuccessorRequirement::IsQuicker(than) => {
                     !drained.contains(replica)
                         && has_room(replica) == Some(true)
                         && takes_writes(replica) == Some(true)
                         && log_round(replica).is_some_and(|its| is_slow_beside(than, its))
                 }
-                Successor::Is(wanted) => wanted == *replica,
+                SuccessorRequirement::Is(wanted) => wanted == *replica,
             }
     };
     let last = metrics.last_log_index?;
@@ -193,7 +194,7 @@ fn successor(
         let is_well = (takes_writes(replica) != Some(false), has_room(replica) != Some(false), !is_slow(replica));
         (!drained.contains(replica), is_well, *matched)
     })?;
-    Some(Next { replica, votes: voters.contains(&replica) })
+    Some(SuccessorCandidate { replica, votes: voters.contains(&replica) })
 }
 
 #[cfg(test)]
@@ -235,7 +236,8 @@ mod tests {
         let hangs = Condition { hangs: true, ..well };
         let next = |second, third| {
             let conditions = [(20, second), (30, third)].into();
-            let next = successor(&metrics(&[10, 20, 30], 0), Successor::TakesWrites, &BTreeSet::new(), &conditions);
+            let next =
+                successor(&metrics(&[10, 20, 30], 0), SuccessorRequirement::TakesWrites, &BTreeSet::new(), &conditions);
             next.map(|next| next.replica)
         };
         assert_eq!(next(was_full, well), Some(30));

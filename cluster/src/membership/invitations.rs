@@ -32,7 +32,7 @@ pub struct JoinToken {
 /// A text that is no join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a join token: `twinctl node invite --out FILE` makes one")]
-pub struct NotAJoinToken;
+pub struct InvalidJoinToken;
 
 impl JoinToken {
     /// As it stands in its file.
@@ -43,11 +43,11 @@ impl JoinToken {
     }
 
     /// From its file.
-    pub fn from_text(text: &str) -> Result<Self, NotAJoinToken> {
+    pub fn from_text(text: &str) -> Result<Self, InvalidJoinToken> {
         let text = text.trim();
-        let encoded = text.strip_prefix(PREFIX).filter(|_| text.len() <= TOKEN_BYTES_MAX).ok_or(NotAJoinToken)?;
-        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| NotAJoinToken)?;
-        rmp_serde::from_slice(&bytes).map_err(|_| NotAJoinToken)
+        let encoded = text.strip_prefix(PREFIX).filter(|_| text.len() <= TOKEN_BYTES_MAX).ok_or(InvalidJoinToken)?;
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).map_err(|_| InvalidJoinToken)?;
+        rmp_serde::from_slice(&bytes).map_err(|_| InvalidJoinToken)
     }
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 use tokio::time::timeout;
 use twin_consensus::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
-use twin_consensus::peers::wire::{self, Ask, Header, Life};
+use twin_consensus::peers::wire::{self, ClusterIncarnation, PeerRequest, PeerStreamHeader};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, Raft, ReplicaId};
@@ -25,10 +25,10 @@ use twin_transports::tls::PeerTls;
 use super::changes::NodeChangeError;
 use super::invitations::hash;
 use super::taking_part::Membership;
-use crate::directory::{Directory, Joined, NodeRow};
+use crate::directory::{Directory, JoinedCluster, NodeRow};
 use crate::events::{OnSecurityEvent, SecurityEvent};
 use crate::limits::{JOIN_ANSWER_TIMEOUT_MAX, NODES_MAX};
-use crate::routing::Role;
+use crate::routing::NodeRole;
 use crate::rows::encode;
 
 /// A node's description of itself when it asks to join. Sent with the names of its fields, so that nodes of other releases read what they
@@ -54,14 +54,14 @@ pub struct JoinRequest {
     /// The node encrypts all that it stores; `None` from a release that does not say.
     #[serde(default)]
     pub encrypts: Option<bool>,
-    /// A member asks to go on as another replica: its disk was [set back](super::GivenUp::SetBack).
+    /// A member asks to go on as another replica: its disk was [set back](super::NodeStopReason::SetBack).
     #[serde(default)]
-    pub renewed: Option<Renewed>,
+    pub renewed: Option<RenewedIdentity>,
 }
 
 /// New identity of a member that joins anew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Renewed {
+pub struct RenewedIdentity {
     /// SHA-256 of its new key's public half.
     pub key: [u8; 32],
     /// The replica that it drew.
@@ -74,7 +74,7 @@ pub enum JoinAnswer {
     /// The node is a member.
     Member {
         /// The facts that the node needs before it has rows.
-        joined: Joined,
+        joined: JoinedCluster,
         /// Files of its data directory: the CA's, which all nodes have.
         files: Vec<(String, String)>,
     },
@@ -94,7 +94,7 @@ pub enum JoinAnswer {
     /// answer.
     Removed {
         /// Of the cluster that says so. In another life it may have another say.
-        life: Life,
+        life: ClusterIncarnation,
         /// Why, and the way out.
         why: String,
     },
@@ -135,7 +135,7 @@ pub enum JoinError {
 pub type SharedFiles = std::sync::Arc<dyn Fn() -> Result<Vec<(String, String)>, String> + Send + Sync>;
 
 /// The active node's side.
-pub(crate) struct Joining {
+pub(crate) struct JoinHandler {
     pub(crate) membership: Weak<Membership>,
     pub(crate) files: SharedFiles,
     pub(crate) raft: Raft,
@@ -144,7 +144,7 @@ pub(crate) struct Joining {
     pub(crate) on_security_event: Option<OnSecurityEvent>,
 }
 
-impl Joining {
+impl JoinHandler {
     /// `key` is the node's, and `from` is where it speaks from.
     pub(crate) async fn answer(
         &self,
@@ -197,9 +197,9 @@ impl Joining {
         // Before there is a leader, who would tell all others.
         membership.roster.hear_of_move(key, &request.peer);
         match membership.route.role() {
-            Role::Active => {}
-            Role::Standby { active: Some(active) } => return JoinAnswer::Elsewhere { peer: active.peer },
-            Role::Standby { active: None } | Role::TakingOver => return JoinAnswer::Later,
+            NodeRole::Active => {}
+            NodeRole::Standby { active: Some(active) } => return JoinAnswer::Elsewhere { peer: active.peer },
+            NodeRole::Standby { active: None } | NodeRole::TakingOver => return JoinAnswer::Later,
         }
         // Not the address that it gives: it is to be found by this.
         let (name, peer) = (request.name.clone(), from.ip().to_string());
@@ -217,12 +217,12 @@ impl Joining {
         let its_key = request.renewed.map_or(key, |renewed| renewed.key);
         let check_lost = |row: &NodeRow| membership.check_lost(&self.raft, &row.name, row.replica);
         match membership.directory.admit_node(key, request, membership.clock.wall(), check_lost).await {
-            Ok(Admitted::Stranger { life, why }) => match refused(why) {
+            Ok(JoinDecision::Stranger { life, why }) => match refused(why) {
                 JoinAnswer::Refused { why } if knows_removal => JoinAnswer::Removed { life, why },
                 answer => answer,
             },
             Ok(admitted) => {
-                if admitted == Admitted::New {
+                if admitted == JoinDecision::New {
                     self.notify(SecurityEvent::NodeJoined { name: name.clone(), peer: peer.clone() });
                 }
                 membership.changed.notify_one();
@@ -230,7 +230,7 @@ impl Joining {
                     let life = membership.directory.cluster()?.life;
                     let replica =
                         members.iter().find(|member| member.key == its_key).map_or(0, |member| member.replica);
-                    Ok(Joined { replica, life, members })
+                    Ok(JoinedCluster { replica, life, members })
                 });
                 match (joined, (self.files)()) {
                     (Ok(joined), Ok(files)) => JoinAnswer::Member { joined, files },
@@ -246,7 +246,7 @@ impl Joining {
 
 /// The decision on a node that asked to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Admitted {
+enum JoinDecision {
     /// The node is a member from now on.
     New,
     /// The node was already a member.
@@ -254,7 +254,7 @@ enum Admitted {
     /// The node is not a member, and has no invitation.
     Stranger {
         /// The cluster's.
-        life: Life,
+        life: ClusterIncarnation,
         /// The reason, which the node gets as the answer.
         why: String,
     },
@@ -271,7 +271,7 @@ impl Directory {
         request: JoinRequest,
         now: WallTime,
         check_lost: impl Fn(&NodeRow) -> Result<(), NodeChangeError>,
-    ) -> Result<Admitted, Refusal> {
+    ) -> Result<JoinDecision, Refusal> {
         let writing = self.writing().await?;
         let admission = self.admission(key, request, now, check_lost);
         match &admission {
@@ -288,7 +288,7 @@ impl Directory {
         request: JoinRequest,
         now: WallTime,
         check_lost: impl Fn(&NodeRow) -> Result<(), NodeChangeError>,
-    ) -> Result<(Admitted, Vec<RowChange>), Refusal> {
+    ) -> Result<(JoinDecision, Vec<RowChange>), Refusal> {
         let refuse = |message: String| Err(Refusal::Invalid { message });
         let nodes = self.nodes()?;
         let JoinRequest { secret, name, replica, peer, http, quic, state_format, renewed, .. } = request;
@@ -299,14 +299,14 @@ impl Directory {
             let name = row.name_when_given(&name, &nodes);
             let now = NodeRow { name, peer, http, quic, state_format, ..row.clone() };
             let changed = (now != *row).then(|| RowChange::put(Family::Node, node_family::key(*id), encode(&now)));
-            return Ok((Admitted::Member, changed.into_iter().collect()));
+            return Ok((JoinDecision::Member, changed.into_iter().collect()));
         }
         let mut cluster = self.cluster()?;
         let Some(secret) = secret else {
             let why = format!(
                 "{name} is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)"
             );
-            return Ok((Admitted::Stranger { life: cluster.life, why }, Vec::new()));
+            return Ok((JoinDecision::Stranger { life: cluster.life, why }, Vec::new()));
         };
         let hash = hash(&secret);
         let found = cluster.invitations.iter_mut().find(|invitation| bool::from(invitation.hash.ct_eq(&hash)));
@@ -338,7 +338,7 @@ impl Directory {
         let zone = String::new();
         let row = NodeRow { name, role: "core".into(), replica, key, peer, http, quic, replaces, state_format, zone };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
-        Ok((Admitted::New, vec![member, Self::cluster_change(&cluster)]))
+        Ok((JoinDecision::New, vec![member, Self::cluster_change(&cluster)]))
     }
 }
 
@@ -347,17 +347,17 @@ impl Directory {
     fn renewal(
         &self,
         key: [u8; 32],
-        renewed: Renewed,
+        renewed: RenewedIdentity,
         nodes: &[(NodeId, NodeRow)],
-    ) -> Result<(Admitted, Vec<RowChange>), Refusal> {
+    ) -> Result<(JoinDecision, Vec<RowChange>), Refusal> {
         if nodes.iter().any(|(_, row)| row.key == renewed.key) {
-            return Ok((Admitted::Member, Vec::new()));
+            return Ok((JoinDecision::Member, Vec::new()));
         }
         let mut cluster = self.cluster()?;
         let Some((old, row)) = nodes.iter().find(|(_, row)| row.key == key) else {
             let why =
                 "it is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)";
-            return Ok((Admitted::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
+            return Ok((JoinDecision::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
         };
         if nodes.iter().any(|(_, row)| row.replica == renewed.replica) {
             return Err(Refusal::Invalid { message: "the node drew a replica that there is already".into() });
@@ -377,7 +377,7 @@ impl Directory {
         let row = NodeRow { replica: renewed.replica, key: renewed.key, replaces: Some(old.get()), ..row.clone() };
         changes.push(RowChange::put(Family::Node, node_family::key(NodeId::new(cluster.last_node)), encode(&row)));
         changes.push(Self::cluster_change(&cluster));
-        Ok((Admitted::New, changes))
+        Ok((JoinDecision::New, changes))
     }
 }
 
@@ -386,7 +386,7 @@ pub async fn join(
     peers: &[String],
     tls: &PeerTls,
     request: &JoinRequest,
-) -> Result<(Joined, Vec<(String, String)>), JoinError> {
+) -> Result<(JoinedCluster, Vec<(String, String)>), JoinError> {
     let mut given = peers.iter().cycle();
     let mut peer = given.next().cloned().unwrap_or_default();
     let mut tries = tokio::time::interval(Duration::from_millis(500));
@@ -445,7 +445,7 @@ pub(super) async fn ask(
 
 async fn say(connection: &Connection, request: &JoinRequest) -> io::Result<JoinAnswer> {
     let (mut send, mut recv) = connection.open_bi().await?;
-    wire::write(&mut send, &Header::to_stranger(request.replica, Ask::Join)).await?;
+    wire::write(&mut send, &PeerStreamHeader::to_stranger(request.replica, PeerRequest::Join)).await?;
     wire::write_named(&mut send, request).await?;
     send.finish().map_err(io::Error::other)?;
     let answer = wire::read(&mut recv).await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof));

@@ -14,14 +14,14 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use twin_consensus::peers::Peers;
+use twin_consensus::peers::PeerLinks;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{LogId, NodeId, Peer, Raft, RaftMetrics, ReplicaId};
 
 use super::overview::answers;
 use super::taking_part::Membership;
-use super::voters::Voters;
+use super::voters::VoterSets;
 use crate::FIRST_CELL;
 use crate::directory::NodeRow;
 use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
@@ -44,9 +44,9 @@ struct RaftMembers {
 
 /// Since when each voter that does not answer this leader has been away, by the monotonic clock.
 #[derive(Debug, Default)]
-struct Absences(BTreeMap<ReplicaId, Duration>);
+struct VoterAbsences(BTreeMap<ReplicaId, Duration>);
 
-impl Absences {
+impl VoterAbsences {
     /// Voters that are away now and have been since [`VOTE_MOVES_AFTER`]; those that were drained before, as they are looked after, for as
     /// long as a drain lasts. To be called at each look.
     fn look(
@@ -68,7 +68,7 @@ impl Absences {
 
 /// The next step towards what the directory says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     /// These get a copy.
     Learners(BTreeSet<ReplicaId>),
     /// These vote from now on, and no others.
@@ -81,7 +81,7 @@ enum Step {
     LeaveLead,
 }
 
-impl Step {
+impl MembershipStep {
     fn in_words(&self, nodes: &[(NodeId, NodeRow)]) -> String {
         let names = |replicas: &BTreeSet<ReplicaId>| {
             let name = |replica: &ReplicaId| nodes.iter().find(|(_, row)| row.replica == *replica);
@@ -103,31 +103,31 @@ impl Step {
 }
 
 /// Picks the next single step; `None` if all is as it should be, or something must be waited for.
-fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Step> {
+fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<MembershipStep> {
     if raft.changes {
         return None;
     }
     if let Some(voters) = &raft.unfinished {
-        return Some(Step::Voters(voters.clone()));
+        return Some(MembershipStep::Voters(voters.clone()));
     }
     let wanted: BTreeSet<ReplicaId> = nodes.iter().map(|(_, row)| row.replica).collect();
     let members: BTreeSet<ReplicaId> = raft.voters.union(&raft.learners).copied().collect();
     let new: BTreeSet<ReplicaId> = wanted.difference(&members).copied().collect();
     if !new.is_empty() {
-        return Some(Step::Learners(new));
+        return Some(MembershipStep::Learners(new));
     }
     let replacement = |id: NodeId| {
         nodes.iter().find(|(_, row)| row.replaces == Some(id.get()) && raft.current.contains(&row.replica))
     };
     if let Some((old, row, (_, new))) = nodes.iter().find_map(|(id, row)| Some((*id, row, replacement(*id)?))) {
         if row.replica == raft.me {
-            return Some(Step::LeaveLead);
+            return Some(MembershipStep::LeaveLead);
         }
         if !raft.voters.contains(&row.replica) {
-            return Some(Step::Replaced(old));
+            return Some(MembershipStep::Replaced(old));
         }
         let others = raft.voters.iter().copied().filter(|voter| *voter != row.replica);
-        return Some(Step::Voters(others.chain([new.replica]).collect()));
+        return Some(MembershipStep::Voters(others.chain([new.replica]).collect()));
     }
     // Those that vote keep their vote; then come those that have caught up. The leader is always among them.
     let mut voters: BTreeSet<ReplicaId> = raft.voters.intersection(&wanted).copied().collect();
@@ -152,15 +152,15 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Step> {
         voters.insert(spare.replica);
     }
     if voters != raft.voters {
-        return Some(Step::Voters(voters));
+        return Some(MembershipStep::Voters(voters));
     }
     let gone: BTreeSet<ReplicaId> = raft.learners.difference(&wanted).copied().collect();
-    (!gone.is_empty()).then_some(Step::Forget(gone))
+    (!gone.is_empty()).then_some(MembershipStep::Forget(gone))
 }
 
 fn members(
     metrics: &RaftMetrics,
-    absences: &mut Absences,
+    absences: &mut VoterAbsences,
     drained: &BTreeSet<ReplicaId>,
     now: Duration,
 ) -> RaftMembers {
@@ -180,7 +180,7 @@ fn members(
         learners: config.learner_ids().collect(),
         current: current.map(|(replica, _)| *replica).chain([metrics.id]).collect(),
         changes: metrics.membership_config != metrics.committed_membership_config,
-        unfinished: Voters::of(metrics).unfinished().cloned(),
+        unfinished: VoterSets::of(metrics).unfinished().cloned(),
     }
 }
 
@@ -188,7 +188,7 @@ impl Membership {
     /// Runs until the cluster stops. `is_ready`: this node leads.
     pub(crate) async fn keep(self: Arc<Self>, raft: Raft, is_ready: impl Fn() -> bool + Send + Sync) {
         let mut looks = tokio::time::interval(KEEPER_INTERVAL);
-        let mut absences = Absences::default();
+        let mut absences = VoterAbsences::default();
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -197,7 +197,7 @@ impl Membership {
             }
             if !is_ready() {
                 // Who answers the next leader is not known here.
-                absences = Absences::default();
+                absences = VoterAbsences::default();
                 continue;
             }
             self.lags.look(FIRST_CELL, &raft, self.clock.monotonic());
@@ -206,7 +206,7 @@ impl Membership {
                 _ => continue,
             };
             let _changing = self.changing_voters.lock().await;
-            let drained = self.own.peers.as_ref().map(Peers::drained).unwrap_or_default();
+            let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
             let now = self.clock.monotonic();
             let members = members(&raft.metrics().borrow_watched(), &mut absences, &drained, now);
             let Some(step) = next_step(&nodes, &members) else { continue };
@@ -235,19 +235,19 @@ impl Membership {
         }
         let _changing = self.changing_voters.lock().await;
         let now = self.clock.monotonic();
-        let members = members(&raft.metrics().borrow_watched(), &mut Absences::default(), &BTreeSet::new(), now);
+        let members = members(&raft.metrics().borrow_watched(), &mut VoterAbsences::default(), &BTreeSet::new(), now);
         let Some(step) = next_step(&nodes, &members) else { return Ok(()) };
         tracing::info!("the voters of a further cell change: {}", step.in_words(&nodes));
         match step {
             // Of a further cell others could always lead, and this node may have no say in the registry.
-            Step::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
+            MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
             step => self.take_step(raft, &nodes, step).await,
         }
     }
 
-    async fn take_step(&self, raft: &Raft, nodes: &[(NodeId, NodeRow)], step: Step) -> Result<(), Refusal> {
+    async fn take_step(&self, raft: &Raft, nodes: &[(NodeId, NodeRow)], step: MembershipStep) -> Result<(), Refusal> {
         let change = match step {
-            Step::Learners(new) => {
+            MembershipStep::Learners(new) => {
                 let peer = |replica: ReplicaId| {
                     let id = nodes.iter().find(|(_, row)| row.replica == replica).map(|(id, _)| *id);
                     Peer { node: id.unwrap_or_default(), address: String::new() }
@@ -255,14 +255,14 @@ impl Membership {
                 let new: BTreeMap<ReplicaId, Peer> = new.into_iter().map(|replica| (replica, peer(replica))).collect();
                 ChangeMembers::AddNodes(new)
             }
-            Step::Voters(voters) => {
+            MembershipStep::Voters(voters) => {
                 // From here on another node may lead: reads need their proof before the change is in any log.
                 self.directory.others_may_lead()?;
                 ChangeMembers::ReplaceAllVoters(voters)
             }
-            Step::Forget(gone) => ChangeMembers::RemoveNodes(gone),
-            Step::Replaced(node) => return self.directory.erase_node(node).await,
-            Step::LeaveLead => {
+            MembershipStep::Forget(gone) => ChangeMembers::RemoveNodes(gone),
+            MembershipStep::Replaced(node) => return self.directory.erase_node(node).await,
+            MembershipStep::LeaveLead => {
                 self.route.set_drained(true);
                 return Ok(());
             }
@@ -311,14 +311,14 @@ mod tests {
         RaftMembers { me: 10, voters, learners, current, changes: false, unfinished: None, lost: BTreeSet::new() }
     }
 
-    fn voters(ids: &[u64]) -> Step {
-        Step::Voters(ids.iter().map(|id| id * 10).collect())
+    fn voters(ids: &[u64]) -> MembershipStep {
+        MembershipStep::Voters(ids.iter().map(|id| id * 10).collect())
     }
 
     #[test]
     fn two_learners_that_have_caught_up_become_voters_in_one_change() {
         let nodes = [node(1, None), node(2, None), node(3, None)];
-        assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), Some(Step::Learners([30].into())));
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), Some(MembershipStep::Learners([30].into())));
         assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2])), None, "the third has not caught up");
         assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2, 3])), Some(voters(&[1, 2, 3])));
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[], &[1])), None, "a voter that is away keeps its vote");
@@ -332,7 +332,7 @@ mod tests {
         metrics.replication = Some([(20, has(7)), (30, has(7))].into());
         metrics.heartbeat = Some([(20, None), (30, Some(TokioInstant::now().into()))].into());
         assert_eq!(
-            members(&metrics, &mut Absences::default(), &BTreeSet::new(), Duration::ZERO).current,
+            members(&metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO).current,
             [10, 30].into()
         );
     }
@@ -342,7 +342,7 @@ mod tests {
         let nodes = [node(1, None), node(2, None)];
         assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[], &[1, 2])), Some(voters(&[1])), "the third was removed");
-        assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2])), Some(Step::Forget([30].into())));
+        assert_eq!(next_step(&nodes, &raft(&[1], &[2, 3], &[1, 2])), Some(MembershipStep::Forget([30].into())));
     }
 
     #[test]
@@ -351,18 +351,21 @@ mod tests {
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));
         let swapped = [&[1, 2, 4][..], &[3]];
-        let gone = Some(Step::Replaced(NodeId::new(3)));
+        let gone = Some(MembershipStep::Replaced(NodeId::new(3)));
         assert_eq!(next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2, 4])), gone);
         let nodes = [node(1, None), node(2, None), node(4, None)];
         // The new one may lag by then.
-        assert_eq!(next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2])), Some(Step::Forget([30].into())));
+        assert_eq!(
+            next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2])),
+            Some(MembershipStep::Forget([30].into()))
+        );
         assert_eq!(next_step(&nodes, &raft(swapped[0], &[], &[1])), None);
     }
 
     #[test]
     fn a_leader_whose_place_is_to_be_taken_leaves_the_lead_first() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(1))];
-        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(Step::LeaveLead));
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::LeaveLead));
     }
 
     #[test]
@@ -396,7 +399,7 @@ mod tests {
             events in vec((2_u64..7, 0_u64..400), 1..60),
         ) {
             let nodes: Vec<_> = (1..=count).map(|id| node(id, None)).collect();
-            let (mut absences, mut now) = (Absences::default(), Duration::ZERO);
+            let (mut absences, mut now) = (VoterAbsences::default(), Duration::ZERO);
             let all: BTreeSet<ReplicaId> = (1..=count).map(|id| id * 10).collect();
             let (mut votes, mut present): (BTreeSet<ReplicaId>, _) = ([10, 20, 30].into(), all.clone());
             // In the end all that there are have been there for long.
@@ -410,7 +413,7 @@ mod tests {
                 }
                 if votes.intersection(&present).count() < 2 {
                     // Nobody leads, and the next leader begins to count anew.
-                    absences = Absences::default();
+                    absences = VoterAbsences::default();
                     continue;
                 }
                 // A look when it happens, and one after a while.
@@ -427,7 +430,7 @@ mod tests {
                     };
                     match next_step(&nodes, &raft) {
                         None => {}
-                        Some(Step::Voters(next)) => {
+                        Some(MembershipStep::Voters(next)) => {
                             let (gone, new): (Vec<_>, Vec<_>) =
                                 (votes.difference(&next).copied().collect(), next.difference(&votes).copied().collect());
                             prop_assert_eq!((gone.len(), new.len(), next.len()), (1, 1, 3));
@@ -444,7 +447,7 @@ mod tests {
 
     #[test]
     fn a_voter_that_was_drained_keeps_its_vote_for_as_long_as_a_drain_lasts() {
-        let (mut absences, away, drained) = (Absences::default(), [20, 30].into(), [30].into());
+        let (mut absences, away, drained) = (VoterAbsences::default(), [20, 30].into(), [30].into());
         assert!(absences.look(&away, &drained, Duration::ZERO).is_empty());
         assert_eq!(absences.look(&away, &drained, VOTE_MOVES_AFTER), [20].into());
         assert_eq!(absences.look(&away, &drained, DRAIN_LIFE), away);

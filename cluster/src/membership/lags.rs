@@ -18,17 +18,17 @@ pub(super) fn has_caught_up(lag_entries: u64, lag: Option<Duration>) -> bool {
 
 /// Up to when each replica has all that its cell committed, by the monotonic clock.
 #[derive(Debug, Default)]
-pub(crate) struct Lags(Mutex<HashMap<(CellId, ReplicaId), Lag>>);
+pub(crate) struct ReplicaLags(Mutex<HashMap<(CellId, ReplicaId), ReplicaLag>>);
 
 /// The lag of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Lag {
+struct ReplicaLag {
     whole_at: Option<Duration>,
     /// The entry that the replica is expected to reach next, and the time at which it was the last committed one.
     awaited: (u64, Duration),
 }
 
-impl Lag {
+impl ReplicaLag {
     /// **Invariant:** a busy replica that is always a little behind is seen to keep up.
     fn look(&mut self, matched: u64, committed: u64, now: Duration) {
         let (index, then) = self.awaited;
@@ -43,7 +43,7 @@ impl Lag {
     }
 }
 
-impl Lags {
+impl ReplicaLags {
     /// To be called now and then.
     pub(super) fn look(&self, cell: CellId, raft: &Raft, now: Duration) {
         let metrics = raft.metrics();
@@ -52,7 +52,7 @@ impl Lags {
         let mut lags = self.0.lock();
         for (replica, matched) in metrics.replication.iter().flatten() {
             let matched = matched.as_ref().map_or(0, |log_id| log_id.index);
-            let unknown = Lag { whole_at: None, awaited: (committed, now) };
+            let unknown = ReplicaLag { whole_at: None, awaited: (committed, now) };
             lags.entry((cell, *replica)).or_insert(unknown).look(matched, committed, now);
         }
     }
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_copy_that_follows_closely_keeps_up_and_one_that_stands_still_does_not() {
         let second = Duration::from_secs;
-        let mut lag = Lag { whole_at: None, awaited: (100, second(0)) };
+        let mut lag = ReplicaLag { whole_at: None, awaited: (100, second(0)) };
         for now in 1..20 {
             let committed = 100 + now * 500;
             lag.look(committed - 3, committed, second(now));

@@ -14,7 +14,7 @@
 use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use twin_consensus::peers::{Member, Peers, Presence};
+use twin_consensus::peers::{ClusterMember, PeerLinks, PeerPresence};
 use twin_storage::consensus::Raft;
 
 use super::taking_part::Membership;
@@ -24,7 +24,7 @@ use crate::limits::LINEAGE_ASK_INTERVAL;
 
 /// Why a node stops instead of taking part: its cluster has another lineage.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OtherLineage {
+pub enum LineageMismatch {
     /// This node's cluster was recovered without it.
     #[error(
         "the cluster was recovered without this node: the node at {peer} lives in lineage {theirs}, this disk in {own}. Keep its data \
@@ -50,19 +50,19 @@ pub enum OtherLineage {
 }
 
 /// Draws the conclusion from one node's answer; `None` means waiting for the others.
-fn judge(own: u64, is_recovered: bool, peer: &str, other: Presence) -> Option<Result<(), OtherLineage>> {
-    let Presence { lineage: theirs, leads } = other;
+fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Option<Result<(), LineageMismatch>> {
+    let PeerPresence { lineage: theirs, leads } = other;
     if theirs > own {
-        return Some(Err(OtherLineage::Later { peer: peer.to_owned(), theirs, own }));
+        return Some(Err(LineageMismatch::Later { peer: peer.to_owned(), theirs, own }));
     }
     if theirs == own {
         return leads.then_some(Ok(()));
     }
-    (is_recovered && leads).then(|| Err(OtherLineage::Earlier { peer: peer.to_owned() }))
+    (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
 }
 
 /// Asks all nodes that the directory knows, those of the old cluster if this one was just recovered. `true`: nobody is left to ask.
-pub(crate) async fn may_stand(peers: &Peers, directory: &Directory) -> Result<bool, OtherLineage> {
+pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
     let is_recovered = directory.is_new_lineage();
@@ -71,13 +71,13 @@ pub(crate) async fn may_stand(peers: &Peers, directory: &Directory) -> Result<bo
         let is_me = !is_recovered && member.replica == peers.replica();
         !is_me && !member.peer.is_empty()
     });
-    let ask = async |Member { peer, .. }: Member| (peers.ask_presence(&peer).await, peer);
+    let ask = async |ClusterMember { peer, .. }: ClusterMember| (peers.ask_presence(&peer).await, peer);
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
     let (mut all_said, mut later) = (true, Ok(()));
     while let Some((answer, peer)) = answers.next().await {
         match answer.map(|other| judge(cell.lineage, is_recovered, &peer, other)) {
             // A leader of this lineage outweighs a copy that was restored where one of its nodes was.
-            Ok(Some(Err(why @ OtherLineage::Later { .. }))) => later = Err(why),
+            Ok(Some(Err(why @ LineageMismatch::Later { .. }))) => later = Err(why),
             Ok(Some(verdict)) => return verdict.map(|()| true),
             Ok(None) => {}
             Err(error) => {
@@ -145,14 +145,17 @@ mod tests {
 
     #[test]
     fn a_later_lineage_ends_a_node_and_an_older_one_only_what_was_recovered_from_it() {
-        let judged = |is_recovered, lineage, leads| judge(5, is_recovered, "n2:9443", Presence { lineage, leads });
+        let judged = |is_recovered, lineage, leads| judge(5, is_recovered, "n2:9443", PeerPresence { lineage, leads });
         for is_recovered in [false, true] {
-            assert!(matches!(judged(is_recovered, 6, false), Some(Err(OtherLineage::Later { theirs: 6, own: 5, .. }))));
+            assert!(matches!(
+                judged(is_recovered, 6, false),
+                Some(Err(LineageMismatch::Later { theirs: 6, own: 5, .. }))
+            ));
             assert_eq!(judged(is_recovered, 5, true), Some(Ok(())));
             assert_eq!(judged(is_recovered, 5, false), None);
             assert_eq!(judged(is_recovered, 4, false), None);
         }
-        assert!(matches!(judged(true, 4, true), Some(Err(OtherLineage::Earlier { .. }))));
+        assert!(matches!(judged(true, 4, true), Some(Err(LineageMismatch::Earlier { .. }))));
         assert_eq!(judged(false, 4, true), None);
     }
 }

@@ -5,7 +5,7 @@
 //! - `drains` keeps a node from the lead that is to be restarted;
 //! - `keeper` brings Raft's membership in line with the directory's nodes, on whichever node leads;
 //! - `voters` says which losses are survived, also while the voters change;
-//! - [`lineages`] decides which of two clusters with one past goes on, and [`GivenUp`] says why a node is no part of it;
+//! - [`lineages`] decides which of two clusters with one past goes on, and [`NodeStopReason`] says why a node is no part of it;
 //! - [`overview`] is what operators see of it, `seen_by_standby` what is left of that while no node leads, and `lags` how far the copies are;
 //! - `announcing` says where a node is reached, and hears whether it is a member still;
 //! - `set_back` finds out that this node's disk lacks what it has acknowledged;
@@ -41,14 +41,14 @@ mod telling_people;
 mod voters;
 mod watching_disk;
 
-pub use twin_consensus::peers::Member;
+pub use twin_consensus::peers::ClusterMember;
 
-pub use crate::directory::Joined;
+pub use crate::directory::JoinedCluster;
 pub use crate::routing::role;
-pub use given_up::GivenUp;
-pub(crate) use handing_over::Successor;
+pub use given_up::NodeStopReason;
+pub(crate) use handing_over::SuccessorRequirement;
 pub use overview::{DiskView, GroupView, NodeView};
+pub(crate) use own_node::LocalNodeInfo;
 pub use own_node::NODE_NAME_DEFAULT;
-pub(crate) use own_node::OwnNode;
 pub use peers_options::PeersOptions;
 pub(crate) use taking_part::Membership;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::Serialize;
-use twin_consensus::peers::Peers;
+use twin_consensus::peers::PeerLinks;
 use twin_consensus::peers::wire::Condition;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
@@ -14,7 +14,7 @@ use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 
 use super::lags::has_caught_up;
 use super::taking_part::Membership;
-use super::voters::Voters;
+use super::voters::VoterSets;
 use crate::gateways::GatewaysSummary;
 use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};
 
@@ -171,10 +171,10 @@ impl Membership {
         let voters: Vec<ReplicaId> = config.voter_ids().collect();
         let last_log = metrics.last_log_index.unwrap_or_default();
         let (now, me) = (self.clock.monotonic(), self.own_member());
-        let drained = self.own.peers.as_ref().map(Peers::drained).unwrap_or_default();
-        let mut conditions = self.own.peers.as_ref().map(Peers::conditions).unwrap_or_default();
+        let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
+        let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(metrics.id, self.condition.get());
-        let displaced = self.own.peers.as_ref().map(Peers::displaced).unwrap_or_default();
+        let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
         // Those that would go on with the writes.
         let (mut nodes, mut present) = (Vec::new(), BTreeSet::new());
         for member in members.iter().cloned() {
@@ -245,7 +245,7 @@ impl Membership {
                 needed: None,
             });
         }
-        let voters = Voters::of(&metrics);
+        let voters = VoterSets::of(&metrics);
         for (node, member) in nodes.iter_mut().zip(&members).filter(|_| leads) {
             let goes_on = |voter: &ReplicaId| *voter != member.replica && present.contains(voter);
             node.needed = Some(node.voter && !voters.have_majority(goes_on));

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use twin_consensus::peers::{Member, Peers};
+use twin_consensus::peers::{ClusterMember, PeerLinks};
 use twin_core::numbers::WallTime;
 use twin_storage::consensus::ReplicaId;
 
@@ -12,7 +12,7 @@ use super::PeersOptions;
 pub const NODE_NAME_DEFAULT: &str = "node-1";
 
 /// The facts about this node that it announces to others.
-pub(crate) struct OwnNode {
+pub(crate) struct LocalNodeInfo {
     /// For people; `None`: it keeps the name that it has.
     pub(crate) given_name: Option<String>,
     /// The address that the REST API listens on.
@@ -28,16 +28,16 @@ pub(crate) struct OwnNode {
     /// How it speaks to others, if it does.
     pub(crate) options: Option<PeersOptions>,
     /// The links to them.
-    pub(crate) peers: Option<Peers>,
+    pub(crate) peers: Option<PeerLinks>,
 }
 
-impl OwnNode {
+impl LocalNodeInfo {
     /// As others are to know it, who know it by this name now.
-    pub(super) fn member(&self, name: Option<String>) -> Member {
+    pub(super) fn member(&self, name: Option<String>) -> ClusterMember {
         let listens = || self.peers.as_ref().and_then(|peers| peers.local_addr().ok()).map(|addr| addr.to_string());
         let (http, quic) = self.reached_at.get().cloned().unzip();
         let advertised = self.options.as_ref().and_then(|peers| peers.advertise.clone());
-        Member {
+        ClusterMember {
             node: 0,
             name: self.given_name.clone().or(name).unwrap_or_else(|| NODE_NAME_DEFAULT.to_owned()),
             replica: self.replica,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use twin_transports::tls::PeerTls;
 
-use super::Joined;
+use super::JoinedCluster;
 use super::joining::SharedFiles;
 
 /// How a node speaks to others.
@@ -24,7 +24,7 @@ pub struct PeersOptions {
     /// SHA-256 of its own key's public half.
     pub key: [u8; 32],
     /// The cluster's answer when it joined; `None`: it founded the cluster.
-    pub joined: Option<Joined>,
+    pub joined: Option<JoinedCluster>,
     /// The files that this node gives to nodes that join.
     pub files: SharedFiles,
     /// This node keeps secrets sealed, and so must those that join.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use twin_consensus::limits::PEER_CONNECT_TIMEOUT;
-use twin_consensus::peers::{GroupPeers, Member};
+use twin_consensus::peers::{ClusterMember, GroupPeers};
 use twin_storage::consensus::{Raft, ReplicaId};
 
-use super::given_up::GivenUp;
+use super::given_up::NodeStopReason;
 use super::taking_part::Membership;
 use crate::FIRST_CELL;
 use crate::limits::LINEAGE_ASK_INTERVAL;
@@ -22,7 +22,7 @@ const LOG_SHOWN_WITHIN: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// Asks the other nodes what this one has acknowledged. `true`: all have said so.
-    pub(super) async fn check_not_set_back(&self, raft: &Raft) -> Result<bool, GivenUp> {
+    pub(super) async fn check_not_set_back(&self, raft: &Raft) -> Result<bool, NodeStopReason> {
         let Some(peers) = &self.own.peers else { return Ok(true) };
         self.check_not_set_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
     }
@@ -32,8 +32,8 @@ impl Membership {
         &self,
         group: &GroupPeers,
         raft: &Raft,
-        others: Vec<Member>,
-    ) -> Result<bool, GivenUp> {
+        others: Vec<ClusterMember>,
+    ) -> Result<bool, NodeStopReason> {
         let asked = others.iter().map(|other| timeout(PEER_CONNECT_TIMEOUT, group.ask_acknowledged(other.replica)));
         let answers = join_all(asked).await;
         let upto = answers.iter().flatten().flatten().copied().max().unwrap_or_default();
@@ -42,7 +42,7 @@ impl Membership {
         let has_all = wait.log_index_at_least(Some(upto), "what was acknowledged is here");
         if upto > 0 && has_all.await.is_err() {
             let peers = self.others().into_iter().map(|other| other.peer).filter(|peer| !peer.is_empty()).collect();
-            return Err(GivenUp::SetBack { peers });
+            return Err(NodeStopReason::SetBack { peers });
         }
         Ok(answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))))
     }

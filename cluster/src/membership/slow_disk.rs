@@ -23,7 +23,7 @@ pub(super) fn is_slow_beside(own: Duration, other: Duration) -> bool {
 
 /// The recent durations of a node's log rounds, by the monotonic clock.
 #[derive(Debug, Default)]
-pub(super) struct RoundTimes {
+pub(super) struct LogWriteLatencies {
     /// All rounds up to the last look, and the time that they took.
     rounds: u64,
     took: Duration,
@@ -35,7 +35,7 @@ pub(super) struct RoundTimes {
     slowest: Option<(Duration, Duration)>,
 }
 
-impl RoundTimes {
+impl LogWriteLatencies {
     /// Takes in how many rounds there were since the start, and what they took in all.
     pub(super) fn look(&mut self, rounds: u64, took: Duration, now: Duration) {
         let new = u32::try_from(rounds.saturating_sub(self.rounds)).unwrap_or(u32::MAX);
@@ -81,7 +81,7 @@ mod tests {
     /// A node, looked at each second.
     #[derive(Default)]
     struct Node {
-        times: RoundTimes,
+        times: LogWriteLatencies,
         rounds: u64,
         took: Duration,
         now: Duration,

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
-use twin_consensus::peers::Member;
+use twin_consensus::peers::ClusterMember;
 use twin_storage::consensus::ReplicaId;
 
 use super::taking_part::Membership;
 use crate::limits::{KEEPER_INTERVAL, SILENT_AFTER};
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// Lines that were logged of the other nodes so far.
 #[derive(Debug, Default)]
-struct Said {
+struct LoggedPeerStates {
     /// The node that was said to lead.
-    active: Option<Member>,
+    active: Option<ClusterMember>,
     /// Nodes that were said to be silent.
     silent: BTreeSet<ReplicaId>,
     /// Members at whose address a node of another cluster was said to be.
@@ -26,9 +26,9 @@ struct Said {
     is_called: bool,
 }
 
-impl Said {
+impl LoggedPeerStates {
     /// Says which node leads now, if it is another one than before. `silence`: for how long a replica has said nothing.
-    fn tell_who_leads(&mut self, active: Member, silence: impl Fn(ReplicaId) -> Option<Duration>) {
+    fn tell_who_leads(&mut self, active: ClusterMember, silence: impl Fn(ReplicaId) -> Option<Duration>) {
         let Some(before) = self.active.replace(active.clone()) else { return };
         if before.replica == active.replica {
             return;
@@ -37,7 +37,7 @@ impl Said {
         tracing::warn!(active = active.name, before = before.name, silent_for_ms, "another node is the active one");
     }
 
-    fn tell_who_is_silent(&mut self, other: &Member, silence: Duration) {
+    fn tell_who_is_silent(&mut self, other: &ClusterMember, silence: Duration) {
         if silence < SILENT_AFTER {
             if self.silent.remove(&other.replica) {
                 tracing::info!(node = other.name, "the node is heard again");
@@ -48,7 +48,7 @@ impl Said {
         }
     }
 
-    fn tell_of_foreign_nodes(&mut self, displaced: &[Member], callers: &BTreeSet<IpAddr>) {
+    fn tell_of_foreign_nodes(&mut self, displaced: &[ClusterMember], callers: &BTreeSet<IpAddr>) {
         for member in displaced.iter().filter(|member| !self.displaced.contains(&member.replica)) {
             tracing::warn!(
                 node = member.name,
@@ -73,7 +73,7 @@ impl Membership {
     /// Runs until the cluster stops.
     pub(crate) async fn tell_people(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
-        let (mut said, mut roles) = (Said::default(), self.route.roles());
+        let (mut said, mut roles) = (LoggedPeerStates::default(), self.route.roles());
         let mut looks = interval(KEEPER_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -85,9 +85,9 @@ impl Membership {
             said.tell_of_foreign_nodes(&self.displaced(), &self.called_by_foreign_nodes());
             let silences = peers.silences();
             let active = match self.route.role() {
-                Role::Active => Some(self.this_node()),
-                Role::Standby { active } => active,
-                Role::TakingOver => None,
+                NodeRole::Active => Some(self.this_node()),
+                NodeRole::Standby { active } => active,
+                NodeRole::TakingOver => None,
             };
             if let Some(active) = active {
                 said.tell_who_leads(active, |replica| silences.get(&replica).copied());

@@ -7,18 +7,18 @@ use std::collections::BTreeSet;
 
 use twin_storage::consensus::{RaftMetrics, ReplicaId};
 
-type Set = BTreeSet<ReplicaId>;
+type ReplicaIdSet = BTreeSet<ReplicaId>;
 
 /// The sets of voters that must each have a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Voters {
+pub(super) struct VoterSets {
     /// By the newest membership in the log. The last one is what a change ends with.
-    newest: Vec<Set>,
+    newest: Vec<ReplicaIdSet>,
     /// By the newest one that is committed, which may hold again where a leader is lost.
-    committed: Vec<Set>,
+    committed: Vec<ReplicaIdSet>,
 }
 
-impl Voters {
+impl VoterSets {
     pub(super) fn of(metrics: &RaftMetrics) -> Self {
         let newest = metrics.membership_config.membership().get_joint_config().clone();
         let committed = metrics.committed_membership_config.membership().get_joint_config().clone();
@@ -31,7 +31,7 @@ impl Voters {
     }
 
     /// The target voters of a membership change whose leader is gone. Checked by the leader when it has no change under way itself.
-    pub(super) fn unfinished(&self) -> Option<&Set> {
+    pub(super) fn unfinished(&self) -> Option<&ReplicaIdSet> {
         self.newest.last().filter(|_| self.newest.len() > 1 && !self.are_changing())
     }
 
@@ -42,13 +42,14 @@ impl Voters {
 
     /// Do writes go on with those that are present?
     pub(super) fn have_majority(&self, is_present: impl Fn(&ReplicaId) -> bool) -> bool {
-        let majority = |set: &Set| set.iter().filter(|voter| is_present(voter)).count() > set.len() / 2;
+        let majority = |set: &ReplicaIdSet| set.iter().filter(|voter| is_present(voter)).count() > set.len() / 2;
         self.newest.iter().chain(&self.committed).all(majority)
     }
 
     /// How many of those that are present may be lost, whichever they are, before writes stop.
     pub(super) fn losses_survived(&self, is_present: impl Fn(&ReplicaId) -> bool) -> usize {
-        let spare = |set: &Set| set.iter().filter(|voter| is_present(voter)).count().saturating_sub(set.len() / 2 + 1);
+        let spare =
+            |set: &ReplicaIdSet| set.iter().filter(|voter| is_present(voter)).count().saturating_sub(set.len() / 2 + 1);
         self.newest.iter().chain(&self.committed).map(spare).min().unwrap_or_default()
     }
 }
@@ -57,14 +58,14 @@ impl Voters {
 mod tests {
     use super::*;
 
-    fn voters(committed: &[&[ReplicaId]], newest: &[&[ReplicaId]]) -> Voters {
+    fn voters(committed: &[&[ReplicaId]], newest: &[&[ReplicaId]]) -> VoterSets {
         let sets = |sets: &[&[ReplicaId]]| sets.iter().map(|set| set.iter().copied().collect()).collect();
-        Voters { newest: sets(newest), committed: sets(committed) }
+        VoterSets { newest: sets(newest), committed: sets(committed) }
     }
 
     #[test]
     fn while_the_voters_change_each_set_must_survive_a_loss() {
-        let survived = |voters: &Voters, away: ReplicaId| voters.losses_survived(|voter| *voter != away);
+        let survived = |voters: &VoterSets, away: ReplicaId| voters.losses_survived(|voter| *voter != away);
         let both: &[&[u64]] = &[&[1], &[1, 2, 3]];
         let (old, new) = both.split_at(1);
         let settled = voters(new, new);

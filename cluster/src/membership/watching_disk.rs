@@ -17,12 +17,12 @@ use tokio::time::{MissedTickBehavior, interval};
 use twin_consensus::peers::wire::Condition;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::Raft;
-use twin_storage::{Budgets, StorageStats};
+use twin_storage::{StorageBudgets, StorageStats};
 
 use super::commit_probe::CommitProbe;
 use super::full_disk::DiskState;
-use super::handing_over::Successor;
-use super::slow_disk::RoundTimes;
+use super::handing_over::SuccessorRequirement;
+use super::slow_disk::LogWriteLatencies;
 use super::taking_part::Membership;
 use crate::limits::{
     DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER,
@@ -31,7 +31,7 @@ use crate::limits::{
 
 /// Why this node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-enum Trouble {
+enum StepDownReason {
     #[error("its disk is full")]
     NoRoom,
     #[error("a write to its disk has not ended for {} s", .0.as_secs())]
@@ -42,26 +42,26 @@ enum Trouble {
     Slow(Duration),
 }
 
-impl Trouble {
-    fn wanted(self) -> Successor {
+impl StepDownReason {
+    fn wanted(self) -> SuccessorRequirement {
         match self {
-            Self::NoRoom | Self::Hangs(_) | Self::StandsStill(_) => Successor::TakesWrites,
-            Self::Slow(usual) => Successor::IsQuicker(usual),
+            Self::NoRoom | Self::Hangs(_) | Self::StandsStill(_) => SuccessorRequirement::TakesWrites,
+            Self::Slow(usual) => SuccessorRequirement::IsQuicker(usual),
         }
     }
 }
 
 /// How this node's disk is, for those who ask and for the other nodes.
 #[derive(Debug)]
-pub(crate) struct OwnCondition(Mutex<Condition>);
+pub(crate) struct LocalDiskCondition(Mutex<Condition>);
 
-impl Default for OwnCondition {
+impl Default for LocalDiskCondition {
     fn default() -> Self {
         Self(Mutex::new(Condition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false }))
     }
 }
 
-impl OwnCondition {
+impl LocalDiskCondition {
     pub(super) fn get(&self) -> Condition {
         *self.0.lock()
     }
@@ -69,11 +69,11 @@ impl OwnCondition {
 
 /// Looks at the disk's room where it may wait: asking a disk that hangs may take for ever.
 #[derive(Debug, Default)]
-struct RoomLook(Option<JoinHandle<()>>);
+struct FreeSpaceProbe(Option<JoinHandle<()>>);
 
-impl RoomLook {
+impl FreeSpaceProbe {
     /// Whether the disk is full, as of the last look that has ended.
-    fn is_full(&mut self, budgets: &Arc<Budgets>) -> bool {
+    fn is_full(&mut self, budgets: &Arc<StorageBudgets>) -> bool {
         if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
             let budgets = Arc::clone(budgets);
             self.0 = Some(tokio::task::spawn_blocking(move || {
@@ -85,7 +85,7 @@ impl RoomLook {
 }
 
 /// This node's replicas of further cells.
-pub(crate) type FurtherCells = Arc<dyn Fn() -> Vec<(CellId, Raft)> + Send + Sync>;
+pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft)> + Send + Sync>;
 
 /// Does this node lead, by Raft? It may serve nobody all the same.
 fn leads(raft: &Raft) -> bool {
@@ -95,18 +95,19 @@ fn leads(raft: &Raft) -> bool {
 }
 
 impl Membership {
-    /// Keeps [`OwnCondition`] up to date; while this node leads, gives the lead to one that is better off. Runs until the cluster stops, beside
+    /// Keeps [`LocalDiskCondition`] up to date; while this node leads, gives the lead to one that is better off. Runs until the cluster stops, beside
     /// Raft: what commits on `runtime` may stand still.
     pub(crate) async fn watch_disk(
         self: Arc<Self>,
         raft: Raft,
-        budgets: Arc<Budgets>,
+        budgets: Arc<StorageBudgets>,
         stats: Arc<StorageStats>,
         runtime: Handle,
-        further_cells: FurtherCells,
+        further_cells: FurtherCellReplicas,
     ) {
         let mut further_left_at = BTreeMap::new();
-        let (mut disk, mut rounds, mut room) = (DiskState::default(), RoundTimes::default(), RoomLook::default());
+        let (mut disk, mut rounds, mut room) =
+            (DiskState::default(), LogWriteLatencies::default(), FreeSpaceProbe::default());
         let mut commits = CommitProbe::new(runtime, self.clock.monotonic());
         let (mut rounds_looked_at, mut left_at) = (None::<Duration>, None::<Duration>);
         let mut looks = interval(DISK_LOOK_INTERVAL);
@@ -136,20 +137,20 @@ impl Membership {
             let stands_still_for = commits.look(leads, &self.directory, now).await;
             *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
             let trouble = if disk.is_full(now) {
-                Some(Trouble::NoRoom)
+                Some(StepDownReason::NoRoom)
             } else if let Some(elapsed) = hangs {
-                Some(Trouble::Hangs(elapsed))
+                Some(StepDownReason::Hangs(elapsed))
             } else if stands_still_for >= STANDSTILL_AFTER {
-                Some(Trouble::StandsStill(stands_still_for))
+                Some(StepDownReason::StandsStill(stands_still_for))
             } else {
-                rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(Trouble::Slow)
+                rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow)
             };
             let Some(trouble) = trouble else { continue };
             if leads {
                 self.leave_lead(&raft, trouble, now, &mut left_at).await;
             }
             // The disk is the same for all cells; that the first one stands still says nothing of others.
-            if matches!(trouble, Trouble::StandsStill(_)) {
+            if matches!(trouble, StepDownReason::StandsStill(_)) {
                 continue;
             }
             for (cell, raft) in further_cells().into_iter().filter(|(_, raft)| self::leads(raft)) {
@@ -169,13 +170,15 @@ impl Membership {
     }
 
     /// Gives the lead of a cell to a node that is better off, if there is one. `left_at`: when that was tried last.
-    async fn leave_lead(&self, raft: &Raft, trouble: Trouble, now: Duration, left_at: &mut Option<Duration>) {
+    async fn leave_lead(&self, raft: &Raft, trouble: StepDownReason, now: Duration, left_at: &mut Option<Duration>) {
         if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
             return;
         }
         if let Err(refusal) = self.successor(raft, trouble.wanted()) {
             // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
-            if matches!(trouble, Trouble::Hangs(_) | Trouble::StandsStill(_)) && self.standstill_is_news(now) {
+            if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
+                && self.standstill_is_news(now)
+            {
                 tracing::warn!(%refusal, why = %trouble, "this node takes no writes, and leads on");
             }
             return;

@@ -10,4 +10,4 @@ mod rule;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use rule::{Distance, Standing, Trend, Verdict};
+pub(crate) use rule::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};

@@ -10,7 +10,7 @@ use crate::limits::{NEARER_FOR, NEARER_MARGIN, NEW_SITE_MARGIN, NEW_SITE_SURVEYS
 
 /// Both round trips between a site and a cell, in one survey. `None`: not measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Distance {
+pub(crate) struct CellRoundTrips {
     pub(crate) cell: CellId,
     /// From the site to the cell's leader.
     pub(crate) to_leader: Option<Duration>,
@@ -18,7 +18,7 @@ pub(crate) struct Distance {
     pub(crate) to_voter: Option<Duration>,
 }
 
-impl Distance {
+impl CellRoundTrips {
     /// Time that the network adds to an acknowledgement.
     pub(crate) fn total(&self) -> Option<Duration> {
         Some(self.to_leader? + self.to_voter?)
@@ -27,7 +27,7 @@ impl Distance {
 
 /// A site's past, as the registry has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum PlacementHistory {
     /// Never judged since it was made, or since an operator left it to the rule.
     New,
     /// In the cell in which it was made.
@@ -40,7 +40,7 @@ pub(crate) enum Standing {
 
 /// Outcome of the rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum PlacementDecision {
     /// An operator has decided.
     Pinned,
     /// There are too few measurements.
@@ -55,7 +55,7 @@ pub(crate) enum Verdict {
 
 /// Surveys in a row that found one cell nearer by the margin.
 #[derive(Clone, Copy, Debug)]
-struct Streak {
+struct SurveyStreak {
     since: Duration,
     surveys: u32,
     /// The cell's distance in the latest of them.
@@ -64,15 +64,15 @@ struct Streak {
 
 /// The trend of a site's surveys under one leader. Times are of the monotonic clock.
 #[derive(Clone, Debug)]
-pub(crate) struct Trend {
+pub(crate) struct SurveyTrend {
     /// The site has not moved since then.
     known_since: Duration,
     surveys: u32,
     surveyed_at: Duration,
-    streaks: BTreeMap<CellId, Streak>,
+    streaks: BTreeMap<CellId, SurveyStreak>,
 }
 
-impl Trend {
+impl SurveyTrend {
     /// No survey yet, of a site that came to this leader at `now` or before.
     pub(crate) fn new(now: Duration) -> Self {
         Self { known_since: now, surveys: 0, surveyed_at: now, streaks: BTreeMap::new() }
@@ -85,15 +85,21 @@ impl Trend {
     }
 
     /// Takes a survey of a site in the cell `here`. One in which any cell has no leader or no second voter ends all streaks: a zone may be away.
-    pub(crate) fn add(&mut self, here: CellId, distances: &[Distance], standing: Standing, now: Duration) {
+    pub(crate) fn add(
+        &mut self,
+        here: CellId,
+        distances: &[CellRoundTrips],
+        standing: PlacementHistory,
+        now: Duration,
+    ) {
         if now.saturating_sub(std::mem::replace(&mut self.surveyed_at, now)) > 2 * SURVEY_INTERVAL {
             self.forget();
         }
-        let own = distances.iter().find(|distance| distance.cell == here).and_then(Distance::total);
+        let own = distances.iter().find(|distance| distance.cell == here).and_then(CellRoundTrips::total);
         let Some(own) = own.filter(|_| distances.iter().all(|distance| distance.to_voter.is_some())) else {
             return self.forget();
         };
-        let (least, percent) = if standing == Standing::New { NEW_SITE_MARGIN } else { NEARER_MARGIN };
+        let (least, percent) = if standing == PlacementHistory::New { NEW_SITE_MARGIN } else { NEARER_MARGIN };
         let margin = least.max(own * percent / 100);
         let before = std::mem::take(&mut self.streaks);
         // The first cell copies each report to all nodes, and is left to the registry.
@@ -101,38 +107,39 @@ impl Trend {
             if let Some(total) = distance.total().filter(|total| *total + margin <= own) {
                 let (since, surveys) =
                     before.get(&distance.cell).map_or((now, 0), |streak| (streak.since, streak.surveys));
-                self.streaks.insert(distance.cell, Streak { since, surveys: surveys.saturating_add(1), total });
+                self.streaks.insert(distance.cell, SurveyStreak { since, surveys: surveys.saturating_add(1), total });
             }
         }
         self.surveys = self.surveys.saturating_add(1);
     }
 
     /// Applies the rule.
-    pub(crate) fn verdict(&self, standing: Standing, now: Duration) -> Verdict {
-        let nearest = |counts: &dyn Fn(&Streak) -> bool| {
+    pub(crate) fn verdict(&self, standing: PlacementHistory, now: Duration) -> PlacementDecision {
+        let nearest = |counts: &dyn Fn(&SurveyStreak) -> bool| {
             let streaks = self.streaks.iter().filter(|(_, streak)| counts(streak));
             streaks.min_by_key(|(_, streak)| streak.total).map(|(cell, streak)| (*cell, *streak))
         };
-        if standing == Standing::Pinned {
-            return Verdict::Pinned;
+        if standing == PlacementHistory::Pinned {
+            return PlacementDecision::Pinned;
         }
         if self.surveys == 0 || now.saturating_sub(self.surveyed_at) > 2 * SURVEY_INTERVAL {
-            return Verdict::Unmeasured;
+            return PlacementDecision::Unmeasured;
         }
-        if standing == Standing::New {
+        if standing == PlacementHistory::New {
             let is_decided = self.surveys >= NEW_SITE_SURVEYS * if self.streaks.is_empty() { 1 } else { 2 };
             return match nearest(&|streak| streak.surveys >= NEW_SITE_SURVEYS) {
-                Some((cell, _)) => Verdict::Move(cell),
-                None if is_decided => Verdict::Stay,
-                None => Verdict::Unmeasured,
+                Some((cell, _)) => PlacementDecision::Move(cell),
+                None if is_decided => PlacementDecision::Stay,
+                None => PlacementDecision::Unmeasured,
             };
         }
-        let rests_until = if standing == Standing::Moved { self.known_since + REST_AFTER_MOVE } else { Duration::ZERO };
-        let due_at = |streak: &Streak| (streak.since + NEARER_FOR).max(rests_until);
+        let rests_until =
+            if standing == PlacementHistory::Moved { self.known_since + REST_AFTER_MOVE } else { Duration::ZERO };
+        let due_at = |streak: &SurveyStreak| (streak.since + NEARER_FOR).max(rests_until);
         match (nearest(&|streak| due_at(streak) <= self.surveyed_at), nearest(&|_| true)) {
-            (Some((cell, _)), _) => Verdict::Move(cell),
-            (None, Some((cell, streak))) => Verdict::Wait(cell, due_at(&streak).saturating_sub(now)),
-            (None, None) => Verdict::Stay,
+            (Some((cell, _)), _) => PlacementDecision::Move(cell),
+            (None, Some((cell, streak))) => PlacementDecision::Wait(cell, due_at(&streak).saturating_sub(now)),
+            (None, None) => PlacementDecision::Stay,
         }
     }
 }

@@ -4,12 +4,12 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use twin_core::numbers::CellId;
 
-use super::{Distance, Standing, Trend, Verdict};
+use super::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
 use crate::limits::{NEARER_FOR, NEARNESS_LOOK_INTERVAL, REST_AFTER_MOVE, SURVEY_INTERVAL};
 
 /// Distances to the cells 1, 2, … in milliseconds, of which one is between the voters.
-fn survey(totals: &[u64]) -> Vec<Distance> {
-    let distance = |(total, cell): (&u64, u32)| Distance {
+fn survey(totals: &[u64]) -> Vec<CellRoundTrips> {
+    let distance = |(total, cell): (&u64, u32)| CellRoundTrips {
         cell: CellId::new(cell),
         to_leader: Some(Duration::from_millis(total - 1)),
         to_voter: Some(Duration::from_millis(1)),
@@ -20,32 +20,34 @@ fn survey(totals: &[u64]) -> Vec<Distance> {
 /// A site as its leaders treat it.
 struct Site {
     cell: CellId,
-    standing: Standing,
-    trend: Trend,
+    standing: PlacementHistory,
+    trend: SurveyTrend,
     now: Duration,
     moved_at: Vec<Duration>,
 }
 
 impl Site {
-    fn new(cell: u32, standing: Standing) -> Self {
+    fn new(cell: u32, standing: PlacementHistory) -> Self {
         let now = Duration::ZERO;
-        Self { cell: CellId::new(cell), standing, trend: Trend::new(now), now, moved_at: Vec::new() }
+        Self { cell: CellId::new(cell), standing, trend: SurveyTrend::new(now), now, moved_at: Vec::new() }
     }
 
-    fn take(&mut self, distances: &[Distance]) {
-        self.now += if self.standing == Standing::New { NEARNESS_LOOK_INTERVAL } else { SURVEY_INTERVAL };
+    fn take(&mut self, distances: &[CellRoundTrips]) {
+        self.now += if self.standing == PlacementHistory::New { NEARNESS_LOOK_INTERVAL } else { SURVEY_INTERVAL };
         self.trend.add(self.cell, distances, self.standing, self.now);
         match self.trend.verdict(self.standing, self.now) {
-            Verdict::Move(cell) => {
-                (self.cell, self.standing, self.trend) = (cell, Standing::Moved, Trend::new(self.now));
+            PlacementDecision::Move(cell) => {
+                (self.cell, self.standing, self.trend) = (cell, PlacementHistory::Moved, SurveyTrend::new(self.now));
                 self.moved_at.push(self.now);
             }
-            Verdict::Stay if self.standing == Standing::New => self.standing = Standing::Settled,
+            PlacementDecision::Stay if self.standing == PlacementHistory::New => {
+                self.standing = PlacementHistory::Settled;
+            }
             _ => {}
         }
     }
 
-    fn take_for(&mut self, time: Duration, distances: &[Distance]) {
+    fn take_for(&mut self, time: Duration, distances: &[CellRoundTrips]) {
         let end = self.now + time;
         while self.now < end {
             self.take(distances);
@@ -55,18 +57,21 @@ impl Site {
 
 #[test]
 fn a_new_site_goes_to_the_nearest_further_cell_within_seconds_and_a_pinned_one_never() {
-    let mut site = Site::new(2, Standing::New);
+    let mut site = Site::new(2, PlacementHistory::New);
     site.take_for(Duration::from_secs(6), &survey(&[2, 40, 30, 20]));
     assert_eq!(site.cell, CellId::new(4), "the first cell is no target");
-    let mut pinned = Site::new(2, Standing::Pinned);
+    let mut pinned = Site::new(2, PlacementHistory::Pinned);
     pinned.take_for(3 * REST_AFTER_MOVE, &survey(&[2, 400, 3]));
-    assert_eq!((pinned.cell, pinned.trend.verdict(Standing::Pinned, pinned.now)), (CellId::new(2), Verdict::Pinned));
+    assert_eq!(
+        (pinned.cell, pinned.trend.verdict(PlacementHistory::Pinned, pinned.now)),
+        (CellId::new(2), PlacementDecision::Pinned)
+    );
 }
 
 #[test]
 fn a_settled_site_needs_ten_milliseconds_and_thirty_percent_for_a_quarter_of_an_hour() {
     for (here, there, moves) in [(20, 11, false), (20, 10, true), (100, 71, false), (100, 70, true)] {
-        let mut site = Site::new(2, Standing::Settled);
+        let mut site = Site::new(2, PlacementHistory::Settled);
         site.take_for(NEARER_FOR, &survey(&[500, here, there]));
         assert!(site.moved_at.is_empty());
         site.take(&survey(&[500, here, there]));
@@ -78,12 +83,12 @@ fn a_settled_site_needs_ten_milliseconds_and_thirty_percent_for_a_quarter_of_an_
 fn nothing_moves_while_a_cell_has_no_leader_and_the_quarter_begins_anew_afterwards() {
     let (whole, mut troubled) = (survey(&[50, 90, 5, 50]), survey(&[50, 90, 5, 50]));
     troubled[3].to_voter = None;
-    for standing in [Standing::New, Standing::Settled] {
+    for standing in [PlacementHistory::New, PlacementHistory::Settled] {
         let mut site = Site::new(2, standing);
         site.take_for(2 * REST_AFTER_MOVE, &troubled);
         assert!(site.moved_at.is_empty());
     }
-    let mut site = Site::new(2, Standing::Settled);
+    let mut site = Site::new(2, PlacementHistory::Settled);
     site.take_for(NEARER_FOR, &whole);
     site.take(&troubled);
     site.take_for(NEARER_FOR, &whole);
@@ -92,12 +97,12 @@ fn nothing_moves_while_a_cell_has_no_leader_and_the_quarter_begins_anew_afterwar
 
 #[test]
 fn a_store_that_was_silent_for_long_is_measured_anew() {
-    let mut site = Site::new(2, Standing::Settled);
+    let mut site = Site::new(2, PlacementHistory::Settled);
     site.take(&survey(&[50, 90, 5]));
     site.now += NEARER_FOR;
-    assert_eq!(site.trend.verdict(site.standing, site.now), Verdict::Unmeasured);
+    assert_eq!(site.trend.verdict(site.standing, site.now), PlacementDecision::Unmeasured);
     site.take(&survey(&[50, 90, 5]));
-    assert_eq!(site.trend.verdict(site.standing, site.now), Verdict::Wait(CellId::new(3), NEARER_FOR));
+    assert_eq!(site.trend.verdict(site.standing, site.now), PlacementDecision::Wait(CellId::new(3), NEARER_FOR));
 }
 
 proptest! {
@@ -108,7 +113,7 @@ proptest! {
         noise in vec((vec(0_u64..100, 4), 0_usize..4), 200),
     ) {
         let nearest = (1..4).min_by_key(|at| lines[*at]).unwrap();
-        let mut site = Site::new(nearest as u32 + 1, Standing::Settled);
+        let mut site = Site::new(nearest as u32 + 1, PlacementHistory::Settled);
         for (number, (noise, congested)) in noise.into_iter().enumerate() {
             let mut totals: Vec<u64> = lines.iter().zip(noise).map(|(line, noise)| line + (line / 5 + 4) * noise / 100).collect();
             totals[congested] += if number % 5 == 0 { 0 } else { 500 };
@@ -122,7 +127,7 @@ proptest! {
         spells in vec((vec(2_u64..200, 4), 1_u32..30), 1..20),
         is_new: bool,
     ) {
-        let mut site = Site::new(2, if is_new { Standing::New } else { Standing::Settled });
+        let mut site = Site::new(2, if is_new { PlacementHistory::New } else { PlacementHistory::Settled });
         for (lines, surveys) in &spells {
             site.take_for(SURVEY_INTERVAL * *surveys, &survey(lines));
         }

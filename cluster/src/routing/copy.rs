@@ -12,24 +12,24 @@ use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use twin_consensus::limits::PEER_HEADER_TIMEOUT;
-use twin_consensus::peers::wire::{self, Ask};
+use twin_consensus::peers::wire::{self, PeerRequest};
 use twin_consensus::read_index;
 use twin_storage::consensus::Raft;
 
-use super::role::Role;
-use super::route::Route;
+use super::role::NodeRole;
+use super::route::LeaderRoute;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADER_SILENT_MAX};
 
 /// The age of this node's copy as the leader last confirmed it, by the monotonic clock. The fields are `None` until it has.
 #[derive(Debug, Default)]
-pub(super) struct CopyAge {
+pub(super) struct ReplicaStaleness {
     /// Since when the copy may lack something.
     whole_at: Mutex<Option<Duration>>,
     /// When a question was asked that a leader answered.
     answered_at: Mutex<Option<Duration>>,
 }
 
-impl Route {
+impl LeaderRoute {
     /// How old the copy may be at most; `None`: this node has not heard of a leader since it started.
     pub(crate) fn staleness(&self) -> Option<Duration> {
         if self.peers.is_none() {
@@ -102,13 +102,13 @@ impl Route {
     /// Index of an entry up to which all is committed that was committed before the call.
     async fn committed_index(&self, raft: &Raft) -> io::Result<u64> {
         match (self.role(), &self.peers) {
-            (Role::Active, _) => read_index(raft).await,
-            (Role::Standby { active: Some(active) }, Some(peers)) => {
+            (NodeRole::Active, _) => read_index(raft).await,
+            (NodeRole::Standby { active: Some(active) }, Some(peers)) => {
                 let (_open, mut answer) =
-                    peers.open(active.replica, Ask::ReadIndex { is_drained: self.is_drained() }).await?;
+                    peers.open(active.replica, PeerRequest::ReadIndex { is_drained: self.is_drained() }).await?;
                 Ok(wire::read(&mut answer).await?.ok_or(io::ErrorKind::UnexpectedEof)?)
             }
-            (Role::Standby { .. } | Role::TakingOver, _) => {
+            (NodeRole::Standby { .. } | NodeRole::TakingOver, _) => {
                 Err(io::Error::new(io::ErrorKind::NotConnected, "no node is active"))
             }
         }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::route::Route;
+use super::route::LeaderRoute;
 use crate::limits::DRAIN_LIFE;
 
 /// When this node's drain ends, by the monotonic clock; `None`: it has none. In memory only, so that it is gone at the next start.
 #[derive(Debug, Default)]
-pub(super) struct Drain(Mutex<Option<Duration>>);
+pub(super) struct DrainDeadline(Mutex<Option<Duration>>);
 
-impl Drain {
+impl DrainDeadline {
     fn begin(&self, now: Duration) {
         *self.0.lock() = Some(now.saturating_add(DRAIN_LIFE));
     }
@@ -25,7 +25,7 @@ impl Drain {
     }
 }
 
-impl Route {
+impl LeaderRoute {
     /// Does this node leave the lead to the others?
     pub(crate) fn is_drained(&self) -> bool {
         self.drain.is_on(self.clock.monotonic())
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn a_drain_ends_after_an_hour_or_when_it_is_told_to() {
-        let (drain, hour) = (Drain::default(), Duration::from_secs(3600));
+        let (drain, hour) = (DrainDeadline::default(), Duration::from_secs(3600));
         assert!(!drain.is_on(Duration::ZERO));
         drain.begin(hour);
         assert!(drain.is_on(hour) && drain.is_on(Duration::from_secs(7199)));

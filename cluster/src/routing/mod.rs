@@ -5,5 +5,5 @@ mod drain;
 pub mod role;
 mod route;
 
-pub(crate) use role::Role;
-pub(crate) use route::Route;
+pub(crate) use role::NodeRole;
+pub(crate) use route::LeaderRoute;

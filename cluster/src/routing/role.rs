@@ -6,31 +6,31 @@ use std::sync::Arc;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use twin_consensus::peers::{Member, Nodes};
+use twin_consensus::peers::{ClusterMember, MemberLookup};
 use twin_storage::consensus::Raft;
 
 /// A node's current role in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum NodeRole {
     /// The node leads: it serves gateways and answers requests.
     Active,
     /// The node holds a copy. Requests go to the active node, if one is known.
     Standby {
         /// The active node.
-        active: Option<Member>,
+        active: Option<ClusterMember>,
     },
     /// The node has the lead, and becomes active as soon as it has all earlier commits.
     TakingOver,
 }
 
-impl Role {
+impl NodeRole {
     /// Does this node lead?
     pub fn is_active(&self) -> bool {
         matches!(self, Self::Active)
     }
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for NodeRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Active => f.write_str("active"),
@@ -44,9 +44,9 @@ impl fmt::Display for Role {
 /// Keeps `role` up to date until stopped. `serves`: this node leads, and has not lost its quorum.
 pub(crate) async fn watch_role(
     raft: Raft,
-    nodes: Arc<dyn Nodes>,
+    nodes: Arc<dyn MemberLookup>,
     mut serves: watch::Receiver<bool>,
-    role: watch::Sender<Role>,
+    role: watch::Sender<NodeRole>,
     stop: CancellationToken,
 ) {
     let mut metrics = raft.server_metrics();
@@ -60,11 +60,11 @@ pub(crate) async fn watch_role(
             match metrics.current_leader {
                 _ if is_active => {
                     served_in = term;
-                    Role::Active
+                    NodeRole::Active
                 }
-                Some(leader) if leader == metrics.id && served_in == term => Role::Standby { active: None },
-                Some(leader) if leader == metrics.id => Role::TakingOver,
-                leader => Role::Standby { active: leader.and_then(|leader| nodes.by_replica(leader)) },
+                Some(leader) if leader == metrics.id && served_in == term => NodeRole::Standby { active: None },
+                Some(leader) if leader == metrics.id => NodeRole::TakingOver,
+                leader => NodeRole::Standby { active: leader.and_then(|leader| nodes.by_replica(leader)) },
             }
         };
         role.send_if_modified(|role| {

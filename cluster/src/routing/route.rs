@@ -6,26 +6,26 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use twin_consensus::peers::{ByteStream, DeviceClient, GroupPeers, Member, Nodes};
+use twin_consensus::peers::{ByteStream, ClusterMember, DeviceClient, GroupPeers, MemberLookup};
 use twin_core::clock::Clock;
 use twin_storage::consensus::Raft;
 use twin_transports::link;
 
-use super::copy::CopyAge;
-use super::drain::Drain;
-use super::role::{Role, watch_role};
+use super::copy::ReplicaStaleness;
+use super::drain::DrainDeadline;
+use super::role::{NodeRole, watch_role};
 
 /// The leader of a cell, and the way to it and to the others.
-pub(crate) struct Route {
-    role: watch::Sender<Role>,
+pub(crate) struct LeaderRoute {
+    role: watch::Sender<NodeRole>,
     pub(super) peers: Option<GroupPeers>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) copy_age: CopyAge,
+    pub(super) copy_age: ReplicaStaleness,
     /// The node's own: all its cells leave their leads to others together.
-    pub(super) drain: Arc<Drain>,
+    pub(super) drain: Arc<DrainDeadline>,
 }
 
-impl Route {
+impl LeaderRoute {
     /// No node is known to be active yet. `peers` is `None` for a node by itself.
     pub(crate) fn new(peers: Option<GroupPeers>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::with_drain(peers, clock, Arc::default())
@@ -36,16 +36,16 @@ impl Route {
         Self::with_drain(peers, self.clock.clone(), self.drain.clone())
     }
 
-    fn with_drain(peers: Option<GroupPeers>, clock: Arc<dyn Clock>, drain: Arc<Drain>) -> Arc<Self> {
-        let role = watch::Sender::new(Role::Standby { active: None });
-        Arc::new(Self { role, peers, clock, copy_age: CopyAge::default(), drain })
+    fn with_drain(peers: Option<GroupPeers>, clock: Arc<dyn Clock>, drain: Arc<DrainDeadline>) -> Arc<Self> {
+        let role = watch::Sender::new(NodeRole::Standby { active: None });
+        Arc::new(Self { role, peers, clock, copy_age: ReplicaStaleness::default(), drain })
     }
 
     /// Keeps the role up to date until stopped. `serves`: this node leads, and has not lost its quorum.
     pub(crate) fn keep_role(
         &self,
         raft: Raft,
-        nodes: Arc<dyn Nodes>,
+        nodes: Arc<dyn MemberLookup>,
         serves: watch::Receiver<bool>,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
@@ -53,24 +53,24 @@ impl Route {
     }
 
     /// This node's current role in the cluster.
-    pub(crate) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> NodeRole {
         self.role.borrow().clone()
     }
 
     /// Looks at the role, for those who ask often.
-    pub(crate) fn with_role<T>(&self, look: impl FnOnce(&Role) -> T) -> T {
+    pub(crate) fn with_role<T>(&self, look: impl FnOnce(&NodeRole) -> T) -> T {
         look(&self.role.borrow())
     }
 
     /// The role, and each change of it.
-    pub(crate) fn roles(&self) -> watch::Receiver<Role> {
+    pub(crate) fn roles(&self) -> watch::Receiver<NodeRole> {
         self.role.subscribe()
     }
 
     /// Opens a connection to the REST of another node, on behalf of a client at this address. `is_download`: for a backup or an export.
     pub(crate) async fn open_rest(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> io::Result<Box<dyn ByteStream>> {
@@ -85,12 +85,12 @@ impl Route {
         client: DeviceClient,
     ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
         let mut roles = self.roles();
-        let (Some(peers), Role::Standby { active: Some(active) }) = (&self.peers, self.role()) else {
+        let (Some(peers), NodeRole::Standby { active: Some(active) }) = (&self.peers, self.role()) else {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "no other node is active"));
         };
         let stream = peers.links().open_device(active.replica, client).await?;
         let is_active =
-            move |role: &Role| matches!(role, Role::Standby { active: Some(now) } if now.node == active.node);
+            move |role: &NodeRole| matches!(role, NodeRole::Standby { active: Some(now) } if now.node == active.node);
         let changed = async move {
             // Where the node stops, the role no longer changes.
             let _ = roles.wait_for(|role| !is_active(role)).await;

@@ -8,7 +8,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
 use crate::directory::CellRow;
 use crate::gateways::GatewaysSummary;
@@ -75,7 +75,7 @@ impl Cluster {
         if self.role_in(FIRST_CELL).is_active() {
             return self.placement_here().await;
         }
-        self.ask_leader(FIRST_CELL, &Question::Placement).await
+        self.ask_leader(FIRST_CELL, &MemberRequest::Placement).await
     }
 
     /// Like `proven_placement`, on the node that leads the registry.
@@ -110,7 +110,7 @@ impl Cluster {
         let asked = rows.iter().map(async |row: &CellRow| match self.part_of(row.cell) {
             Some(part) if part.role().is_active() => self.health_of_cell(row.cell),
             _ => {
-                let question = Question::Health(row.cell);
+                let question = MemberRequest::Health(row.cell);
                 let asked = timeout(CELL_HEALTH_TIMEOUT, self.ask_leader(row.cell, &question)).await;
                 asked.unwrap_or_else(|_| Err(owner_changed()))
             }

@@ -5,42 +5,42 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::owner_changed;
-use twin_core::command::Command;
-use twin_core::grain::Reply;
+use twin_core::command::TwinCommand;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::OwnerOrder;
 use twin_core::refusal::Refusal;
-use twin_transports::credit::Load;
+use twin_transports::credit::NodeLoad;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::frames::survey::SurveyAnswer;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, Release};
-use twin_transports::link::Way;
+use twin_transports::link::LinkRoute;
 use twin_transports::server::{
-    Backend, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello, Watcher, Watching,
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
-use super::claims::Given;
+use super::claims::SubmittedCommand;
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
-use crate::directory::{Enrolment, gateway_address};
+use crate::directory::{EnrolmentPolicy, gateway_address};
 use crate::events::SecurityEvent;
 use crate::gateways::GatewayRow;
 use crate::limits::{GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 impl Cluster {
-    fn enrolment(&self, site: &SiteId) -> Enrolment {
+    fn enrolment(&self, site: &SiteId) -> EnrolmentPolicy {
         self.inner.directory.open_site(site).map(|row| row.enrolment).unwrap_or_default()
     }
 
     /// May the first attach of a device, or the first update of its shadow, register it?
     fn enrols(&self, site: &SiteId, twin: &TwinId) -> bool {
         match self.enrolment(site) {
-            Enrolment::Open => true,
-            Enrolment::List => self.is_listed(site, twin),
-            Enrolment::Registered => false,
+            EnrolmentPolicy::Open => true,
+            EnrolmentPolicy::List => self.is_listed(site, twin),
+            EnrolmentPolicy::Registered => false,
         }
     }
 
@@ -63,8 +63,8 @@ impl Cluster {
         }
         let (gateway, peer) = (gateway.clone(), hello.peer.clone());
         let standing = match &hello.way {
-            Way::Via(through) => format!("{standing}; the newer one came through gateway {through}"),
-            Way::Direct | Way::Tcp => standing,
+            LinkRoute::Via(through) => format!("{standing}; the newer one came through gateway {through}"),
+            LinkRoute::Direct | LinkRoute::Tcp => standing,
         };
         self.notify(SecurityEvent::CredentialConflict { gateway, peer, standing, denied });
     }
@@ -73,9 +73,9 @@ impl Cluster {
 impl Cluster {
     /// An attach that finds no twin, and may not make one, is a device that nobody knows; and another site's device is not this
     /// gateway's to attach.
-    fn watched(&self, twin: TwinId, gateway: GatewayId, reply: Reply) -> Reply {
+    fn watched(&self, twin: TwinId, gateway: GatewayId, reply: ReplyHandle) -> ReplyHandle {
         let cluster = self.clone();
-        Reply::once(move |answer| {
+        ReplyHandle::once(move |answer| {
             if let Err(refusal @ (Refusal::NotFound { .. } | Refusal::OtherSite { .. })) = &answer {
                 let how = refusal.to_string();
                 cluster.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
@@ -86,8 +86,8 @@ impl Cluster {
 }
 
 impl Cluster {
-    fn submit_as(&self, twin: &TwinId, mut command: Command, bytes: usize, mut reply: Reply, urgent: bool) {
-        if let Command::Attach { sender, may_create, .. } = &mut command {
+    fn submit_as(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, mut reply: ReplyHandle, urgent: bool) {
+        if let TwinCommand::Attach { sender, may_create, .. } = &mut command {
             let inside = match self.inner.gates.enter(&sender.gateway.site) {
                 Ok(inside) => inside,
                 Err(refusal) => return reply.send(Err(refusal)),
@@ -99,7 +99,7 @@ impl Cluster {
             }
             reply = self.watched(twin.clone(), sender.gateway.clone(), reply);
         }
-        if let Command::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
+        if let TwinCommand::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
             match self.inner.gates.enter(site).ok().filter(|_| self.enrols(site, twin)) {
                 Some(inside) => reply = inside.until_answered(reply),
                 // A twin that there is may be changed all the same.
@@ -107,9 +107,9 @@ impl Cluster {
             }
         }
         if urgent {
-            self.give(twin, Given { command, bytes, reply, urgent: true });
+            self.give(twin, SubmittedCommand { command, bytes, reply, urgent: true });
         } else {
-            self.give(twin, Given { command, bytes, reply, urgent: false });
+            self.give(twin, SubmittedCommand { command, bytes, reply, urgent: false });
         }
     }
 }
@@ -138,9 +138,9 @@ impl Cluster {
             let role = self.role_in(cell);
             let asked = async {
                 match (&role, self.part_of(cell)) {
-                    (Role::Active, Some(part)) => part.credential_row(gateway).await,
-                    (Role::Standby { active: Some(leader) }, _) => {
-                        self.ask_node(leader.replica, &Question::Credential(gateway.clone())).await
+                    (NodeRole::Active, Some(part)) => part.credential_row(gateway).await,
+                    (NodeRole::Standby { active: Some(leader) }, _) => {
+                        self.ask_node(leader.replica, &MemberRequest::Credential(gateway.clone())).await
                     }
                     _ => {
                         sleep_until(until).await;
@@ -172,17 +172,17 @@ impl Cluster {
     async fn send_on(&self, site: &SiteId, downlink: &dyn Downlink) -> Result<Option<SessionGrant>, Refusal> {
         let cell =
             if self.has_further_cells() { self.cell_of_site(site)?.unwrap_or(FIRST_CELL) } else { self.inner.id };
-        let Role::Standby { active: Some(leader) } = self.role_in(cell) else { return Ok(None) };
+        let NodeRole::Standby { active: Some(leader) } = self.role_in(cell) else { return Ok(None) };
         if cell == self.inner.id && !self.has_further_cells() {
             return Ok(None);
         }
-        let owner = self.ask_leader(cell, &Question::Owner(site.clone())).await?;
+        let owner = self.ask_leader(cell, &MemberRequest::Owner(site.clone())).await?;
         downlink.hand_on(gateway_address(leader).as_deref());
         Ok(Some(SessionGrant { session: self.inner.sessions.next_number(), owner, enrolment_open: false }))
     }
 }
 
-impl Backend for Cluster {
+impl SessionBackend for Cluster {
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         if !self.has_further_cells() {
             return None;
@@ -262,7 +262,11 @@ impl Backend for Cluster {
         if takes_part {
             self.neighbour_came(&gateway);
         }
-        Ok(SessionGrant { session: number, owner, enrolment_open: self.enrolment(&gateway.site) == Enrolment::Open })
+        Ok(SessionGrant {
+            session: number,
+            owner,
+            enrolment_open: self.enrolment(&gateway.site) == EnrolmentPolicy::Open,
+        })
     }
 
     fn gateway_addresses(&self) -> Vec<String> {
@@ -285,11 +289,11 @@ impl Backend for Cluster {
         }
     }
 
-    fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+    fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit_as(twin, command, bytes, reply, false);
     }
 
-    fn submit_urgent(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+    fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit_as(twin, command, bytes, reply, true);
     }
 
@@ -297,7 +301,7 @@ impl Backend for Cluster {
         self.inner.cell.submit_all(batch);
     }
 
-    fn watch(&self, twin: &TwinId, watcher: Arc<dyn Watcher>) -> Option<Watching> {
+    fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
         Some(Box::new(self.inner.observers.watchers().watch(twin, watcher)?))
     }
 
@@ -321,7 +325,7 @@ impl Backend for Cluster {
         self.take_survey(gateway, &answer);
     }
 
-    fn load(&self) -> Load {
+    fn load(&self) -> NodeLoad {
         self.inner.cell.load()
     }
 

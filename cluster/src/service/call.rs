@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use twin_core::command::{Answer, CallEnd, Command};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, TwinId};
 use twin_core::numbers::CallNo;
-use twin_core::once::{CallAnswer, Once};
+use twin_core::once::{CallAnswer, IdempotentChange};
 use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_transports::frames::device::{Call, CallOutcome};
 
 use super::cluster::Cluster;
-use crate::gateways::{Joined, KeyedAnswer, MethodAnswer, Outcome};
-use crate::stats::Counters;
+use crate::gateways::{CallerRole, IdempotentCallAnswer, IdempotentCallResult, MethodAnswer};
+use crate::stats::ClusterCounters;
 
 /// A method call to a device.
 #[derive(Clone, Debug)]
@@ -35,18 +35,18 @@ impl MethodCall {
         self.timeout.as_millis() as u64
     }
 
-    fn command(&self) -> Command {
+    fn command(&self) -> TwinCommand {
         let (method, payload) = (self.method.clone(), self.payload.clone());
-        Command::CallMethod { method, payload, timeout_ms: self.timeout_ms() }
+        TwinCommand::CallMethod { method, payload, timeout_ms: self.timeout_ms() }
     }
 }
 
 impl Cluster {
     /// Calls a method of a device, at most once. The call's number is committed before it is sent; nothing sends it again.
     pub async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
-        Counters::count(&self.inner.counters.method_calls);
+        ClusterCounters::count(&self.inner.counters.method_calls);
         match self.call(twin, call.command(), call.payload.len()).await? {
-            Answer::CallOpened { call: number, gateway } => self.send(twin, call, number, gateway).await.0,
+            CommandAnswer::CallOpened { call: number, gateway } => self.send(twin, call, number, gateway).await.0,
             other => Err(unexpected(&other)),
         }
     }
@@ -61,14 +61,14 @@ impl Cluster {
         twin: &TwinId,
         call: MethodCall,
         once: KeyedChange,
-    ) -> Result<KeyedAnswer, Refusal> {
+    ) -> Result<IdempotentCallAnswer, Refusal> {
         if self.site_limit().is_some() {
             // Joining a call that is under way asks no twin, which alone checks the site.
-            self.call(twin, Command::ReadAlarms, 0).await?;
+            self.call(twin, TwinCommand::ReadAlarms, 0).await?;
         }
         let (mut outcome, joined) = match self.inner.methods.join(twin, &once)? {
-            Joined::UnderWay(outcome) => (outcome, true),
-            Joined::First(place) => {
+            CallerRole::UnderWay(outcome) => (outcome, true),
+            CallerRole::First(place) => {
                 let outcome = place.outcome();
                 let (cluster, twin) = (self.clone(), twin.clone());
                 self.inner.node.tasks.spawn(async move {
@@ -81,15 +81,15 @@ impl Cluster {
         let ended = outcome.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
         // The task ends without an outcome only if it panicked.
         let answer = ended.unwrap_or(Err(Refusal::OutcomeUnknown))?;
-        Ok(KeyedAnswer { replayed: answer.replayed || joined, ..answer })
+        Ok(IdempotentCallAnswer { replayed: answer.replayed || joined, ..answer })
     }
 
-    async fn carry_out_once(&self, twin: &TwinId, call: MethodCall, once: KeyedChange) -> Outcome {
-        Counters::count(&self.inner.counters.method_calls);
+    async fn carry_out_once(&self, twin: &TwinId, call: MethodCall, once: KeyedChange) -> IdempotentCallResult {
+        ClusterCounters::count(&self.inner.counters.method_calls);
         let KeyedChange { key, fingerprint } = once;
-        let open = Command::Once(Box::new(Once { key, fingerprint, change: call.command() }));
+        let open = TwinCommand::Once(Box::new(IdempotentChange { key, fingerprint, change: call.command() }));
         match self.call(twin, open, call.payload.len()).await? {
-            Answer::CallOpened { call: number, gateway } => {
+            CommandAnswer::CallOpened { call: number, gateway } => {
                 let (answer, mut closing) = tokio::select! {
                     ended = self.send(twin, call, number, gateway) => ended,
                     // Nobody hears of its end any more, and the record stays without one, which says so.
@@ -98,11 +98,13 @@ impl Cluster {
                 closing.closed().await;
                 let MethodAnswer { status, payload } = answer?;
                 let answer = CallAnswer { status, payload, is_cut: false };
-                Ok(KeyedAnswer { call: number, replayed: false, answer })
+                Ok(IdempotentCallAnswer { call: number, replayed: false, answer })
             }
-            Answer::CallKnown { call, answer: Some(answer) } => Ok(KeyedAnswer { call, replayed: true, answer }),
+            CommandAnswer::CallKnown { call, answer: Some(answer) } => {
+                Ok(IdempotentCallAnswer { call, replayed: true, answer })
+            }
             // It is not under way here: the node that knew its end has stopped or no longer leads.
-            Answer::CallKnown { answer: None, .. } => Err(Refusal::OutcomeUnknown),
+            CommandAnswer::CallKnown { answer: None, .. } => Err(Refusal::OutcomeUnknown),
             other => Err(unexpected(&other)),
         }
     }
@@ -114,10 +116,14 @@ impl Cluster {
         call: MethodCall,
         number: CallNo,
         gateway: GatewayId,
-    ) -> (Result<MethodAnswer, Refusal>, CloseOnDrop) {
+    ) -> (Result<MethodAnswer, Refusal>, OpenCallGuard) {
         // From here the call is open in the twin: it is closed whatever happens, even if this future is dropped.
-        let mut closing =
-            CloseOnDrop { cluster: self.clone(), twin: twin.clone(), call: number, end: Some(CallEnd::NotDone) };
+        let mut closing = OpenCallGuard {
+            cluster: self.clone(),
+            twin: twin.clone(),
+            call: number,
+            end: Some(MethodCallOutcome::NotDone),
+        };
         let answer = self.sent(twin, call, number, gateway, &mut closing).await;
         (answer, closing)
     }
@@ -128,7 +134,7 @@ impl Cluster {
         call: MethodCall,
         number: CallNo,
         gateway: GatewayId,
-        closing: &mut CloseOnDrop,
+        closing: &mut OpenCallGuard,
     ) -> Result<MethodAnswer, Refusal> {
         let timeout_ms = call.timeout_ms();
         let MethodCall { method, mut payload, timeout, sent } = call;
@@ -147,19 +153,19 @@ impl Cluster {
                 message: format!("gateway {gateway} has no session, or too many calls"),
             });
         }
-        closing.end = Some(CallEnd::Unknown);
+        closing.end = Some(MethodCallOutcome::Unknown);
         sent.cancel();
         match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(CallOutcome::Answered { status, payload })) => {
-                closing.end = Some(CallEnd::Answered { status, payload: payload.clone() });
+                closing.end = Some(MethodCallOutcome::Answered { status, payload: payload.clone() });
                 Ok(MethodAnswer { status, payload })
             }
             Ok(Ok(CallOutcome::NoSuchMethod)) => {
-                closing.end = Some(CallEnd::NotDone);
+                closing.end = Some(MethodCallOutcome::NotDone);
                 Err(Refusal::MethodNotFound { method })
             }
             Ok(Ok(CallOutcome::NotHere)) => {
-                closing.end = Some(CallEnd::NotDone);
+                closing.end = Some(MethodCallOutcome::NotDone);
                 Err(Refusal::NotConnected { message: format!("gateway {gateway} no longer serves the device") })
             }
             Ok(Err(_)) => Err(Refusal::OutcomeUnknown),
@@ -168,26 +174,26 @@ impl Cluster {
     }
 }
 
-fn unexpected(answer: &Answer) -> Refusal {
+fn unexpected(answer: &CommandAnswer) -> Refusal {
     Refusal::Invalid { message: format!("unexpected answer {answer:?} to a call") }
 }
 
 /// Closes an open call when the caller is done with it or gone.
-struct CloseOnDrop {
+struct OpenCallGuard {
     cluster: Cluster,
     twin: TwinId,
     call: CallNo,
     /// `None`: it is closed.
-    end: Option<CallEnd>,
+    end: Option<MethodCallOutcome>,
 }
 
-impl CloseOnDrop {
+impl OpenCallGuard {
     /// Closes it now, and waits until that is committed.
     async fn closed(&mut self) {
         let Some(end) = self.end.take() else { return };
         self.cluster.inner.methods.forget(&self.twin, self.call);
-        let bytes = if let CallEnd::Answered { payload, .. } = &end { payload.len() } else { 0 };
-        let close = Command::CloseCall { call: self.call, end };
+        let bytes = if let MethodCallOutcome::Answered { payload, .. } = &end { payload.len() } else { 0 };
+        let close = TwinCommand::CloseCall { call: self.call, end };
         if let Err(refusal) = self.cluster.call(&self.twin, close, bytes).await {
             // What the device did it did: its answer is given all the same, and a repeat will hear that it is unknown.
             tracing::warn!(twin = %self.twin, call = %self.call, %refusal, "how a method call ended was not remembered");
@@ -195,11 +201,16 @@ impl CloseOnDrop {
     }
 }
 
-impl Drop for CloseOnDrop {
+impl Drop for OpenCallGuard {
     fn drop(&mut self) {
         let Some(end) = self.end.take() else { return };
         self.cluster.inner.methods.forget(&self.twin, self.call);
         // Nobody waits for it: an open call that is not closed now is stale, and goes when the twin is loaded next.
-        self.cluster.inner.cell.submit(&self.twin, Command::CloseCall { call: self.call, end }, 0, Reply::once(|_| ()));
+        self.cluster.inner.cell.submit(
+            &self.twin,
+            TwinCommand::CloseCall { call: self.call, end },
+            0,
+            ReplyHandle::once(|_| ()),
+        );
     }
 }

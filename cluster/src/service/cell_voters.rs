@@ -9,13 +9,13 @@ use twin_storage::consensus::ReplicaId;
 use super::cluster::Cluster;
 use crate::FIRST_CELL;
 use crate::directory::CellRow;
-use crate::membership::Member;
+use crate::membership::ClusterMember;
 
 /// The voters of a cell once one that is gone has lost its place to the member that votes in the fewest cells; `None`: none is gone, or nobody can take its
 /// place.
-fn replaced(row: &CellRow, cells: &[CellRow], members: &[Member]) -> Option<Vec<ReplicaId>> {
+fn replaced(row: &CellRow, cells: &[CellRow], members: &[ClusterMember]) -> Option<Vec<ReplicaId>> {
     let gone = row.voters.iter().find(|voter| members.iter().all(|member| member.replica != **voter))?;
-    let votes = |member: &&Member| cells.iter().filter(|cell| cell.voters.contains(&member.replica)).count();
+    let votes = |member: &&ClusterMember| cells.iter().filter(|cell| cell.voters.contains(&member.replica)).count();
     let free = members.iter().filter(|member| !row.voters.contains(&member.replica));
     let new = free.min_by_key(votes)?;
     Some(row.voters.iter().copied().filter(|voter| voter != gone).chain([new.replica]).collect())
@@ -53,9 +53,9 @@ mod tests {
             voters: voters.to_vec(),
             ..CellRow::first(1)
         };
-        let members = |replicas: &[ReplicaId]| -> Vec<Member> {
+        let members = |replicas: &[ReplicaId]| -> Vec<ClusterMember> {
             let text = String::new;
-            let member = |replica: &ReplicaId| Member {
+            let member = |replica: &ReplicaId| ClusterMember {
                 node: *replica,
                 name: text(),
                 replica: *replica,

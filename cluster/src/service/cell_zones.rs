@@ -11,16 +11,16 @@ use twin_storage::FORMAT_READ;
 use twin_storage::consensus::{Raft, ReplicaId};
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::directory::CellRow;
 use crate::limits::{CELLS_LOOK_INTERVAL, LEAD_RETURNS_AFTER};
-use crate::membership::Successor;
+use crate::membership::SuccessorRequirement;
 use crate::membership::overview::answers;
-use crate::routing::Role;
-use crate::zones::{Candidate, Zone};
+use crate::routing::NodeRole;
+use crate::zones::{VoterCandidate, Zone};
 
 /// Of each cell that this node leads from outside its zone: the voter in the zone that could lead, and since when by the monotonic clock.
-pub(super) type LeadsAbroad = BTreeMap<CellId, (ReplicaId, Duration)>;
+pub(super) type OutOfZoneLeads = BTreeMap<CellId, (ReplicaId, Duration)>;
 
 impl Cluster {
     /// Keeps this node's zone in its row of the registry. A leader of an earlier release drops the zone whenever it writes that row.
@@ -35,11 +35,13 @@ impl Cluster {
             let tell = async {
                 match self.role() {
                     _ if is_noted => Ok(()),
-                    Role::Active => node.registry.set_zone(me, zone.to_owned()).await,
-                    Role::Standby { active: Some(leader) } if knows_zones(leader.replica) && row_of(me).is_some() => {
-                        self.ask_node(leader.replica, &Question::Zone(me, zone.to_owned())).await
+                    NodeRole::Active => node.registry.set_zone(me, zone.to_owned()).await,
+                    NodeRole::Standby { active: Some(leader) }
+                        if knows_zones(leader.replica) && row_of(me).is_some() =>
+                    {
+                        self.ask_node(leader.replica, &MemberRequest::Zone(me, zone.to_owned())).await
                     }
-                    Role::Standby { .. } | Role::TakingOver => Ok(()),
+                    NodeRole::Standby { .. } | NodeRole::TakingOver => Ok(()),
                 }
             };
             if let Some(Err(refusal)) = node.stop.run_until_cancelled(tell).await {
@@ -54,17 +56,17 @@ impl Cluster {
     }
 
     /// All nodes as candidates for a vote in a further cell, with their names.
-    pub(super) fn candidates(&self) -> Result<Vec<(String, Candidate)>, Refusal> {
+    pub(super) fn candidates(&self) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
         let (cells, nodes) = (self.inner.node.registry.cells()?, self.inner.node.registry.nodes()?);
         let candidates = nodes.into_iter().map(|(_, row)| {
             let votes = cells.iter().filter(|cell| cell.voters.contains(&row.replica)).count();
-            (row.name, Candidate { replica: row.replica, zone: row.zone, votes })
+            (row.name, VoterCandidate { replica: row.replica, zone: row.zone, votes })
         });
         Ok(candidates.collect())
     }
 
     /// Gives the lead of a cell to a voter in the cell's zone that has been fit for it long enough, where this node leads it from elsewhere.
-    pub(super) async fn return_lead(&self, row: &CellRow, abroad: &mut LeadsAbroad) {
+    pub(super) async fn return_lead(&self, row: &CellRow, abroad: &mut OutOfZoneLeads) {
         let node = &self.inner.node;
         let is_at_home =
             row.zone.is_empty() || node.options.zone.as_ref().is_some_and(|zone| zone.as_str() == row.zone);
@@ -79,7 +81,7 @@ impl Cluster {
             abroad.insert(row.cell, (voter, since));
             return;
         }
-        match node.membership.hand_over_to(&raft, Successor::Is(voter)).await {
+        match node.membership.hand_over_to(&raft, SuccessorRequirement::Is(voter)).await {
             Ok(()) => tracing::info!(cell = row.name, zone = row.zone, "the lead of a cell has returned to its zone"),
             Err(refusal) => tracing::info!(cell = row.name, %refusal, "the lead of a cell returns to its zone later"),
         }

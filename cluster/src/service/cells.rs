@@ -8,19 +8,19 @@ use twin_core::refusal::Refusal;
 use twin_storage::Storage;
 use twin_storage::consensus::{Raft, ReplicaId};
 
-use super::cell_recovery::Recoveries;
-use super::cell_zones::LeadsAbroad;
+use super::cell_recovery::CellRecoveries;
+use super::cell_zones::OutOfZoneLeads;
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
 use crate::directory::{CellRow, FIRST_CELL_NAME};
 use crate::limits::{CELL_NAME_BYTES_MAX, CELLS_LOOK_INTERVAL, HANDOVER_STEP_TIMEOUT, PLACING_COUNT_LIFE, VOTERS_MAX};
 use crate::membership::changes::NodeChangeError;
 use crate::membership::lineages::may_stand;
 use crate::membership::overview::NodeState;
-use crate::membership::{Member, Successor};
-use crate::routing::Role;
-use crate::zones::{Candidate, fill_voters};
+use crate::membership::{ClusterMember, SuccessorRequirement};
+use crate::routing::NodeRole;
+use crate::zones::{VoterCandidate, fill_voters};
 
 /// A cell, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Cluster {
     }
 
     /// Role of this node in a cell. Where it has no part in the cell, the role names the node that led it a moment ago.
-    pub fn role_in(&self, cell: CellId) -> Role {
+    pub fn role_in(&self, cell: CellId) -> NodeRole {
         if cell == self.inner.id {
             return self.role();
         }
@@ -76,7 +76,7 @@ impl Cluster {
         }
         match self.further_cell(cell) {
             Some(part) => part.role(),
-            None => Role::Standby { active: self.inner.node.leaders.lock().get(&cell).cloned() },
+            None => NodeRole::Standby { active: self.inner.node.leaders.lock().get(&cell).cloned() },
         }
     }
 
@@ -138,9 +138,9 @@ impl Cluster {
         let away = self.nodes_away()?;
         let view = |row: CellRow| {
             let leader = match self.role_in(row.cell) {
-                Role::Active => Some(self.this_node().name),
-                Role::Standby { active } => active.map(|active| active.name),
-                Role::TakingOver => None,
+                NodeRole::Active => Some(self.this_node().name),
+                NodeRole::Standby { active } => active.map(|active| active.name),
+                NodeRole::TakingOver => None,
             };
             // A replica goes on naming a leader that is lost until there is another.
             let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
@@ -187,8 +187,8 @@ impl Cluster {
         let voters = self.voters_near(near).await?;
         let others = self.other_nodes();
         self.raise_format().await?;
-        for Member { name, replica, .. } in &others {
-            let raised: Result<(), Refusal> = self.ask_node(*replica, &Question::RaiseFormat).await;
+        for ClusterMember { name, replica, .. } in &others {
+            let raised: Result<(), Refusal> = self.ask_node(*replica, &MemberRequest::RaiseFormat).await;
             raised.map_err(|refusal| {
                 let message = format!(
                     "node {name} does not say that it can have further cells, and all nodes must: bring it back, or upgrade it ({refusal})"
@@ -197,7 +197,7 @@ impl Cluster {
             })?;
         }
         let row = self.inner.node.registry.add_cell(name.to_owned(), voters).await?;
-        let is_led = || matches!(self.role_in(row.cell), Role::Active | Role::Standby { active: Some(_) });
+        let is_led = || matches!(self.role_in(row.cell), NodeRole::Active | NodeRole::Standby { active: Some(_) });
         let led = async { while !is_led() && self.pause(CELLS_LOOK_INTERVAL / 10).await {} };
         let _led_or_late = timeout(HANDOVER_STEP_TIMEOUT * 2, led).await;
         let added = self.cells().await?.into_iter().find(|cell| cell.name == name);
@@ -222,7 +222,7 @@ impl Cluster {
             let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
             return Err(NodeChangeError::Needed(message));
         }
-        let (names, candidates): (Vec<String>, Vec<Candidate>) = self.candidates()?.into_iter().unzip();
+        let (names, candidates): (Vec<String>, Vec<VoterCandidate>) = self.candidates()?.into_iter().unzip();
         let leader = names.iter().zip(&candidates).min_by_key(|(name, candidate)| {
             let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&candidate.replica)).count();
             let leads = founded + usize::from(view.active.as_ref() == Some(*name));
@@ -241,9 +241,9 @@ impl Cluster {
     /// Replica that leads a further cell in which this node votes.
     pub(super) fn leader_seen_here(&self, cell: CellId) -> Option<ReplicaId> {
         match self.further_cell(cell)?.role() {
-            Role::Active => Some(self.inner.node.membership.own.replica),
-            Role::Standby { active } => active.map(|active| active.replica),
-            Role::TakingOver => None,
+            NodeRole::Active => Some(self.inner.node.membership.own.replica),
+            NodeRole::Standby { active } => active.map(|active| active.replica),
+            NodeRole::TakingOver => None,
         }
     }
 
@@ -251,8 +251,8 @@ impl Cluster {
     pub(super) async fn keep_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_ready, mut turn, mut abroad) = (false, 0, LeadsAbroad::new());
-        let mut recoveries = Recoveries::default();
+        let (mut is_ready, mut turn, mut abroad) = (false, 0, OutOfZoneLeads::new());
+        let mut recoveries = CellRecoveries::default();
         loop {
             tokio::select! {
                 () = self.inner.node.stop.cancelled() => return,
@@ -294,7 +294,7 @@ impl Cluster {
         }
     }
 
-    async fn keep_cell(&self, row: CellRow, turn: usize, recoveries: &mut Recoveries) {
+    async fn keep_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
         if let Err(refusal) = self.keep_voters(&row).await {
             tracing::debug!(cell = row.name, %refusal, "the voters of a cell are not as they shall be yet");
         }
@@ -310,7 +310,7 @@ impl Cluster {
             return;
         }
         let Some(voter) = row.voters.get(turn % row.voters.len().max(1)) else { return };
-        let question = Question::Leader(row.cell);
+        let question = MemberRequest::Leader(row.cell);
         let asked = timeout(CELLS_LOOK_INTERVAL, self.ask_node::<Option<ReplicaId>>(*voter, &question));
         if let Ok(Ok(leader)) = asked.await {
             let leader = leader.and_then(|leader| self.inner.node.membership.by_replica(leader));
@@ -344,7 +344,7 @@ impl Cluster {
     }
 
     /// Gives the leads of further cells that are here to other nodes.
-    pub(super) async fn hand_over_further_cells(&self, successor: Successor) -> Result<(), Refusal> {
+    pub(super) async fn hand_over_further_cells(&self, successor: SuccessorRequirement) -> Result<(), Refusal> {
         let parts: Vec<Self> = self.inner.node.further_cells.lock().values().cloned().collect();
         let mut handed_over = Ok(());
         for part in parts.iter().filter(|part| part.role().is_active()) {

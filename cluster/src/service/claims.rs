@@ -19,39 +19,39 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use twin_consensus::refusals::owner_changed;
-use twin_core::command::{Answer, Command};
-use twin_core::credentials::Credentials;
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::credentials::DeviceCredentials;
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
 use twin_core::refusal::Refusal;
 use twin_transports::server::Submission;
 
 use super::cluster::Cluster;
-use super::questions::{Claimed, Question};
+use super::questions::{ClaimResults, MemberRequest};
 use crate::FIRST_CELL;
 use crate::directory::{ClaimRow, in_another_cell};
 use crate::limits::{CLAIMS_AT_ONCE_MAX, CLAIMS_WAITING_MAX, RETRY_BUSY_MS};
 
 /// Ids that are being granted to further cells, on the leader of the first one.
-pub(crate) type Granting = RwLock<HashSet<TwinId>>;
+pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
 
 /// A command on its way into the cell.
-pub(super) struct Given {
-    pub(super) command: Command,
+pub(super) struct SubmittedCommand {
+    pub(super) command: TwinCommand,
     pub(super) bytes: usize,
-    pub(super) reply: Reply,
+    pub(super) reply: ReplyHandle,
     /// An alarm waits for the claim.
     pub(super) urgent: bool,
 }
 
 /// Commands of a further cell that wait for claims, those of a twin in their order.
 #[derive(Default)]
-pub(crate) struct Waiting(Mutex<State>);
+pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
 
 #[derive(Default)]
-struct State {
-    given: HashMap<TwinId, VecDeque<Given>>,
+struct ClaimQueueState {
+    given: HashMap<TwinId, VecDeque<SubmittedCommand>>,
     count: usize,
     /// Not asked for yet.
     wanted: Vec<(TwinId, SiteId)>,
@@ -59,48 +59,48 @@ struct State {
 }
 
 /// The site in which a command may make its twin; `None`: it makes none.
-fn makes_in(command: &Command) -> Option<SiteId> {
+fn makes_in(command: &TwinCommand) -> Option<SiteId> {
     match command.bare() {
-        Command::Put { site, .. } | Command::PutBriefly { site, .. } => {
+        TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
             Some(site.clone().unwrap_or_else(SiteId::default_site))
         }
-        Command::Attach { sender, may_create: true, .. } => Some(sender.gateway.site.clone()),
-        Command::ChangeBoth { site, may_create: true, .. } => Some(site.clone()),
-        Command::Once(once) => makes_in(&once.change),
-        Command::InSite { site, command } => makes_in(command).filter(|named| named == site),
+        TwinCommand::Attach { sender, may_create: true, .. } => Some(sender.gateway.site.clone()),
+        TwinCommand::ChangeBoth { site, may_create: true, .. } => Some(site.clone()),
+        TwinCommand::Once(once) => makes_in(&once.change),
+        TwinCommand::InSite { site, command } => makes_in(command).filter(|named| named == site),
         _ => None,
     }
 }
 
-fn may_make(command: &Command) -> bool {
+fn may_make(command: &TwinCommand) -> bool {
     match command.bare() {
-        Command::Put { .. }
-        | Command::PutBriefly { .. }
-        | Command::Attach { may_create: true, .. }
-        | Command::ChangeBoth { may_create: true, .. } => true,
-        Command::Once(once) => may_make(&once.change),
-        Command::InSite { site, command } => command.names_site() == Some(site) && may_make(command),
+        TwinCommand::Put { .. }
+        | TwinCommand::PutBriefly { .. }
+        | TwinCommand::Attach { may_create: true, .. }
+        | TwinCommand::ChangeBoth { may_create: true, .. } => true,
+        TwinCommand::Once(once) => may_make(&once.change),
+        TwinCommand::InSite { site, command } => command.names_site() == Some(site) && may_make(command),
         _ => false,
     }
 }
 
 /// A PUT that names no site is for the one that has the id.
-fn name_site(command: &mut Command, claimed_by: &SiteId) {
+fn name_site(command: &mut TwinCommand, claimed_by: &SiteId) {
     match command.bare_mut() {
-        Command::Put { site, .. } | Command::PutBriefly { site, .. } => {
+        TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
             site.get_or_insert_with(|| claimed_by.clone());
         }
-        Command::Once(once) => name_site(&mut once.change, claimed_by),
+        TwinCommand::Once(once) => name_site(&mut once.change, claimed_by),
         _ => {}
     }
 }
 
 impl Cluster {
     /// Refuses a command for a twin that belongs to another cell. One that makes it in a site of this cell may take the id over.
-    pub(super) fn check_claim(&self, twin: &TwinId, command: &mut Command) -> Result<(), Refusal> {
+    pub(super) fn check_claim(&self, twin: &TwinId, command: &mut TwinCommand) -> Result<(), Refusal> {
         let registry = &self.inner.node.registry;
         // A caller who is limited to a site of this cell has no twin in another one, and does not learn of any.
-        if !registry.has_further_cells() || matches!(command, Command::InSite { .. }) {
+        if !registry.has_further_cells() || matches!(command, TwinCommand::InSite { .. }) {
             return Ok(());
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     /// May the first cell carry out a command that may make a twin without a word with the cell of the site that has claimed the id?
-    fn may_make_unasked(&self, twin: &TwinId, command: &Command) -> Result<bool, Refusal> {
+    fn may_make_unasked(&self, twin: &TwinId, command: &TwinCommand) -> Result<bool, Refusal> {
         let registry = &self.inner.node.registry;
         let Some(claim) = registry.claim(twin)? else { return Ok(true) };
         // What other cells know of the id is not in this one's home slots.
@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// Gives a command to its twin, once the cell may make that, if it is to.
-    pub(super) fn give(&self, twin: &TwinId, given: Given) {
+    pub(super) fn give(&self, twin: &TwinId, given: SubmittedCommand) {
         if self.inner.id != FIRST_CELL {
             return self.give_claimed(twin, given);
         }
@@ -174,11 +174,11 @@ impl Cluster {
             }
         }
         for Submission { twin, command, bytes, reply } in batch {
-            self.give(&twin, Given { command, bytes, reply, urgent: false });
+            self.give(&twin, SubmittedCommand { command, bytes, reply, urgent: false });
         }
     }
 
-    fn give_now(&self, twin: &TwinId, Given { command, bytes, reply, urgent }: Given) {
+    fn give_now(&self, twin: &TwinId, SubmittedCommand { command, bytes, reply, urgent }: SubmittedCommand) {
         if urgent {
             self.inner.cell.submit_urgent(twin, command, bytes, reply);
         } else {
@@ -187,7 +187,7 @@ impl Cluster {
     }
 
     /// In a further cell: behind others of the twin that wait for its claim.
-    fn give_claimed(&self, twin: &TwinId, given: Given) {
+    fn give_claimed(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(given) = self.inner.waiting_for_claims.behind_others(twin, given) else { return };
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
         let registry = &self.inner.node.registry;
@@ -209,7 +209,7 @@ impl Cluster {
     }
 
     /// Gives a command that may make a twin by a claim of its site. Gives it back where the claim is void.
-    fn give_by(&self, twin: &TwinId, claim: &ClaimRow, given: Given) -> Option<Given> {
+    fn give_by(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut given = Some(given);
         self.inner.cell.by_claim(twin, claim.number, || {
             if let Some(given) = given.take() {
@@ -219,7 +219,7 @@ impl Cluster {
         given
     }
 
-    fn wait_for_claim(&self, twin: &TwinId, given: Given) {
+    fn wait_for_claim(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
         if self.inner.waiting_for_claims.wait(twin, site, given) {
             let cluster = self.clone();
@@ -230,9 +230,9 @@ impl Cluster {
     async fn claim_what_is_wanted(&self) {
         let waiting = &self.inner.waiting_for_claims;
         while let Some(wanted) = waiting.next_wanted() {
-            let question = Question::Claims(self.inner.id, wanted.clone());
+            let question = MemberRequest::Claims(self.inner.id, wanted.clone());
             let first = self.part_of(FIRST_CELL).filter(|first| first.role().is_active());
-            let answered: Result<Claimed, Refusal> = match first {
+            let answered: Result<ClaimResults, Refusal> = match first {
                 Some(first) => first.grant_claims(self.inner.id, wanted.clone()).await,
                 None => self.ask_leader(FIRST_CELL, &question).await,
             };
@@ -254,7 +254,7 @@ impl Cluster {
     }
 
     /// Gives a command for which a claim was granted, unless that has passed on since, or is not for the command's site.
-    fn give_granted(&self, twin: &TwinId, claim: &ClaimRow, given: Given) {
+    fn give_granted(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) {
         self.inner.cell.raise_floor(twin, claim.floor);
         let is_for_it = makes_in(&given.command).as_ref() == Some(&claim.site);
         let given = if !is_for_it {
@@ -277,12 +277,16 @@ impl Cluster {
     /// On the leader of the first cell: lets sites of a cell have twins of these ids. Refused one by one where another site has one.
     ///
     /// An id that another site has claimed passes on if there is no twin of it. The holder's cell says so, and makes none by that claim any more.
-    pub(super) async fn grant_claims(&self, cell: CellId, wanted: Vec<(TwinId, SiteId)>) -> Result<Claimed, Refusal> {
+    pub(super) async fn grant_claims(
+        &self,
+        cell: CellId,
+        wanted: Vec<(TwinId, SiteId)>,
+    ) -> Result<ClaimResults, Refusal> {
         let registry = &self.inner.node.registry;
         let lead = registry.lead()?;
         // From here on commands that may make a twin look for claims.
         registry.look_for_cells();
-        let granted = Granted::begin(&self.inner.node.granting, &wanted);
+        let granted = IdGrantGuard::begin(&self.inner.node.granting, &wanted);
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
         for (at, (twin, site)) in wanted.iter().enumerate() {
@@ -310,9 +314,9 @@ impl Cluster {
             let asked: Vec<_> = ids.iter().map(|(at, number)| (wanted[*at].0.clone(), *number)).collect();
             let freed = match self.part_of(holder).filter(|part| part.role().is_active()) {
                 Some(part) => part.free_ids(asked).await,
-                None => self.ask_leader(holder, &Question::Free(holder, asked)).await,
+                None => self.ask_leader(holder, &MemberRequest::Free(holder, asked)).await,
             };
-            let freed: Freed = freed.unwrap_or_else(|refusal| vec![Err(refusal); ids.len()]);
+            let freed: FreedIdFloors = freed.unwrap_or_else(|refusal| vec![Err(refusal); ids.len()]);
             let unanswered = std::iter::repeat_with(|| Err(owner_changed()));
             for ((at, _), floor) in ids.iter().zip(freed.into_iter().chain(unanswered)) {
                 claimed[*at] = match (floor, claimed[*at].clone()) {
@@ -339,7 +343,7 @@ impl Cluster {
     /// Says of which ids this cell has no twin, and makes none by their claims up to these numbers. Gives what later numbers start above.
     ///
     /// **Invariant:** the looks are commands for the grains, behind all that were given by a claim that is void now.
-    pub(super) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<Freed, Refusal> {
+    pub(super) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<FreedIdFloors, Refusal> {
         let lead = self.inner.cell.lead()?;
         let claims: Vec<(TwinId, u64)> =
             ids.iter().filter_map(|(twin, number)| Some((twin.clone(), (*number)?))).collect();
@@ -347,18 +351,18 @@ impl Cluster {
             self.inner.cell.void_claims(&lead, &claims).await?;
         }
         let (answer, mut answers) = mpsc::unbounded_channel();
-        let answer: Arc<dyn Answers> = Arc::new(Numbered(answer));
+        let answer: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(answer));
         let look = |(at, (twin, _)): (usize, &(TwinId, Option<u64>))| {
-            let reply = Reply::shared(Arc::clone(&answer), at as u32);
-            Submission { twin: twin.clone(), command: Command::Read, bytes: 0, reply }
+            let reply = ReplyHandle::shared(Arc::clone(&answer), at as u32);
+            Submission { twin: twin.clone(), command: TwinCommand::Read, bytes: 0, reply }
         };
         self.inner.cell.submit_all_under(&lead, ids.iter().enumerate().map(look).collect());
         drop(answer);
-        let mut freed: Freed = vec![Err(owner_changed()); ids.len()];
+        let mut freed: FreedIdFloors = vec![Err(owner_changed()); ids.len()];
         while let Some((at, found)) = answers.recv().await {
             freed[at as usize] = match found {
                 Err(Refusal::NotFound { .. }) => self.may_free(&ids[at as usize].0),
-                Ok(Answer::Document { document, .. }) => Err(Refusal::OtherSite { site: document.site }),
+                Ok(CommandAnswer::Document { document, .. }) => Err(Refusal::OtherSite { site: document.site }),
                 Ok(_) => Err(owner_changed()),
                 Err(refusal) => Err(refusal),
             };
@@ -372,7 +376,7 @@ impl Cluster {
     ///
     /// **Invariant:** who was locked out stays out. How a device signs in, and whether it may, outlives its twin and stays in the cell.
     fn may_free(&self, twin: &TwinId) -> Result<Floor, Refusal> {
-        if self.inner.directory.device_credentials(twin)? != Credentials::default() {
+        if self.inner.directory.device_credentials(twin)? != DeviceCredentials::default() {
             let message = format!(
                 "device {twin} has credentials of its own, or is locked out, at a site of another cell: make its twin there, enable it or give it \
                  its derived key, and delete it again"
@@ -384,28 +388,28 @@ impl Cluster {
 }
 
 /// Of each id what later numbers start above, or why it is not free.
-pub(super) type Freed = Vec<Result<Floor, Refusal>>;
+pub(super) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 fn is_being_granted(twin: &TwinId) -> Refusal {
     Refusal::Busy { what: format!("the id {twin}, which another site claims,"), retry_after_ms: RETRY_BUSY_MS }
 }
 
 /// Ids that are being granted, until this is dropped.
-struct Granted<'a> {
-    granting: &'a Granting,
+struct IdGrantGuard<'a> {
+    granting: &'a IdsBeingGranted,
     ids: HashSet<TwinId>,
 }
 
-impl<'a> Granted<'a> {
+impl<'a> IdGrantGuard<'a> {
     /// Begins to grant the ids that nobody else grants now.
-    fn begin(granting: &'a Granting, wanted: &[(TwinId, SiteId)]) -> Self {
+    fn begin(granting: &'a IdsBeingGranted, wanted: &[(TwinId, SiteId)]) -> Self {
         let mut all = granting.write();
         let ids = wanted.iter().map(|(twin, _)| twin.clone()).filter(|twin| all.insert(twin.clone())).collect();
         Self { granting, ids }
     }
 }
 
-impl Drop for Granted<'_> {
+impl Drop for IdGrantGuard<'_> {
     fn drop(&mut self) {
         let mut all = self.granting.write();
         for twin in &self.ids {
@@ -414,18 +418,18 @@ impl Drop for Granted<'_> {
     }
 }
 
-struct Numbered(mpsc::UnboundedSender<(u32, Result<Answer, Refusal>)>);
+struct IndexedAnswerSender(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl Answers for Numbered {
-    fn answer(&self, number: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for IndexedAnswerSender {
+    fn answer(&self, number: u32, answer: Result<CommandAnswer, Refusal>) {
         // The asker waits for all of them.
         let _ = self.0.send((number, answer));
     }
 }
 
-impl Waiting {
+impl ClaimQueue {
     /// Has a command wait if others of its twin do; gives it back if not.
-    fn behind_others(&self, twin: &TwinId, given: Given) -> Option<Given> {
+    fn behind_others(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         if state.count == 0 {
             return Some(given);
@@ -437,7 +441,7 @@ impl Waiting {
     }
 
     /// Has it wait for the claim of this site. `true`: nobody asks for claims at the moment.
-    fn wait(&self, twin: &TwinId, site: SiteId, given: Given) -> bool {
+    fn wait(&self, twin: &TwinId, site: SiteId, given: SubmittedCommand) -> bool {
         let mut state = self.0.lock();
         if state.count >= CLAIMS_WAITING_MAX {
             drop(state);
@@ -463,7 +467,7 @@ impl Waiting {
     }
 
     /// The next command of a twin whose claim is settled; `None`: there are no more, and later ones do not wait.
-    fn take(&self, twin: &TwinId) -> Option<Given> {
+    fn take(&self, twin: &TwinId) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         let given = state.given.get_mut(twin)?.pop_front();
         if given.is_some() {

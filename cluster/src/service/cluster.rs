@@ -5,54 +5,54 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Group, is_sole_voter};
+use twin_consensus::{RaftGroup, is_sole_voter};
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, OwnerOrder};
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
-use super::changes::Changes;
-use super::claims::Waiting;
-use super::hosts::Hosts;
-use super::moves::MovingSites;
-use super::node::Node;
+use super::changes::FleetChanges;
+use super::claims::ClaimQueue;
+use super::hosts::GroupHosts;
+use super::moves::SiteMoveLocks;
+use super::node::ClusterNode;
 use super::removals::Removals;
 use crate::cell::Cell;
-use crate::directory::{Directory, Gates};
-use crate::events::Observers;
-use crate::gateways::{Gateways, MethodCalls, Sessions, Uplinks};
-use crate::routing::Route;
-use crate::stats::Counters;
+use crate::directory::{Directory, SiteGates};
+use crate::events::EventBroadcaster;
+use crate::gateways::{CellGateways, GatewaySessions, MethodCalls, UplinkArbiter};
+use crate::routing::LeaderRoute;
+use crate::stats::ClusterCounters;
 
 /// A cell's part on a node.
-pub(crate) struct Inner {
+pub(crate) struct ClusterInner {
     pub(crate) id: CellId,
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<ClusterNode>,
     /// Directory of the cell's sites; of the first cell also the registry.
     pub(crate) directory: Arc<Directory>,
     pub(crate) cell: Arc<Cell>,
-    pub(crate) gateways: Gateways,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) gateways: CellGateways,
+    pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
-    pub(crate) uplinks: Uplinks,
-    pub(crate) gates: Arc<Gates>,
+    pub(crate) uplinks: UplinkArbiter,
+    pub(crate) gates: Arc<SiteGates>,
     pub(crate) removals: Removals,
-    pub(super) changes: Changes,
+    pub(super) changes: FleetChanges,
     /// Of the first cell nothing waits.
-    pub(super) waiting_for_claims: Waiting,
+    pub(super) waiting_for_claims: ClaimQueue,
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
-    pub(super) moving_sites: MovingSites,
+    pub(super) moving_sites: SiteMoveLocks,
     /// Rises when a site brings wills from another cell.
     pub(super) arrivals_of_wills: std::sync::atomic::AtomicU64,
-    pub(super) nearness: super::nearness::Nearness,
-    pub(super) observers: Arc<Observers>,
-    pub(crate) counters: Arc<Counters>,
+    pub(super) nearness: super::nearness::DistanceMeasurements,
+    pub(super) observers: Arc<EventBroadcaster>,
+    pub(crate) counters: Arc<ClusterCounters>,
     /// Of its group.
-    pub(crate) commits: Arc<twin_consensus::Counters>,
-    pub(super) group: Mutex<Option<Group>>,
-    pub(crate) route: Arc<Route>,
-    pub(super) hosts: Arc<Hosts>,
+    pub(crate) commits: Arc<twin_consensus::CommitCounters>,
+    pub(super) group: Mutex<Option<RaftGroup>>,
+    pub(crate) route: Arc<LeaderRoute>,
+    pub(super) hosts: Arc<GroupHosts>,
     /// Ends the cell's tasks: when the node stops, or the cell is removed.
     pub(super) stop: CancellationToken,
 }
@@ -60,14 +60,14 @@ pub(crate) struct Inner {
 /// The handle to a node's part of the cluster: to one of its cells, and to what they share. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<ClusterInner>,
     /// The only site whose twins this handle reaches, see [`Cluster::limited_to`]; `None`: all.
     pub(super) site_limit: Option<SiteId>,
 }
 
 impl Cluster {
     /// The handle to all twins of a cell.
-    pub(super) const fn of(inner: Arc<Inner>) -> Self {
+    pub(super) const fn of(inner: Arc<ClusterInner>) -> Self {
         Self { inner, site_limit: None }
     }
 
@@ -86,7 +86,7 @@ impl Cluster {
 
     /// The replica, while the node runs.
     pub(crate) fn raft(&self) -> Result<Raft, Refusal> {
-        self.inner.group.lock().as_ref().map(Group::raft).ok_or_else(owner_changed)
+        self.inner.group.lock().as_ref().map(RaftGroup::raft).ok_or_else(owner_changed)
     }
 
     pub(super) async fn until_leading(&self) {
@@ -120,9 +120,9 @@ impl Cluster {
     /// unknown, the grains are thrown away, and this node must be elected again. For tests of just that.
     #[doc(hidden)]
     pub async fn usurp(&self) {
-        let raft = self.inner.group.lock().as_ref().map(Group::raft);
+        let raft = self.inner.group.lock().as_ref().map(RaftGroup::raft);
         if let Some(raft) = raft {
-            Group::usurp(&raft).await;
+            RaftGroup::usurp(&raft).await;
         }
     }
 

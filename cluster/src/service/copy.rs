@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twin_consensus::refusals::owner_changed;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Floor;
 use twin_core::refusal::Refusal;
@@ -18,7 +18,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] for a command that changes anything; otherwise those of the command.
-    pub async fn read_copy(&self, twin: &TwinId, command: Command) -> Result<Answer, Refusal> {
+    pub async fn read_copy(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         if !command.is_read() {
             return Err(Refusal::Invalid { message: "a copy can only be read".to_owned() });
         }

@@ -7,26 +7,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::{Instant, sleep_until};
-use twin_consensus::peers::{DeviceClient, Member};
-use twin_core::command::Command;
-use twin_core::credentials::Credentials;
-use twin_core::grain::Reply;
+use twin_consensus::peers::{ClusterMember, DeviceClient};
+use twin_core::command::TwinCommand;
+use twin_core::credentials::DeviceCredentials;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
-use twin_transports::credit::Load;
+use twin_transports::credit::NodeLoad;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::link;
 use twin_transports::server::{
-    Backend, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello, Watcher, Watching,
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
 use super::cluster::Cluster;
 use crate::FIRST_CELL;
 use crate::limits::DEVICE_LEADER_LOOK_INTERVAL;
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// The cells to which this node's MQTT devices belong. Cheap to clone.
 #[derive(Clone)]
@@ -60,7 +60,7 @@ impl DeviceCells {
 
     /// Credentials that let a device in, as committed and applied here. Refused while its site is between two cells, where a row that
     /// locks it out may be missing.
-    pub fn credentials(&self, device: &TwinId) -> Result<Credentials, Refusal> {
+    pub fn credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let part = self.of_twin(device);
         let part = part.as_ref().unwrap_or(&self.cluster);
         let check_open = || part.inner.directory.closed_to(device, None).map_or(Ok(()), Err);
@@ -168,44 +168,54 @@ impl DeviceCells {
 }
 
 /// The other node that leads a cell, if one is known to.
-fn leader(cluster: &Cluster, cell: CellId) -> Option<Member> {
+fn leader(cluster: &Cluster, cell: CellId) -> Option<ClusterMember> {
     match cluster.role_in(cell) {
-        Role::Standby { active } => active,
-        Role::Active | Role::TakingOver => None,
+        NodeRole::Standby { active } => active,
+        NodeRole::Active | NodeRole::TakingOver => None,
     }
 }
 
-/// **Invariant:** what is handed on goes to the cell as to a [`Backend`], which checks who may have a twin. `Cluster` has methods of the same names for back
+/// **Invariant:** what is handed on goes to the cell as to a [`SessionBackend`], which checks who may have a twin. `Cluster` has methods of the same names for back
 /// offices, which may do more.
-impl Backend for DeviceCells {
+impl SessionBackend for DeviceCells {
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         let cluster = self.of_site(site)?;
         Some(Arc::new(Self { cluster, is_of_one: true }))
     }
 
     async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
-        Backend::credential(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway).await
+        SessionBackend::credential(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway).await
     }
 
     fn device_message_refused(&self, gateway: &GatewayId, device: &str, how: &str) {
-        Backend::device_message_refused(&self.cluster, gateway, device, how);
+        SessionBackend::device_message_refused(&self.cluster, gateway, device, how);
     }
 
     async fn open_session(&self, hello: VerifiedHello, downlink: Arc<dyn Downlink>) -> Result<SessionGrant, Refusal> {
-        Backend::open_session(self.of_site(&hello.gateway.site).as_ref().unwrap_or(&self.cluster), hello, downlink)
-            .await
+        SessionBackend::open_session(
+            self.of_site(&hello.gateway.site).as_ref().unwrap_or(&self.cluster),
+            hello,
+            downlink,
+        )
+        .await
     }
 
     fn close_session(&self, gateway: &GatewayId, session: u64) {
-        Backend::close_session(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway, session);
+        SessionBackend::close_session(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway, session);
     }
 
-    fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
-        Backend::submit(self.of_twin(twin).as_ref().unwrap_or(&self.cluster), twin, command, bytes, reply);
+    fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        SessionBackend::submit(self.of_twin(twin).as_ref().unwrap_or(&self.cluster), twin, command, bytes, reply);
     }
 
-    fn submit_urgent(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
-        Backend::submit_urgent(self.of_twin(twin).as_ref().unwrap_or(&self.cluster), twin, command, bytes, reply);
+    fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
+        SessionBackend::submit_urgent(
+            self.of_twin(twin).as_ref().unwrap_or(&self.cluster),
+            twin,
+            command,
+            bytes,
+            reply,
+        );
     }
 
     fn submit_all(&self, batch: Vec<Submission>) {
@@ -214,19 +224,24 @@ impl Backend for DeviceCells {
         }
     }
 
-    fn watch(&self, twin: &TwinId, watcher: Arc<dyn Watcher>) -> Option<Watching> {
-        Backend::watch(self.of_twin(twin).as_ref().unwrap_or(&self.cluster), twin, watcher)
+    fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
+        SessionBackend::watch(self.of_twin(twin).as_ref().unwrap_or(&self.cluster), twin, watcher)
     }
 
     fn call_answered(&self, gateway: &GatewayId, result: CallResult) {
-        Backend::call_answered(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway, result);
+        SessionBackend::call_answered(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway, result);
     }
 
-    fn load(&self) -> Load {
-        Backend::load(&self.cluster)
+    fn load(&self) -> NodeLoad {
+        SessionBackend::load(&self.cluster)
     }
 
     fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat) {
-        Backend::heartbeat(self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster), gateway, session, heartbeat);
+        SessionBackend::heartbeat(
+            self.of_site(&gateway.site).as_ref().unwrap_or(&self.cluster),
+            gateway,
+            session,
+            heartbeat,
+        );
     }
 }

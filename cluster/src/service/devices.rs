@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Lead, Writing};
+use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_device};
-use twin_storage::{RowChange, Scan};
+use twin_storage::{RowChange, ScanPage};
 
 use super::cluster::Cluster;
 use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_MAX, SITE_DEVICES_PATIENCE, SITE_DEVICES_PER_ENTRY};
@@ -29,7 +29,7 @@ pub struct DevicesChanged {
 }
 
 /// The effective part of a change of a list.
-struct Difference {
+struct DeviceListDiff {
     /// Number of ids on the list before it.
     total: usize,
     /// Ids to add that are not on the list.
@@ -72,10 +72,10 @@ impl Cluster {
         // Nothing new comes into a site that is being deleted.
         let _inside = self.inner.gates.enter(&site)?;
         self.open_site(&site).await?;
-        let writing = Writing::new(self.inner.cell.lead()?, self.inner.listing_devices.lock().await)?;
+        let writing = WriteGuard::new(self.inner.cell.lead()?, self.inner.listing_devices.lock().await)?;
         let (cluster, of) = (self.clone(), site.clone());
         let compared = tokio::task::spawn_blocking(move || cluster.compare_with_list(&of, add, remove)).await;
-        let Difference { total, new, old } = compared.unwrap_or_else(|_| Err(owner_changed()))?;
+        let DeviceListDiff { total, new, old } = compared.unwrap_or_else(|_| Err(owner_changed()))?;
         if total + new.len() > SITE_DEVICES_MAX + old.len() {
             let more = new.len();
             let message = format!(
@@ -109,7 +109,7 @@ impl Cluster {
         site: &SiteId,
         mut add: Vec<TwinId>,
         mut remove: Vec<TwinId>,
-    ) -> Result<Difference, Refusal> {
+    ) -> Result<DeviceListDiff, Refusal> {
         for ids in [&mut add, &mut remove] {
             ids.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
             ids.dedup();
@@ -133,13 +133,13 @@ impl Cluster {
             after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
             if after.is_none() {
                 let new = add.into_iter().zip(is_new).filter_map(|(twin, is_new)| is_new.then_some(twin)).collect();
-                return Ok(Difference { total, new, old });
+                return Ok(DeviceListDiff { total, new, old });
             }
         }
     }
 
     /// Commits rows, and waits where the budgets are used up: a long list fills them faster than checkpoints empty them.
-    async fn commit_patiently(&self, lead: &Lead, rows: Vec<RowChange>) -> Result<(), Refusal> {
+    async fn commit_patiently(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
         let give_up_at = Instant::now() + SITE_DEVICES_PATIENCE;
         loop {
             match lead.commit_rows(rows.clone()).await {
@@ -151,7 +151,7 @@ impl Cluster {
     }
 
     /// Removes a site's whole list, together with the site. Done twice it changes nothing.
-    pub(crate) async fn erase_devices(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) async fn erase_devices(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let mut after: Option<Bytes> = None;
         loop {
             // From the start each scan would walk over all that was deleted since the last checkpoint.
@@ -195,7 +195,7 @@ impl Cluster {
         Ok((devices, next))
     }
 
-    fn scan_devices(&self, site: &SiteId, after: Option<&[u8]>, limit: usize) -> Result<Scan, Refusal> {
+    fn scan_devices(&self, site: &SiteId, after: Option<&[u8]>, limit: usize) -> Result<ScanPage, Refusal> {
         let scan = self.inner.cell.reader().scan(Family::SiteDevice, &site_device::prefix(site), after, limit);
         scan.map_err(|error| unreadable("a site's list", error))
     }

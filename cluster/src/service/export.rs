@@ -7,11 +7,11 @@ use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::{StoredTwin, TwinView};
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use twin_storage::families::{Family, site_twin, twin_head};
 
 use super::history::read_histories;
-use super::query::{Beside, TwinRecord};
+use super::query::{TwinRecord, TwinRecordContext};
 use crate::cell::Cell;
 use crate::limits::{EXPORT_PAGE_SITES_MAX, PAGE_TWINS_MAX};
 use crate::refusals::unreadable;
@@ -24,9 +24,9 @@ pub struct ExportQuery {
     /// Only those whose ids begin so.
     pub prefix: String,
     /// Only those for which its condition holds.
-    pub condition: Option<Arc<Question>>,
+    pub condition: Option<Arc<ParsedQuery>>,
     /// Only those behind this place.
-    pub after: Option<ExportPlace>,
+    pub after: Option<ExportCursor>,
     /// Most twins of the page.
     pub limit: usize,
     /// Also read the twins' histories.
@@ -41,16 +41,16 @@ pub struct ExportPage {
     /// With [`ExportQuery::with_history`], the history of each of the twins. It is read after the twin, and may have later entries.
     pub histories: Vec<History>,
     /// Where the next page begins; `None`: this was the last.
-    pub next: Option<ExportPlace>,
+    pub next: Option<ExportCursor>,
     /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
     pub unreadable: Option<Refusal>,
 }
 
 /// A place in an export: at or between twins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportPlace(Bytes);
+pub struct ExportCursor(Bytes);
 
-impl ExportPlace {
+impl ExportCursor {
     /// At a twin of a site, whether it exists or not.
     pub fn at(site: &SiteId, twin: &TwinId) -> Self {
         Self(site_twin::key(site, twin))
@@ -58,7 +58,7 @@ impl ExportPlace {
 }
 
 /// A page of an export. The state is what was committed when the page was begun or later.
-pub(crate) fn page(beside: Beside<'_>, query: &ExportQuery) -> Result<ExportPage, Refusal> {
+pub(crate) fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage, Refusal> {
     let cell = &beside.cluster.inner.cell;
     let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
     let after = query.after.as_ref().map(|place| place.0.clone());
@@ -75,7 +75,7 @@ pub(crate) fn page(beside: Beside<'_>, query: &ExportQuery) -> Result<ExportPage
     let mut twins = Vec::with_capacity(ids.len());
     let keys: Vec<Bytes> = ids.iter().map(twin_head::key).collect();
     let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins on the disk", error))?;
-    let (mut next, mut unreadable) = (next.map(ExportPlace), None);
+    let (mut next, mut unreadable) = (next.map(ExportCursor), None);
     for (id, rows) in ids.iter().zip(&rows) {
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         // Without it the twin was deleted since it was listed.

@@ -10,9 +10,9 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 
-use super::cluster::{Cluster, Inner};
+use super::cluster::{Cluster, ClusterInner};
 use super::sites::NewGateway;
-use crate::gateways::{GatewayRow, NewKey};
+use crate::gateways::{CredentialKind, GatewayRow};
 use crate::limits::KEY_END_INTERVAL;
 
 impl Cluster {
@@ -23,7 +23,7 @@ impl Cluster {
         &self,
         site: &SiteId,
         name: &GatewayName,
-        key: NewKey,
+        key: CredentialKind,
         overlap: Duration,
         once: Option<KeyedChange>,
     ) -> Result<(NewGateway, Option<WallTime>), Refusal> {
@@ -60,7 +60,7 @@ impl Cluster {
 }
 
 /// Ends the sessions of keys and certificates whose time is over, until stopped.
-pub(crate) async fn end_old_keys(inner: Weak<Inner>, stop: CancellationToken) {
+pub(crate) async fn end_old_keys(inner: Weak<ClusterInner>, stop: CancellationToken) {
     let mut ticks = tokio::time::interval(KEY_END_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -8,7 +8,7 @@
 //! session, while a page is deleted, and with one that is there the deletion ends.
 
 use bytes::Bytes;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::Precondition;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
@@ -16,13 +16,13 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin};
 
 use super::cluster::Cluster;
-use super::removals::{Marked, Removal};
+use super::removals::{Removal, RemovalTarget};
 use crate::grains::load_many;
 use crate::limits::REMOVAL_TWINS_AT_ONCE_MAX;
 use crate::refusals::unreadable;
 
 /// The gateway's twins among some of its site, and the place behind those.
-type Page = (Vec<TwinId>, Option<Bytes>);
+type GatewayTwinPage = (Vec<TwinId>, Option<Bytes>);
 
 impl Cluster {
     /// Removes a gateway as [`Self::remove_gateway`] does, and begins to delete the twins that it was the last to serve. Asked again, also of
@@ -37,7 +37,7 @@ impl Cluster {
             }
             removed?;
             cluster.end_session(&gateway);
-            let removal = cluster.delete_marked(&lead, Marked::TwinsOf(gateway.clone()));
+            let removal = cluster.delete_marked(&lead, RemovalTarget::TwinsOf(gateway.clone()));
             cluster.free_uplink(&gateway).await?;
             Ok(removal)
         })
@@ -45,7 +45,7 @@ impl Cluster {
     }
 
     /// Deletes what is left of a gateway's twins, where its row is marked, and takes the mark away.
-    pub(super) async fn delete_twins_of(&self, lead: &Lead, gateway: &GatewayId) -> Result<(), Refusal> {
+    pub(super) async fn delete_twins_of(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let _turn = self.inner.removals.gateway_turn.lock().await;
         // What was under way when the session ended is applied, or never will be.
         lead.confirmed().await?;
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    async fn page_served_by(&self, gateway: &GatewayId, after: Option<Bytes>) -> Result<Page, Refusal> {
+    async fn page_served_by(&self, gateway: &GatewayId, after: Option<Bytes>) -> Result<GatewayTwinPage, Refusal> {
         let (cell, gateway) = (self.inner.cell.clone(), gateway.clone());
         let page = tokio::task::spawn_blocking(move || {
             let prefix = site_twin::prefix(&gateway.site);

@@ -47,7 +47,7 @@ impl Cluster {
         entries(twin, self.stored_history(twin).await?)
     }
 
-    async fn stored_history(&self, twin: &TwinId) -> Result<Found, Refusal> {
+    async fn stored_history(&self, twin: &TwinId) -> Result<FoundHistory, Refusal> {
         self.has_site(self.site_limit())?;
         let (reader, twin) = (self.inner.cell.reader().clone(), twin.clone());
         let read = tokio::task::spawn_blocking(move || read_histories(&reader, std::iter::once(&twin))).await;
@@ -57,9 +57,9 @@ impl Cluster {
 }
 
 /// Site and history of a twin; `None`: there is no such twin.
-type Found = Option<(SiteId, History)>;
+type FoundHistory = Option<(SiteId, History)>;
 
-fn entries(twin: &TwinId, found: Found) -> Result<Vec<HistoryEntry>, Refusal> {
+fn entries(twin: &TwinId, found: FoundHistory) -> Result<Vec<HistoryEntry>, Refusal> {
     let (_, history) = found.ok_or_else(|| Refusal::NotFound { twin: twin.to_string() })?;
     history.entries().map_err(|error| unreadable(twin, error))
 }
@@ -68,7 +68,7 @@ fn entries(twin: &TwinId, found: Found) -> Result<Vec<HistoryEntry>, Refusal> {
 pub(super) fn read_histories<'a>(
     reader: &GroupReader,
     twins: impl Iterator<Item = &'a TwinId> + Clone,
-) -> Result<Vec<Found>, Refusal> {
+) -> Result<Vec<FoundHistory>, Refusal> {
     let keys_of = |twin| [(Family::Home, home::key(twin)), (Family::Cluster, cluster_family::history(twin))];
     let keys: Vec<_> = twins.clone().flat_map(keys_of).collect();
     let rows = reader.get_many(&keys).map_err(|error| unreadable("histories on the disk", error))?;

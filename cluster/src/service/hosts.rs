@@ -4,39 +4,39 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use twin_consensus::{Epoch, Host, Lead};
-use twin_core::event::Outbound;
+use twin_consensus::{GroupHost, LeaderEpoch, LeaderHandle};
+use twin_core::event::TwinEvent;
 
 use crate::cell::Cell;
 use crate::directory::Directory;
-use crate::events::Observers;
-use crate::gateways::{MethodCalls, Sessions};
+use crate::events::EventBroadcaster;
+use crate::gateways::{GatewaySessions, MethodCalls};
 
 /// The directory and the cell share a group, and so a leader: a site's gate, its row and its twins are never led from two nodes.
-pub(crate) struct Hosts {
+pub(crate) struct GroupHosts {
     pub(crate) directory: Arc<Directory>,
     pub(crate) cell: Arc<Cell>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
-    pub(crate) observers: Arc<Observers>,
+    pub(crate) observers: Arc<EventBroadcaster>,
     /// This node is the active one: it leads, and has not lost its quorum. A chain that breaks and begins anew changes nothing about that.
     serves: watch::Sender<bool>,
     /// Term of the epoch before; 0: none yet.
     last_term: Mutex<u64>,
     /// Looks up the gateway address of the node that leads instead of this one.
-    next: OnceLock<NextNode>,
+    next: OnceLock<NextLeaderAddress>,
 }
 
 /// Gives the `host:port` at which gateways reach the node that leads instead of this one; `None`: it is not known.
-type NextNode = Box<dyn Fn() -> Option<String> + Send + Sync>;
+type NextLeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-impl Hosts {
+impl GroupHosts {
     pub(crate) fn new(
         directory: Arc<Directory>,
         cell: Arc<Cell>,
-        sessions: Arc<Sessions>,
+        sessions: Arc<GatewaySessions>,
         methods: Arc<MethodCalls>,
-        observers: Arc<Observers>,
+        observers: Arc<EventBroadcaster>,
     ) -> Self {
         cell.asks(directory.clone());
         Self {
@@ -52,7 +52,7 @@ impl Hosts {
     }
 }
 
-impl Hosts {
+impl GroupHosts {
     /// Is this node the active one?
     pub(crate) fn serves(&self) -> watch::Receiver<bool> {
         self.serves.subscribe()
@@ -72,10 +72,10 @@ impl Hosts {
     }
 }
 
-impl Host for Hosts {
+impl GroupHost for GroupHosts {
     /// **Invariant:** nothing that began here under an earlier term goes on under a later one: another leader may have committed in
     /// between. Sessions are opened anew, so that what they send carries the present term, and observers have to read anew.
-    fn begin(&self, lead: Lead) {
+    fn begin(&self, lead: LeaderHandle) {
         let before = std::mem::replace(&mut *self.last_term.lock(), lead.term);
         if before != 0 && before != lead.term {
             self.end_what_began();
@@ -91,7 +91,7 @@ impl Host for Hosts {
         self.serves.send_replace(true);
     }
 
-    fn end(&self, epoch: Epoch) {
+    fn end(&self, epoch: LeaderEpoch) {
         self.directory.end(epoch);
         self.cell.end(epoch);
     }
@@ -104,7 +104,7 @@ impl Host for Hosts {
         }
     }
 
-    fn committed(&self, events: Vec<Outbound>) {
+    fn committed(&self, events: Vec<TwinEvent>) {
         self.cell.committed(events);
     }
 }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use twin_core::command::{Answer, Command, Precondition};
-use twin_core::credentials::Credentials;
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -14,11 +14,11 @@ use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{FORMAT_READ, RowChange};
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
-use crate::directory::aws_certificates::Touch;
-use crate::directory::{ClusterRow, FormerDeviceKey, Inside};
-use crate::gateways::NewKey;
+use crate::directory::aws_certificates::ThingAccess;
+use crate::directory::{ClusterRow, FormerDeviceKey, GateEntryGuard};
+use crate::gateways::CredentialKind;
 use crate::rows::encode;
 
 /// A device that is registered.
@@ -60,13 +60,13 @@ impl Cluster {
     }
 
     /// A device's credentials, as committed and applied here.
-    pub fn device_credentials(&self, device: &TwinId) -> Result<Credentials, Refusal> {
+    pub fn device_credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         self.inner.directory.device_credentials(device)
     }
 
     /// Lets a registered device in with these credentials, and with nothing that it had before.
-    pub async fn set_device_credentials(&self, device: &TwinId, credentials: Credentials) -> Result<(), Refusal> {
-        self.call(device, Command::Register(Box::new(credentials)), 0).await.map(drop)
+    pub async fn set_device_credentials(&self, device: &TwinId, credentials: DeviceCredentials) -> Result<(), Refusal> {
+        self.call(device, TwinCommand::Register(Box::new(credentials)), 0).await.map(drop)
     }
 
     /// The site that a device is registered at, as committed and applied here.
@@ -122,10 +122,10 @@ impl Cluster {
     }
 
     /// Lets a client touch a thing that is registered, or all of a site. Done twice it changes nothing.
-    pub async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: Touch<'_>) -> Result<(), Refusal> {
+    pub async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: ThingAccess<'_>) -> Result<(), Refusal> {
         // Any node finds the client's cell by the registry, and a certificate has one site in the whole cluster.
         if self.inner.id != FIRST_CELL {
-            let (node, question) = (&self.inner.node, Question::PlaceCertificate(site.clone(), *sha256));
+            let (node, question) = (&self.inner.node, MemberRequest::PlaceCertificate(site.clone(), *sha256));
             if self.role_in(FIRST_CELL).is_active() {
                 node.registry.place_certificate(site, sha256).await?;
             } else {
@@ -143,7 +143,7 @@ impl Cluster {
         drop(inside);
         if self.inner.id != FIRST_CELL {
             // Done again where an answer was lost.
-            let question = Question::ForgetCertificate(site.clone(), *sha256);
+            let question = MemberRequest::ForgetCertificate(site.clone(), *sha256);
             let forgotten = if self.role_in(FIRST_CELL).is_active() {
                 self.inner.node.registry.revoke_aws_certificate(site, sha256).await?
             } else {
@@ -161,10 +161,10 @@ impl Cluster {
         site: &SiteId,
         device: &TwinId,
         (name, product_key): (&GatewayName, &str),
-        credentials: Credentials,
+        credentials: DeviceCredentials,
     ) -> Result<MqttDevice, Refusal> {
         let master_key = self.serve_mqtt_devices(site, name, product_key).await?;
-        let register = Command::PutBriefly {
+        let register = TwinCommand::PutBriefly {
             site: Some(site.clone()),
             tags: None,
             desired: None,
@@ -174,7 +174,7 @@ impl Cluster {
         match self.call(device, register, 0).await {
             Ok(_) => Ok(MqttDevice { master_key, is_new: true }),
             Err(Refusal::PreconditionFailed { .. }) => {
-                let Answer::Document { document, .. } = self.call(device, Command::Read, 0).await? else {
+                let CommandAnswer::Document { document, .. } = self.call(device, TwinCommand::Read, 0).await? else {
                     return Err(Refusal::Invalid { message: format!("twin {device} has no document") });
                 };
                 if document.site != *site {
@@ -187,7 +187,7 @@ impl Cluster {
     }
 
     /// Keeps a site from moving away for as long as the result is held. Refused for a moment where the site is in another cell, or on its way.
-    pub(super) fn enter_site(&self, site: &SiteId) -> Result<Inside, Refusal> {
+    pub(super) fn enter_site(&self, site: &SiteId) -> Result<GateEntryGuard, Refusal> {
         let inside = self.inner.gates.enter(site)?;
         self.inner.directory.site(site).map(|_| inside)
     }
@@ -200,7 +200,7 @@ impl Cluster {
         let added = self
             .inner
             .gateways
-            .add(&gateway, product_key.to_owned(), (NewKey::Secret, String::new()), now, random, None)
+            .add(&gateway, product_key.to_owned(), (CredentialKind::Secret, String::new()), now, random, None)
             .await;
         drop(inside);
         match added {
@@ -223,7 +223,7 @@ impl Cluster {
         if self.role_in(FIRST_CELL).is_active() {
             return self.make_device_master_key().await;
         }
-        self.ask_leader(FIRST_CELL, &Question::DeviceMasterKey).await
+        self.ask_leader(FIRST_CELL, &MemberRequest::DeviceMasterKey).await
     }
 
     /// On the leader of the first cell.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
-use twin_consensus::peers::{ByteStream, DeviceClient, Member, OnDevice, OnForwarded, Peers};
+use twin_consensus::peers::{ByteStream, ClusterMember, DeviceClient, OnForwarded, OnForwardedDevice, PeerLinks};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_transports::link;
@@ -15,8 +15,8 @@ use crate::limits::VOTERS_MAX;
 use crate::membership::changes::NodeChangeError;
 use crate::membership::invitations::JoinToken;
 use crate::membership::overview::ClusterView;
-use crate::membership::{GivenUp, Successor};
-use crate::routing::Role;
+use crate::membership::{NodeStopReason, SuccessorRequirement};
+use crate::routing::NodeRole;
 
 impl Cluster {
     /// The nodes, as this one sees them: the active one knows all, others know themselves.
@@ -67,7 +67,7 @@ impl Cluster {
     pub async fn drain(&self) -> Result<(), NodeChangeError> {
         self.inner.node.membership.drain(&self.raft()?).await?;
         // What cannot be given away now is tried again while the drain lasts.
-        Ok(self.hand_over_further_cells(Successor::NotDrained).await?)
+        Ok(self.hand_over_further_cells(SuccessorRequirement::NotDrained).await?)
     }
 
     /// Ends the drain of this node, if it has one.
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// This node's current role in the cluster.
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> NodeRole {
         self.inner.route.role()
     }
 
@@ -117,27 +117,27 @@ impl Cluster {
 
     /// Would a request have been answered lately, here or by the active node?
     pub fn would_answer(&self) -> bool {
-        let has_active = || self.with_role(|role| matches!(role, Role::Standby { active: Some(_) }));
+        let has_active = || self.with_role(|role| matches!(role, NodeRole::Standby { active: Some(_) }));
         self.is_ready() || has_active() && self.inner.route.hears_leader()
     }
 
     /// Looks at the role, for those who ask often.
-    pub fn with_role<T>(&self, look: impl FnOnce(&Role) -> T) -> T {
+    pub fn with_role<T>(&self, look: impl FnOnce(&NodeRole) -> T) -> T {
         self.inner.route.with_role(look)
     }
 
     /// The role, and each change of it.
-    pub fn roles(&self) -> watch::Receiver<Role> {
+    pub fn roles(&self) -> watch::Receiver<NodeRole> {
         self.inner.route.roles()
     }
 
     /// All nodes but this one, as its copy of the directory has them.
-    pub fn other_nodes(&self) -> Vec<Member> {
+    pub fn other_nodes(&self) -> Vec<ClusterMember> {
         self.inner.node.membership.others()
     }
 
     /// This node, as its copy of the directory has it. Its number is 0 until there are rows.
-    pub fn this_node(&self) -> Member {
+    pub fn this_node(&self) -> ClusterMember {
         self.inner.node.membership.this_node()
     }
 
@@ -145,7 +145,7 @@ impl Cluster {
     /// which more is under way at a time.
     pub async fn open_rest(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> io::Result<Box<dyn ByteStream>> {
@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Sets the handler for devices that standbys forward to this node.
-    pub fn on_device(&self, serve: OnDevice) {
+    pub fn on_device(&self, serve: OnForwardedDevice) {
         if let Some(peers) = &self.inner.node.peers {
             peers.on_device(serve);
         }
@@ -182,17 +182,17 @@ impl Cluster {
 
     /// Is another node being sent a copy of all twins, or catching up behind one?
     pub fn has_copied(&self) -> bool {
-        self.inner.node.peers.as_ref().is_some_and(Peers::has_copied)
+        self.inner.node.peers.as_ref().is_some_and(PeerLinks::has_copied)
     }
 
     /// Turns to `Some`, with the reason, when this node must stop, as its cluster goes on without it.
-    pub fn given_up(&self) -> watch::Receiver<Option<GivenUp>> {
+    pub fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.inner.node.membership.given_up()
     }
 
     /// Gives the lead to another voter that has caught up, and resolves when it has it. Refused where there is none.
     pub async fn hand_over(&self) -> Result<(), Refusal> {
-        self.inner.node.membership.hand_over_to(&self.raft()?, Successor::Voter).await
+        self.inner.node.membership.hand_over_to(&self.raft()?, SuccessorRequirement::Voter).await
     }
 
     /// Hands over all leads that this node has, before it stops. It keeps leading the cells that it cannot hand over.
@@ -203,7 +203,7 @@ impl Cluster {
         {
             tracing::info!(%refusal, "the lead is not handed over yet");
         }
-        if let Err(refusal) = self.hand_over_further_cells(Successor::Voter).await {
+        if let Err(refusal) = self.hand_over_further_cells(SuccessorRequirement::Voter).await {
             tracing::info!(%refusal, "the lead of a further cell is not handed over yet");
         }
     }

@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use twin_consensus::limits::ENTRY_FILL_BYTES;
-use twin_consensus::{Counters, FOUNDING_REPLICA, Group, GroupOptions};
+use twin_consensus::{CommitCounters, FOUNDING_REPLICA, GroupOptions, RaftGroup};
 use twin_core::clock::Clock;
 use twin_core::refusal::Refusal;
 use twin_storage::families::cluster as cluster_family;
@@ -29,7 +29,7 @@ pub(crate) async fn take_over(
     storage: &Storage,
     directory: &Directory,
     clock: Arc<dyn Clock>,
-    counters: Arc<Counters>,
+    counters: Arc<CommitCounters>,
 ) -> Result<(), StartError> {
     if !storage.groups().contains(&OLD_DIRECTORY) || directory.is_founded().map_err(StartError::Founding)? {
         return Ok(());
@@ -37,7 +37,7 @@ pub(crate) async fn take_over(
     let reader = storage.reader().group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))?;
     let old = Directory::new(reader.clone(), clock);
     let files = storage.group(OLD_DIRECTORY);
-    let group = Group::start(GroupOptions {
+    let group = RaftGroup::start(GroupOptions {
         files,
         budgets: storage.budgets(),
         name: "directory".into(),

@@ -12,7 +12,7 @@ use twin_core::refusal::Refusal;
 use crate::events::OnSecurityEvent;
 use crate::limits::KEPT_EVENTS_BYTES_MAX;
 use crate::membership::PeersOptions;
-use crate::membership::lineages::OtherLineage;
+use crate::membership::lineages::LineageMismatch;
 use crate::zones::Zone;
 
 /// Why a node's cluster part does not start.
@@ -28,7 +28,7 @@ pub enum StartError {
     },
     /// The cluster that the disk was recovered from is still running.
     #[error(transparent)]
-    OtherLineage(#[from] OtherLineage),
+    OtherLineage(#[from] LineageMismatch),
     /// The rows of a new cluster could not be committed.
     #[error("the directory cannot be founded: {0}")]
     Founding(Refusal),

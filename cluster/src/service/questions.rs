@@ -12,21 +12,21 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::ReplicaId;
 
 use super::changes::ChangeTask;
-use super::claims::Freed;
-use super::cluster::{Cluster, Inner};
-use super::moves::Task;
-use super::nearness::NearerMove;
-use super::site_release::Release;
+use super::claims::FreedIdFloors;
+use super::cluster::{Cluster, ClusterInner};
+use super::moves::MoveTask;
+use super::nearness::AutoMoveRequest;
+use super::site_release::SiteRelease;
 use crate::FIRST_CELL;
 use crate::directory::ClaimRow;
 use crate::directory::moves::PlacedBy;
 use crate::gateways::GatewayRow;
 use crate::limits::QUESTION_TIMEOUT;
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// A question. Asked again after an answer was lost, it changes nothing more.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum MemberRequest {
     /// Have earlier releases refuse this node's files.
     RaiseFormat,
     /// The node with this replica stands in this zone. To the leader of the first cell.
@@ -46,15 +46,15 @@ pub(super) enum Question {
     /// Begin the site in this cell. To the leader of the first cell.
     Place(SiteId, CellId),
     /// A further cell has deleted all of a site. To the leader of the first cell.
-    Release(Release),
+    Release(SiteRelease),
     /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
     Move(SiteId, CellId, String, PlacedBy),
     /// Asks the leader of a cell where gateways reach it, and how far its nearest other voter is.
     Reach(CellId),
     /// Asks the leader of the first cell for a move that the rule of nearness wants.
-    MoveNearer(NearerMove),
+    MoveNearer(AutoMoveRequest),
     /// Something that the leader of this cell does for the move of a site with this number.
-    MoveTask(CellId, SiteId, u64, Task),
+    MoveTask(CellId, SiteId, u64, MoveTask),
     /// Something that the leader of this cell does for a change of many twins.
     ChangeTask(CellId, ChangeTask),
     /// Asks the leader of the site's cell for the credential that a gateway must prove.
@@ -76,16 +76,16 @@ pub(super) enum Question {
 }
 
 /// Outcome of each claim of a question.
-pub(super) type Claimed = Vec<Result<ClaimRow, Refusal>>;
+pub(super) type ClaimResults = Vec<Result<ClaimRow, Refusal>>;
 
 impl Cluster {
     /// Asks the node that leads a cell, if that is another one.
     pub(super) async fn ask_leader<A: DeserializeOwned>(
         &self,
         cell: CellId,
-        question: &Question,
+        question: &MemberRequest,
     ) -> Result<A, Refusal> {
-        let Role::Standby { active: Some(leader) } = self.role_in(cell) else { return Err(owner_changed()) };
+        let NodeRole::Standby { active: Some(leader) } = self.role_in(cell) else { return Err(owner_changed()) };
         self.ask_node(leader.replica, question).await
     }
 
@@ -93,7 +93,7 @@ impl Cluster {
     pub(super) async fn ask_node<A: DeserializeOwned>(
         &self,
         node: ReplicaId,
-        question: &Question,
+        question: &MemberRequest,
     ) -> Result<A, Refusal> {
         let peers = self.inner.node.peers.as_ref().ok_or_else(owner_changed)?;
         match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
@@ -106,50 +106,52 @@ impl Cluster {
         }
     }
 
-    async fn answer(&self, question: Question) -> Vec<u8> {
+    async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
-            Question::RaiseFormat => encoded(&self.raise_format().await),
-            Question::Zone(replica, zone) => encoded(&self.inner.node.registry.set_zone(replica, zone).await),
-            Question::Leader(cell) => encoded(&Ok::<_, Refusal>(self.leader_seen_here(cell))),
-            Question::Standing(group) => encoded(&Ok::<_, Refusal>(self.standing(group))),
-            Question::GivenUp(group) => encoded(&self.is_given_up(group)),
-            Question::Recovered(old, into, span) => {
+            MemberRequest::RaiseFormat => encoded(&self.raise_format().await),
+            MemberRequest::Zone(replica, zone) => encoded(&self.inner.node.registry.set_zone(replica, zone).await),
+            MemberRequest::Leader(cell) => encoded(&Ok::<_, Refusal>(self.leader_seen_here(cell))),
+            MemberRequest::Standing(group) => encoded(&Ok::<_, Refusal>(self.standing(group))),
+            MemberRequest::GivenUp(group) => encoded(&self.is_given_up(group)),
+            MemberRequest::Recovered(old, into, span) => {
                 encoded(&self.inner.node.registry.replace_group(old, into, span).await)
             }
-            Question::Claims(cell, wanted) => encoded(&self.grant_claims(cell, wanted).await),
-            Question::Free(cell, ids) => encoded::<Freed>(&match self.part_of(cell) {
+            MemberRequest::Claims(cell, wanted) => encoded(&self.grant_claims(cell, wanted).await),
+            MemberRequest::Free(cell, ids) => encoded::<FreedIdFloors>(&match self.part_of(cell) {
                 Some(part) => part.free_ids(ids).await,
                 None => Err(owner_changed()),
             }),
-            Question::Place(site, cell) => encoded(&self.inner.node.registry.place_site(&site, cell).await),
-            Question::Move(site, cell, reason, by) => encoded(&self.begin_move(&site, cell, reason, by).await),
-            Question::Reach(cell) => encoded(&self.reach_of(cell)),
-            Question::MoveNearer(wanted) => encoded(&self.grant_nearer_move(wanted).await),
-            Question::Release(release) => encoded(&self.take_release(release).await),
-            Question::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
+            MemberRequest::Place(site, cell) => encoded(&self.inner.node.registry.place_site(&site, cell).await),
+            MemberRequest::Move(site, cell, reason, by) => encoded(&self.begin_move(&site, cell, reason, by).await),
+            MemberRequest::Reach(cell) => encoded(&self.reach_of(cell)),
+            MemberRequest::MoveNearer(wanted) => encoded(&self.grant_nearer_move(wanted).await),
+            MemberRequest::Release(release) => encoded(&self.take_release(release).await),
+            MemberRequest::MoveTask(cell, site, number, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_task(&site, number, task).await,
                 None => Err(owner_changed()),
             }),
-            Question::ChangeTask(cell, task) => encoded(&match self.part_of(cell) {
+            MemberRequest::ChangeTask(cell, task) => encoded(&match self.part_of(cell) {
                 Some(part) => part.carry_out_change_task(task).await,
                 None => Err(owner_changed()),
             }),
-            Question::Credential(gateway) => encoded::<Option<GatewayRow>>(&match self.leads_site(&gateway.site) {
-                Some(cluster) => cluster.credential_row(&gateway).await,
-                None => Err(owner_changed()),
-            }),
-            Question::Owner(site) => encoded::<OwnerOrder>(&match self.leads_site(&site) {
+            MemberRequest::Credential(gateway) => {
+                encoded::<Option<GatewayRow>>(&match self.leads_site(&gateway.site) {
+                    Some(cluster) => cluster.credential_row(&gateway).await,
+                    None => Err(owner_changed()),
+                })
+            }
+            MemberRequest::Owner(site) => encoded::<OwnerOrder>(&match self.leads_site(&site) {
                 Some(cluster) => cluster.proven_owner(&site).await,
                 None => Err(owner_changed()),
             }),
-            Question::Health(cell) => encoded(&self.health_of_cell(cell)),
-            Question::RoundTrips => encoded(&self.round_trips_from_here()),
-            Question::Placement => encoded(&self.placement_here().await),
-            Question::DeviceMasterKey => encoded(&self.make_device_master_key().await),
-            Question::PlaceCertificate(site, sha256) => {
+            MemberRequest::Health(cell) => encoded(&self.health_of_cell(cell)),
+            MemberRequest::RoundTrips => encoded(&self.round_trips_from_here()),
+            MemberRequest::Placement => encoded(&self.placement_here().await),
+            MemberRequest::DeviceMasterKey => encoded(&self.make_device_master_key().await),
+            MemberRequest::PlaceCertificate(site, sha256) => {
                 encoded(&self.inner.node.registry.place_certificate(&site, &sha256).await)
             }
-            Question::ForgetCertificate(site, sha256) => {
+            MemberRequest::ForgetCertificate(site, sha256) => {
                 encoded(&self.inner.node.registry.revoke_aws_certificate(&site, &sha256).await)
             }
         }
@@ -160,12 +162,12 @@ impl Cluster {
         if self.role_in(FIRST_CELL).is_active() {
             return self.inner.node.registry.place_site(site, cell).await;
         }
-        self.ask_leader(FIRST_CELL, &Question::Place(site.clone(), cell)).await
+        self.ask_leader(FIRST_CELL, &MemberRequest::Place(site.clone(), cell)).await
     }
 }
 
 /// Answers a question of another node, as it came.
-pub(super) async fn answer(cluster: Weak<Inner>, question: Vec<u8>) -> Vec<u8> {
+pub(super) async fn answer(cluster: Weak<ClusterInner>, question: Vec<u8>) -> Vec<u8> {
     let Some(inner) = cluster.upgrade() else { return encoded::<()>(&Err(owner_changed())) };
     match rmp_serde::from_slice(&question) {
         Ok(question) => Cluster::of(inner).answer(question).await,

@@ -14,16 +14,16 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Epoch, Lead};
+use twin_consensus::{LeaderEpoch, LeaderHandle};
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::refusal::Refusal;
 
 use super::cluster::Cluster;
-use crate::directory::Closed;
+use crate::directory::ClosedGateGuard;
 
 /// The subject of a pending removal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Marked {
+pub(super) enum RemovalTarget {
     /// A site, and all that hangs on it.
     Site(SiteId),
     /// The twins that a removed gateway was the last to serve.
@@ -33,20 +33,20 @@ pub(super) enum Marked {
 /// The deletions that this node carries out.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
-    under_way: Mutex<HashMap<Marked, Task>>,
+    under_way: Mutex<HashMap<RemovalTarget, RemovalTask>>,
     /// Gateways' twins are deleted for one gateway at a time: each deletion reads all twins of a site.
     pub(super) gateway_turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
-struct Task {
+struct RemovalTask {
     /// The lead under which it deletes.
-    epoch: Epoch,
+    epoch: LeaderEpoch,
     is_done: watch::Receiver<bool>,
 }
 
 /// Takes the task of this lead out of the table, and none of a later one.
-fn forget(under_way: &mut HashMap<Marked, Task>, marked: &Marked, epoch: Epoch) {
+fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalTarget, epoch: LeaderEpoch) {
     if under_way.get(marked).is_some_and(|task| task.epoch == epoch) {
         under_way.remove(marked);
     }
@@ -77,14 +77,14 @@ impl Removal {
 
 impl Cluster {
     /// The task that deletes what is marked; started if there is none.
-    pub(super) fn delete_marked(&self, lead: &Lead, marked: Marked) -> Removal {
+    pub(super) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> Removal {
         let mut under_way = self.inner.removals.under_way.lock();
         // One of an earlier lead ends by itself.
         if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
             return Removal { is_done: Some(task.is_done.clone()) };
         }
         let (done, is_done) = watch::channel(false);
-        under_way.insert(marked.clone(), Task { epoch: lead.epoch, is_done: is_done.clone() });
+        under_way.insert(marked.clone(), RemovalTask { epoch: lead.epoch, is_done: is_done.clone() });
         drop(under_way);
         let (cluster, lead) = (self.clone(), lead.clone());
         self.inner.node.tasks.spawn(async move {
@@ -104,12 +104,12 @@ impl Cluster {
     }
 
     /// Resolves when nothing is left and the task is no longer in the table.
-    async fn delete_all(&self, lead: &Lead, marked: &Marked) {
+    async fn delete_all(&self, lead: &LeaderHandle, marked: &RemovalTarget) {
         let mut refused_before = false;
         loop {
             let deleted = match marked {
-                Marked::Site(site) => self.delete_site(lead, site).await,
-                Marked::TwinsOf(gateway) => self.delete_twins_of(lead, gateway).await,
+                RemovalTarget::Site(site) => self.delete_site(lead, site).await,
+                RemovalTarget::TwinsOf(gateway) => self.delete_twins_of(lead, gateway).await,
             };
             let refusal = {
                 let mut under_way = self.inner.removals.under_way.lock();
@@ -127,10 +127,10 @@ impl Cluster {
         }
     }
 
-    fn is_marked(&self, marked: &Marked) -> Result<bool, Refusal> {
+    fn is_marked(&self, marked: &RemovalTarget) -> Result<bool, Refusal> {
         match marked {
-            Marked::Site(site) => Ok(self.inner.directory.placed(site)?.is_some_and(|row| row.deleting)),
-            Marked::TwinsOf(gateway) => self.inner.gateways.loses_twins(gateway),
+            RemovalTarget::Site(site) => Ok(self.inner.directory.placed(site)?.is_some_and(|row| row.deleting)),
+            RemovalTarget::TwinsOf(gateway) => self.inner.gateways.loses_twins(gateway),
         }
     }
 
@@ -168,19 +168,19 @@ impl Cluster {
         }
     }
 
-    async fn all_marked(&self) -> Result<Vec<Marked>, Refusal> {
+    async fn all_marked(&self) -> Result<Vec<RemovalTarget>, Refusal> {
         let cluster = self.clone();
         let read = move || {
-            let sites = cluster.inner.directory.sites_being_deleted()?.into_iter().map(Marked::Site);
+            let sites = cluster.inner.directory.sites_being_deleted()?.into_iter().map(RemovalTarget::Site);
             let gateways = cluster.inner.gateways.all_that_lose_twins()?;
-            Ok(sites.chain(gateways.into_iter().map(Marked::TwinsOf)).collect())
+            Ok(sites.chain(gateways.into_iter().map(RemovalTarget::TwinsOf)).collect())
         };
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
     /// To be called where a mark may have been committed or not. Keeps the site's gate closed, if one is given, until that is known, and then
     /// goes on with what is marked. The caller does not wait for it: that may take until this node leads again.
-    pub(super) fn settle_mark(&self, closed: Option<Closed>) {
+    pub(super) fn settle_mark(&self, closed: Option<ClosedGateGuard>) {
         let cluster = self.clone();
         self.inner.node.tasks.spawn(async move {
             while cluster.inner.directory.confirm().await.is_err() {

@@ -5,40 +5,40 @@ use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
-use twin_consensus::peers::{GroupPeers, Nodes as _};
-use twin_consensus::{Group, GroupOptions};
+use twin_consensus::peers::{GroupPeers, MemberLookup as _};
+use twin_consensus::{GroupOptions, RaftGroup};
 use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
-use twin_storage::{Budgets, Group as GroupFiles, Storage};
+use twin_storage::{GroupStores as GroupFiles, Storage, StorageBudgets};
 
-use super::changes::Changes;
-use super::claims::Waiting;
-use super::cluster::Inner;
-use super::hosts::Hosts;
-use super::moves::MovingSites;
-use super::node::Node;
+use super::changes::FleetChanges;
+use super::claims::ClaimQueue;
+use super::cluster::ClusterInner;
+use super::hosts::GroupHosts;
+use super::moves::SiteMoveLocks;
+use super::node::ClusterNode;
 use super::options::{ClusterOptions, StartError};
 use super::removals::Removals;
 use super::start::{first, random_bytes};
-use crate::cell::{Admission, Cell};
-use crate::directory::{Directory, Gates, Roster, gateway_address};
-use crate::events::Observers;
-use crate::gateways::{Gateways, MethodCalls, Sessions, Uplinks};
-use crate::grains::Grains;
-use crate::routing::Route;
-use crate::stats::Counters;
+use crate::cell::{AdmissionControl, Cell};
+use crate::directory::{Directory, MemberRoster, SiteGates, gateway_address};
+use crate::events::EventBroadcaster;
+use crate::gateways::{CellGateways, GatewaySessions, MethodCalls, UplinkArbiter};
+use crate::grains::GrainTable;
+use crate::routing::LeaderRoute;
+use crate::stats::ClusterCounters;
 
 /// A cell on this node whose replica does not run yet.
-pub(super) struct Stored {
+pub(super) struct OpenedCell {
     id: CellId,
     files: GroupFiles,
-    hosts: Arc<Hosts>,
-    counters: Arc<Counters>,
+    hosts: Arc<GroupHosts>,
+    counters: Arc<ClusterCounters>,
 }
 
 /// This node's replica of the cell's group.
-pub(super) struct Replica {
+pub(super) struct ReplicaOptions {
     /// Number of the replica.
     pub(super) number: ReplicaId,
     /// See [`GroupOptions::founders`].
@@ -48,15 +48,15 @@ pub(super) struct Replica {
 }
 
 /// A cell on this node whose replica runs.
-pub(super) struct Replicated {
+pub(super) struct RunningCell {
     id: CellId,
-    hosts: Arc<Hosts>,
-    counters: Arc<Counters>,
-    commits: Arc<twin_consensus::Counters>,
-    group: Group,
+    hosts: Arc<GroupHosts>,
+    counters: Arc<ClusterCounters>,
+    commits: Arc<twin_consensus::CommitCounters>,
+    group: RaftGroup,
 }
 
-impl Stored {
+impl OpenedCell {
     /// The cell as the storage has it. `registry`: of a further one.
     pub(super) fn new(
         id: CellId,
@@ -65,10 +65,10 @@ impl Stored {
         clock: &Arc<dyn Clock>,
         registry: Option<Arc<Directory>>,
     ) -> Result<Self, StartError> {
-        let counters = Arc::<Counters>::default();
-        let sessions = Arc::new(Sessions::new(clock.clone()));
+        let counters = Arc::<ClusterCounters>::default();
+        let sessions = Arc::new(GatewaySessions::new(clock.clone()));
         let start = u64::from_be_bytes(first(&random_bytes(&*options.random)));
-        let observers = Arc::new(Observers::new(sessions.clone(), clock.clone(), start));
+        let observers = Arc::new(EventBroadcaster::new(sessions.clone(), clock.clone(), start));
         let hearing = Arc::downgrade(&observers);
         sessions.on_change(move |change| {
             if let Some(observers) = hearing.upgrade() {
@@ -76,7 +76,7 @@ impl Stored {
             }
         });
         let runtime = tokio::runtime::Handle::current();
-        let grains = Grains::new(options.active_grains_max, clock.clone(), counters.clone(), &runtime)
+        let grains = GrainTable::new(options.active_grains_max, clock.clone(), counters.clone(), &runtime)
             .map_err(|error| StartError::group("cell", error))?;
         let files = storage.group(id);
         let reader = storage.reader().group(id).map_err(|error| StartError::group("storage", error))?;
@@ -85,12 +85,12 @@ impl Stored {
             &runtime,
             grains,
             (observers.clone(), options.kept_events_bytes_max),
-            Admission::new(options.admitted_bytes_max),
+            AdmissionControl::new(options.admitted_bytes_max),
             storage.budgets(),
             counters.clone(),
         );
         let directory = Directory::of_cell(id, reader, clock.clone(), registry);
-        let hosts = Arc::new(Hosts::new(directory, cell, sessions, Arc::<MethodCalls>::default(), observers));
+        let hosts = Arc::new(GroupHosts::new(directory, cell, sessions, Arc::<MethodCalls>::default(), observers));
         Ok(Self { id, files, hosts, counters })
     }
 
@@ -102,13 +102,13 @@ impl Stored {
     /// Starts the replica. `roster` says where gateways reach the node that leads instead of this one.
     pub(super) async fn start(
         self,
-        replica: Replica,
-        (budgets, options): (Arc<Budgets>, &ClusterOptions),
-        roster: Arc<Roster>,
-    ) -> Result<Replicated, StartError> {
+        replica: ReplicaOptions,
+        (budgets, options): (Arc<StorageBudgets>, &ClusterOptions),
+        roster: Arc<MemberRoster>,
+    ) -> Result<RunningCell, StartError> {
         let Self { id, files, hosts, counters } = self;
-        let commits = Arc::<twin_consensus::Counters>::default();
-        let group = Group::start(GroupOptions {
+        let commits = Arc::<twin_consensus::CommitCounters>::default();
+        let group = RaftGroup::start(GroupOptions {
             files,
             budgets,
             name: format!("cell-{id}"),
@@ -127,33 +127,33 @@ impl Stored {
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
             gateway_address(roster.by_replica(leader)?)
         });
-        Ok(Replicated { id, hosts, counters, commits, group })
+        Ok(RunningCell { id, hosts, counters, commits, group })
     }
 }
 
-impl Replicated {
+impl RunningCell {
     /// The cell, as requests and sessions find it.
-    pub(super) fn on(self, node: Arc<Node>, route: Arc<Route>) -> Arc<Inner> {
+    pub(super) fn on(self, node: Arc<ClusterNode>, route: Arc<LeaderRoute>) -> Arc<ClusterInner> {
         let Self { id, hosts, counters, commits, group } = self;
         let cell = hosts.cell.clone();
-        Arc::new(Inner {
+        Arc::new(ClusterInner {
             id,
             stop: node.stop.child_token(),
             node,
             directory: hosts.directory.clone(),
-            gateways: Gateways::new(cell.clone()),
+            gateways: CellGateways::new(cell.clone()),
             cell,
             sessions: hosts.sessions.clone(),
             methods: hosts.methods.clone(),
-            uplinks: Uplinks::default(),
-            gates: Gates::new(hosts.directory.sealed.clone()),
+            uplinks: UplinkArbiter::default(),
+            gates: SiteGates::new(hosts.directory.sealed.clone()),
             removals: Removals::default(),
-            changes: Changes::default(),
-            waiting_for_claims: Waiting::default(),
+            changes: FleetChanges::default(),
+            waiting_for_claims: ClaimQueue::default(),
             listing_devices: tokio::sync::Mutex::default(),
-            moving_sites: MovingSites::default(),
+            moving_sites: SiteMoveLocks::default(),
             arrivals_of_wills: 0.into(),
-            nearness: super::nearness::Nearness::default(),
+            nearness: super::nearness::DistanceMeasurements::default(),
             observers: hosts.observers.clone(),
             counters,
             commits,

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use twin_core::refusal::Refusal;
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
 
 /// The round trip from one node to another.
@@ -37,7 +37,10 @@ impl Cluster {
                 if is_here {
                     self.round_trips_from_here().ok()
                 } else if is_heard {
-                    timeout(CELL_HEALTH_TIMEOUT, self.ask_node(member.replica, &Question::RoundTrips)).await.ok()?.ok()
+                    timeout(CELL_HEALTH_TIMEOUT, self.ask_node(member.replica, &MemberRequest::RoundTrips))
+                        .await
+                        .ok()?
+                        .ok()
                 } else {
                     None
                 }

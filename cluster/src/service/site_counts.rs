@@ -109,7 +109,7 @@ impl Cluster {
     }
 }
 
-type Counted = (BTreeMap<SiteId, SiteCounts>, Option<bytes::Bytes>);
+type SiteCountsPage = (BTreeMap<SiteId, SiteCounts>, Option<bytes::Bytes>);
 
 /// Adds the twins that come behind a key of the listing. Gives the key of the last one, if there are more.
 fn count_page(
@@ -117,7 +117,7 @@ fn count_page(
     mut counts: BTreeMap<SiteId, SiteCounts>,
     after: Option<bytes::Bytes>,
     now: WallTime,
-) -> Result<Counted, Refusal> {
+) -> Result<SiteCountsPage, Refusal> {
     let scan = cell.reader().scan(Family::SiteTwin, &[], after.as_deref(), LOAD_TWINS_MAX);
     let scan = scan.map_err(|error| unreadable("the listing", error))?;
     let listed: Vec<(SiteId, TwinId)> = scan

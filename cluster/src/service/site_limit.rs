@@ -1,6 +1,6 @@
 //! A handle that reaches the twins of one site only, for holders of a site's token.
 
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 
@@ -29,9 +29,9 @@ impl Cluster {
     ///
     /// # Errors
     /// The site is not in this cell now, and so the cell cannot tell which twins the site has.
-    pub(super) fn within_limit(&self, command: Command) -> Result<Command, Refusal> {
+    pub(super) fn within_limit(&self, command: TwinCommand) -> Result<TwinCommand, Refusal> {
         let Some(site) = &self.site_limit else { return Ok(command) };
         self.has_site(Some(site))?;
-        Ok(Command::InSite { site: site.clone(), command: Box::new(command) })
+        Ok(TwinCommand::InSite { site: site.clone(), command: Box::new(command) })
     }
 }

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -18,7 +18,7 @@ use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
 use crate::directory::certificates::{CredentialRows, DeviceCertificateRow};
@@ -26,17 +26,17 @@ use crate::rows::encode;
 
 /// A message of a further cell that releases a site.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Release {
+pub(super) struct SiteRelease {
     site: SiteId,
     cell: CellId,
     /// Epoch of the site, which tells it from a later one of its id.
     epoch: u64,
-    legacy: Legacy,
+    legacy: SiteLeftovers,
 }
 
 /// State that outlives the twins of a site.
 #[derive(Clone, Serialize, Deserialize)]
-enum Legacy {
+enum SiteLeftovers {
     /// Credentials of some of its devices.
     Credentials(CredentialRows),
     /// The cell's home slots, by number. Sent last: the site is gone with them.
@@ -45,17 +45,17 @@ enum Legacy {
 
 impl Cluster {
     /// Deletes both rows of a further cell's site on which nothing hangs any more. Done twice it changes nothing.
-    pub(super) async fn release_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(super) async fn release_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let directory = &self.inner.directory;
         let Some(row) = directory.placed(site)? else { return Ok(()) };
-        let release = |legacy| Release { site: site.clone(), cell: self.inner.id, epoch: row.epoch, legacy };
+        let release = |legacy| SiteRelease { site: site.clone(), cell: self.inner.id, epoch: row.epoch, legacy };
         directory.revoke_aws_certificates(lead, site).await?;
         let (mut after, mut devices) = (None, Vec::new());
         loop {
             let (credentials, next) = self.credentials_without_twins(site, after).await?;
             if !credentials.is_empty() {
                 devices.push(credentials.iter().map(|(device, _)| device.clone()).collect::<Vec<_>>());
-                self.send_release(release(Legacy::Credentials(credentials))).await?;
+                self.send_release(release(SiteLeftovers::Credentials(credentials))).await?;
             }
             if next.is_none() {
                 break;
@@ -63,7 +63,7 @@ impl Cluster {
             after = next;
         }
         let slots = self.inner.cell.home_slots().into_iter().map(|(slot, row)| (slot.get(), row)).collect();
-        self.send_release(release(Legacy::Slots(slots))).await?;
+        self.send_release(release(SiteLeftovers::Slots(slots))).await?;
         for devices in devices {
             self.forget_credentials(lead, &devices).await?;
         }
@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     /// Deletes credentials that another cell has taken over.
-    pub(super) async fn forget_credentials(&self, lead: &Lead, devices: &[TwinId]) -> Result<(), Refusal> {
+    pub(super) async fn forget_credentials(&self, lead: &LeaderHandle, devices: &[TwinId]) -> Result<(), Refusal> {
         let mut rows = Vec::new();
         for device in devices {
             if self.inner.directory.home(device)?.is_none() {
@@ -95,15 +95,18 @@ impl Cluster {
         self.inner.cell.passivate(lead, devices).await
     }
 
-    async fn send_release(&self, release: Release) -> Result<(), Refusal> {
+    async fn send_release(&self, release: SiteRelease) -> Result<(), Refusal> {
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.take_release(release).await,
-            None => self.ask_leader(FIRST_CELL, &Question::Release(release)).await,
+            None => self.ask_leader(FIRST_CELL, &MemberRequest::Release(release)).await,
         }
     }
 
     /// Takes over what a further cell releases, as the leader of the first cell. A message that comes after the site has gone changes nothing.
-    pub(super) async fn take_release(&self, Release { site, cell, epoch, legacy }: Release) -> Result<(), Refusal> {
+    pub(super) async fn take_release(
+        &self,
+        SiteRelease { site, cell, epoch, legacy }: SiteRelease,
+    ) -> Result<(), Refusal> {
         let registry = &self.inner.directory;
         let _one_at_a_time = self.inner.moving_sites.lock(&site).await;
         let lead = registry.lead()?;
@@ -113,7 +116,7 @@ impl Cluster {
             return Ok(());
         }
         match legacy {
-            Legacy::Credentials(credentials) => {
+            SiteLeftovers::Credentials(credentials) => {
                 let put = |(device, row): &(TwinId, DeviceCertificateRow)| {
                     RowChange::put(Family::Cluster, cluster_family::device_certificate(device), encode(row))
                 };
@@ -121,7 +124,7 @@ impl Cluster {
                 let devices: Vec<TwinId> = credentials.into_iter().map(|(device, _)| device).collect();
                 self.inner.cell.passivate(&lead, &devices).await
             }
-            Legacy::Slots(slots) => {
+            SiteLeftovers::Slots(slots) => {
                 let slots = slots.into_iter().filter_map(|(slot, row)| Some((HomeSlot::new(slot)?, row)));
                 let slots: Vec<(HomeSlot, HomeSlotRow)> = slots.collect();
                 if !slots.is_empty() {

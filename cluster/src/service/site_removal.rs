@@ -1,6 +1,6 @@
 //! Deleting a site, and all that hangs on it.
 //!
-//! An empty site goes in one entry, under its closed [gate](crate::directory::Gates). A site with twins or gateways goes in steps: its row
+//! An empty site goes in one entry, under its closed [gate](crate::directory::SiteGates). A site with twins or gateways goes in steps: its row
 //! is marked as being deleted, which no command takes back and which keeps everything new out; then its gateways lose their credentials and
 //! sessions, then its twins are deleted, each by its grain as if it were the only one, so that its home slot's floor rises with it, then
 //! its list of devices; and the row goes last. A site of a further cell always goes in steps, as it is [released](super::site_release) first.
@@ -10,18 +10,18 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
-use twin_core::command::{Answer, Command, Precondition};
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin};
 use twin_transports::server::Submission;
 
 use super::cluster::Cluster;
-use super::removals::{Marked, Removal};
+use super::removals::{Removal, RemovalTarget};
 use crate::FIRST_CELL;
 use crate::directory::SiteChange;
 use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_HANGING_SHOWN_MAX};
@@ -83,11 +83,11 @@ impl Cluster {
                 return Ok(Removal::of_nothing());
             }
         }
-        Ok(self.delete_marked(&lead, Marked::Site(site.clone())))
+        Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
     }
 
     /// Deletes what is left of a site that is marked, and the site.
-    pub(super) async fn delete_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(super) async fn delete_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         // What was under way in a term before is applied, or never will be.
         lead.confirmed().await?;
         if !self.inner.directory.placed(site)?.is_some_and(|row| row.deleting) {
@@ -137,18 +137,18 @@ impl Cluster {
     /// keeps its latency. Says how many.
     pub(super) async fn delete_twins(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         twins: Vec<TwinId>,
         precondition: &Precondition,
     ) -> Result<usize, Refusal> {
         let (sender, mut answers) = mpsc::unbounded_channel();
-        let sender: Arc<dyn Answers> = Arc::new(Collected(sender));
+        let sender: Arc<dyn AnswerReceiver> = Arc::new(AnswerSender(sender));
         let mut deleted = 0;
         let batch = twins.into_iter().zip(0..).map(|(twin, index)| Submission {
             twin,
-            command: Command::Delete { precondition: precondition.clone() },
+            command: TwinCommand::Delete { precondition: precondition.clone() },
             bytes: 0,
-            reply: Reply::shared(Arc::clone(&sender), index),
+            reply: ReplyHandle::shared(Arc::clone(&sender), index),
         });
         self.inner.cell.submit_all_under(lead, batch.collect());
         drop(sender);
@@ -178,10 +178,10 @@ impl Cluster {
     }
 }
 
-struct Collected(mpsc::UnboundedSender<Result<Answer, Refusal>>);
+struct AnswerSender(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-impl Answers for Collected {
-    fn answer(&self, _: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for AnswerSender {
+    fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
         // The asker waits for all of them.
         let _ = self.0.send(answer);
     }

@@ -5,15 +5,15 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
-use twin_transports::link::Way;
+use twin_transports::link::LinkRoute;
 
 use super::cluster::Cluster;
 use super::uplinks::UplinkView;
 use crate::directory::moves::MoveStep;
-use crate::directory::{ConflictPolicy, Enrolment, SiteChange, SiteMade, SiteRow};
-use crate::gateways::{GatewayRow, GatewayStatus, NewKey};
+use crate::directory::{ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, SiteRow};
+use crate::gateways::{CredentialKind, GatewayRow, GatewayStatus};
 use crate::limits::PAGE_GATEWAYS_MAX;
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// A site.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,11 +23,11 @@ pub struct SiteView {
     /// Title for people; empty: they call it by its id.
     pub title: String,
     /// The rule for which devices may have a twin in the site.
-    pub enrolment: Enrolment,
+    pub enrolment: EnrolmentPolicy,
     /// The cell that stores its twins.
     pub cell: CellId,
     /// The site's placement, if there are several cells.
-    pub place: Option<PlaceView>,
+    pub place: Option<PlacementView>,
     /// Rises with each move of the site.
     pub epoch: u64,
     /// The policy for two gateways with the same credentials.
@@ -42,7 +42,7 @@ pub struct SiteView {
 
 /// A site's placement: its cell, the node that serves it, and any move under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PlaceView {
+pub struct PlacementView {
     /// Name of its cell.
     pub cell: String,
     /// The node that leads that cell, if one does.
@@ -80,7 +80,7 @@ pub struct GatewayView {
     /// Address it connects from.
     pub peer: Option<String>,
     /// The way that its session takes.
-    pub way: Option<Way>,
+    pub way: Option<LinkRoute>,
     /// The node knows where others of its LAN reach it.
     pub is_on_lan: bool,
     /// The software that the gateway runs.
@@ -126,7 +126,7 @@ impl Cluster {
         site: &SiteId,
         change: impl Into<SiteChange>,
         once: Option<KeyedChange>,
-    ) -> Result<SiteMade, Refusal> {
+    ) -> Result<SiteChangeOutcome, Refusal> {
         let change: SiteChange = change.into();
         if let Some(Some(name)) = &change.pinned {
             let gateway = GatewayId { site: site.clone(), name: name.clone() };
@@ -214,16 +214,16 @@ impl Cluster {
     }
 
     /// The placement of a site of this cell.
-    fn place(&self, site: &SiteId) -> Result<Option<PlaceView>, Refusal> {
+    fn place(&self, site: &SiteId) -> Result<Option<PlacementView>, Refusal> {
         if !self.has_further_cells() {
             return Ok(None);
         }
         let node = match self.role() {
-            Role::Active => Some(self.this_node().name),
-            Role::Standby { active } => active.map(|active| active.name),
-            Role::TakingOver => None,
+            NodeRole::Active => Some(self.this_node().name),
+            NodeRole::Standby { active } => active.map(|active| active.name),
+            NodeRole::TakingOver => None,
         };
-        let place = PlaceView { cell: self.name_of_cell(self.inner.id)?, node, ..PlaceView::default() };
+        let place = PlacementView { cell: self.name_of_cell(self.inner.id)?, node, ..PlacementView::default() };
         let Some(row) = self.inner.directory.latest_move(site)? else { return Ok(Some(place)) };
         let moving = match row.step {
             MoveStep::Copying | MoveStep::Opening => Some(self.name_of_cell(row.to)?),
@@ -231,7 +231,7 @@ impl Cluster {
             MoveStep::Over => None,
         };
         let since = Some(row.since).filter(|since| *since != WallTime::default());
-        Ok(Some(PlaceView {
+        Ok(Some(PlacementView {
             by: row.by,
             since,
             moving,
@@ -270,7 +270,7 @@ impl Cluster {
         name: &GatewayName,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {
-        self.add_gateway_with(site, name, NewKey::Secret, String::new(), once).await
+        self.add_gateway_with(site, name, CredentialKind::Secret, String::new(), once).await
     }
 
     /// Adds a gateway with a secret or a certificate, and a title for people, which may be empty.
@@ -278,7 +278,7 @@ impl Cluster {
         &self,
         site: &SiteId,
         name: &GatewayName,
-        key: NewKey,
+        key: CredentialKind,
         title: String,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {

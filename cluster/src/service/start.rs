@@ -10,42 +10,42 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use twin_consensus::limits::DISK_FULL_ANSWER_AFTER;
-use twin_consensus::peers::Peers;
+use twin_consensus::peers::PeerLinks;
 use twin_consensus::{FOUNDING_REPLICA, is_sole_voter};
 use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::UsedKeys;
 use twin_storage::consensus::{Raft, ReplicaId};
-use twin_storage::{Budgets, Storage};
+use twin_storage::{Storage, StorageBudgets};
 
-use super::claims::Granting;
+use super::claims::IdsBeingGranted;
 use super::cluster::Cluster;
 use super::gateway_keys::end_old_keys;
-use super::moves::Moves;
-use super::node::Node;
+use super::moves::SiteMoves;
+use super::node::ClusterNode;
 use super::old_directory;
 use super::options::{ClusterOptions, StartError};
 use super::questions::answer;
-use super::replica::{Replica, Stored};
+use super::replica::{OpenedCell, ReplicaOptions};
 use crate::cell::Cell;
-use crate::directory::{ClusterRow, Directory, Roster};
+use crate::directory::{ClusterRow, Directory, MemberRoster};
 use crate::events::SecurityEvent;
 use crate::limits::{PASSIVATION_INTERVAL, SCANS_MAX};
-use crate::membership::joining::Joining;
+use crate::membership::joining::JoinHandler;
 use crate::membership::lineages::may_stand;
-use crate::membership::{Membership, NODE_NAME_DEFAULT, OwnNode};
-use crate::routing::{Role, Route};
+use crate::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
+use crate::routing::{LeaderRoute, NodeRole};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl Cluster {
     /// Starts the first cell, which has the registry, on the current tokio runtime, and founds it in an empty storage.
     pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
-        let stored = Stored::new(FIRST_CELL, &storage, &options, &clock, None)?;
+        let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
         let registry = stored.directory().clone();
         let joined = options.peers.as_ref().and_then(|peers| peers.joined.clone());
         let number = joined.as_ref().map_or(FOUNDING_REPLICA, |joined| joined.replica);
-        let roster = Arc::new(Roster::new(registry.clone(), joined));
+        let roster = Arc::new(MemberRoster::new(registry.clone(), joined));
 
         // 1. The socket for other nodes, and their word on whether this disk may take part.
         let peers = bind_peers(&options, number, &roster)?;
@@ -60,12 +60,12 @@ impl Cluster {
 
         // 2. The replica of the first cell, which applies its log again.
         let founders = (number == FOUNDING_REPLICA).then(|| BTreeSet::from([number]));
-        let replica = Replica { number, founders, peers: replicas.clone() };
+        let replica = ReplicaOptions { number, founders, peers: replicas.clone() };
         let replicated = stored.start(replica, (storage.budgets(), &options), roster.clone()).await?;
 
         // 3. What all cells of the node share.
-        let route = Route::new(replicas, clock.clone());
-        let own = OwnNode {
+        let route = LeaderRoute::new(replicas, clock.clone());
+        let own = LocalNodeInfo {
             given_name: options.node_name.clone(),
             http: options.http.clone(),
             quic: options.quic.clone(),
@@ -77,7 +77,7 @@ impl Cluster {
         };
         let membership =
             Membership::new(own, registry.clone(), roster.clone(), route.clone(), clock.clone(), stop.clone());
-        let node = Arc::new(Node {
+        let node = Arc::new(ClusterNode {
             options,
             clock,
             registry,
@@ -89,9 +89,9 @@ impl Cluster {
             further_cells: Mutex::default(),
             leaders: Mutex::default(),
             leads_further_cell: watch::Sender::new(false),
-            granting: Granting::default(),
+            granting: IdsBeingGranted::default(),
             sites_by_cell: Mutex::default(),
-            moves: Moves::default(),
+            moves: SiteMoves::default(),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
             tasks,
             stop,
@@ -123,10 +123,10 @@ impl Cluster {
         let (stored, budgets) = {
             let storage = node.storage.lock();
             let storage = storage.as_ref().ok_or_else(|| StartError::group("storage", "it is shut down"))?;
-            (Stored::new(id, storage, &node.options, &node.clock, Some(node.registry.clone()))?, storage.budgets())
+            (OpenedCell::new(id, storage, &node.options, &node.clock, Some(node.registry.clone()))?, storage.budgets())
         };
         let peers = node.peers.as_ref().map(|peers| peers.of_group(id));
-        let replica = Replica { number: node.membership.own.replica, founders, peers: peers.clone() };
+        let replica = ReplicaOptions { number: node.membership.own.replica, founders, peers: peers.clone() };
         let roster = node.membership.roster();
         let replicated = stored.start(replica, (budgets, &node.options), roster.clone()).await?;
         let cell = Self::of(replicated.on(node.clone(), self.inner.route.beside(peers.clone())));
@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     /// Keeps the cell's grains, sessions and role in order while the node runs.
-    fn serve(&self, roster: Arc<Roster>) -> Result<(), StartError> {
+    fn serve(&self, roster: Arc<MemberRoster>) -> Result<(), StartError> {
         let (inner, node) = (&self.inner, &self.inner.node);
         node.tasks.spawn(passivate_idle(inner.cell.clone(), node.options.grain_idle_after, inner.stop.clone()));
         node.tasks.spawn(end_old_keys(Arc::downgrade(inner), inner.stop.clone()));
@@ -169,7 +169,7 @@ impl Cluster {
     async fn begin_alone(&self, asked: bool) -> Result<(), StartError> {
         self.until_leading().await;
         let (directory, commits) = (&self.inner.directory, &self.inner.commits);
-        let Node { options, clock, budgets, .. } = &*self.inner.node;
+        let ClusterNode { options, clock, budgets, .. } = &*self.inner.node;
         let storage = self.inner.node.storage.lock().take();
         if let Some(storage) = &storage {
             old_directory::take_over(storage, directory, clock.clone(), commits.clone()).await?;
@@ -188,15 +188,15 @@ impl Cluster {
         let (me, life) = (self.inner.node.membership.own_member(), first(&random_bytes(&*options.random)));
         once_there_is_room(budgets, || directory.settle(&me, life)).await.map_err(StartError::Founding)?;
         // The sender lives as long as this handle.
-        let _ = self.roles().wait_for(Role::is_active).await;
+        let _ = self.roles().wait_for(NodeRole::is_active).await;
         Ok(())
     }
 
     /// Serves the other nodes, if there may be any, and does what each new leader of the registry has to do.
     fn take_part(&self, raft: Raft) {
-        let Node { tasks, membership, options, peers, budgets, .. } = &*self.inner.node;
+        let ClusterNode { tasks, membership, options, peers, budgets, .. } = &*self.inner.node;
         if let (Some(peers), Some(how)) = (peers, &options.peers) {
-            let joining = Arc::new(Joining {
+            let joining = Arc::new(JoinHandler {
                 membership: Arc::downgrade(membership),
                 files: how.files.clone(),
                 raft: raft.clone(),
@@ -250,17 +250,20 @@ impl Cluster {
 }
 
 /// Binds the socket for other nodes, unless this node is to stay alone.
-fn bind_peers(options: &ClusterOptions, number: ReplicaId, roster: &Arc<Roster>) -> Result<Option<Peers>, StartError> {
-    let bound = options
-        .peers
-        .as_ref()
-        .map(|peers| Peers::bind(peers.addr, &peers.tls, peers.data_dir.clone(), FIRST_CELL, number, roster.clone()));
+fn bind_peers(
+    options: &ClusterOptions,
+    number: ReplicaId,
+    roster: &Arc<MemberRoster>,
+) -> Result<Option<PeerLinks>, StartError> {
+    let bound = options.peers.as_ref().map(|peers| {
+        PeerLinks::bind(peers.addr, &peers.tls, peers.data_dir.clone(), FIRST_CELL, number, roster.clone())
+    });
     bound.transpose().map_err(|error| StartError::group("peers", error))
 }
 
 /// Begins to answer other nodes, and asks them first where this node could lead without them. `true`: they were asked.
 async fn meet_peers(
-    peers: &Peers,
+    peers: &PeerLinks,
     registry: &Directory,
     tasks: &TaskTracker,
     stop: &CancellationToken,
@@ -281,7 +284,7 @@ fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
 
 /// Carries out what a start cannot do without, as often as the disk has no room for it: only people make room, and a start that gives
 /// up makes none. What it carries out looks first whether that was done.
-pub(crate) async fn once_there_is_room<W>(budgets: &Budgets, work: impl Fn() -> W) -> Result<(), Refusal>
+pub(crate) async fn once_there_is_room<W>(budgets: &StorageBudgets, work: impl Fn() -> W) -> Result<(), Refusal>
 where
     W: Future<Output = Result<(), Refusal>>,
 {

@@ -8,17 +8,17 @@ use twin_core::used_keys::KeyedChange;
 use super::cluster::Cluster;
 use super::start::once_there_is_room;
 use crate::FIRST_CELL;
-use crate::directory::tokens::{Admin, NewToken, NotAdmitted, TokenError, TokenView, TokenWanted};
+use crate::directory::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenRejection, TokenRequest, TokenView};
 
 impl Cluster {
     /// Authenticates a token by this node's own copy of the registry.
-    pub fn admit(&self, text: &str) -> Result<Admin, NotAdmitted> {
+    pub fn admit(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
         self.inner.node.registry.admit(text, self.inner.node.clock.wall())
     }
 
     /// Authenticates a token on the leading node, for an answer to the caller: it reports an unknown token only once it has proven its
     /// lead. All callers that wait for that share one round to the other nodes.
-    pub async fn admit_proven(&self, text: &str) -> Result<Admin, NotAdmitted> {
+    pub async fn admit_proven(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
         self.inner.node.registry.proven_unknown(|| self.admit(text)).await
     }
 
@@ -28,14 +28,14 @@ impl Cluster {
         &self,
         name: &TokenName,
         is_signed: impl Fn(&[u8; 32]) -> bool,
-    ) -> Result<(Admin, SiteId), NotAdmitted> {
+    ) -> Result<(AuthenticatedAdmin, SiteId), TokenRejection> {
         let directory = &self.inner.node.registry;
         let find = || directory.admit_policy(name.clone(), &is_signed, self.inner.node.clock.wall());
         // The leader of a further cell goes by its copy. What is not in that may have been made just now.
         if self.has_further_cells() && !self.role_in(FIRST_CELL).is_active() {
             return match find() {
-                Err(NotAdmitted::Unknown) => {
-                    self.registry_is_current().await.map_err(NotAdmitted::Unavailable)?;
+                Err(TokenRejection::Unknown) => {
+                    self.registry_is_current().await.map_err(TokenRejection::Unavailable)?;
                     find()
                 }
                 found => found,
@@ -45,12 +45,12 @@ impl Cluster {
     }
 
     /// Does it still hold? For answers that take long: they end with the token.
-    pub fn still_admits(&self, admin: &Admin) -> bool {
+    pub fn still_admits(&self, admin: &AuthenticatedAdmin) -> bool {
         self.inner.node.registry.still_admits(admin, self.inner.node.clock.wall())
     }
 
     /// Makes a token. Its text is in the answer and nowhere else; with a key that made one before, it is [`Refusal::KeySpent`].
-    pub async fn add_token(&self, wanted: TokenWanted, once: Option<KeyedChange>) -> Result<NewToken, TokenError> {
+    pub async fn add_token(&self, wanted: TokenRequest, once: Option<KeyedChange>) -> Result<NewToken, TokenError> {
         if let Some(site) = &wanted.policy_site {
             // The site of a further cell is there as long as the registry says where.
             match self.inner.node.registry.placed(site)? {
@@ -63,12 +63,12 @@ impl Cluster {
     }
 
     /// Was this token made for the console?
-    pub fn is_of_console(&self, admin: &Admin) -> Result<bool, Refusal> {
+    pub fn is_of_console(&self, admin: &AuthenticatedAdmin) -> Result<bool, Refusal> {
         Ok(self.inner.node.registry.token(&admin.name)?.is_some_and(|row| row.parent.is_some()))
     }
 
     /// Makes a token for the console that may do what this one may, and ends with it. Its text is in the answer and nowhere else.
-    pub async fn add_console_token(&self, admin: &Admin) -> Result<NewToken, TokenError> {
+    pub async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
         let (now, random) = (self.inner.node.clock.wall(), &*self.inner.node.options.random);
         self.inner.node.registry.make_console_token(admin, now, random).await
     }

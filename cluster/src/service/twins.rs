@@ -1,25 +1,25 @@
 //! Commands for twins, and pages of them.
 
-use twin_consensus::Done;
+use twin_consensus::CommitCallback;
 use twin_consensus::refusals::owner_changed;
-use twin_core::command::{Answer, Command};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_transports::server::Submission;
 
-use super::claims::Given;
+use super::claims::SubmittedCommand;
 use super::cluster::Cluster;
 use super::export::{self, ExportPage, ExportQuery};
 use super::listing::{self, TwinPage, TwinQuery};
-use super::query::Beside;
+use super::query::TwinRecordContext;
 
 impl Cluster {
     /// Carries out a command on a twin. The answer is committed, or a linearizable read. `bytes` is what the command weighs
     /// for admission: its encoded size.
-    pub async fn call(&self, twin: &TwinId, command: Command, bytes: usize) -> Result<Answer, Refusal> {
+    pub async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let reply = Reply::once(move |answer| {
+        let reply = ReplyHandle::once(move |answer| {
             // The caller may have gone; the command is carried out all the same.
             let _ = sender.send(answer);
         });
@@ -31,7 +31,7 @@ impl Cluster {
     /// returns, on whichever thread has it. Commands for one twin are carried out in the order of the calls.
     ///
     /// [`Refusal::Busy`] comes before this returns, and then nothing was done.
-    pub fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+    pub fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         let mut command = match self.within_limit(command) {
             Ok(command) => command,
             Err(refusal) => return reply.send(Err(refusal)),
@@ -40,7 +40,7 @@ impl Cluster {
             return reply.send(Err(refusal));
         }
         if let Some(reply) = self.inside_its_site(&command, reply) {
-            self.give(twin, Given { command, bytes, reply, urgent: false });
+            self.give(twin, SubmittedCommand { command, bytes, reply, urgent: false });
         }
     }
 
@@ -65,14 +65,14 @@ impl Cluster {
 
     /// A command that puts a twin into a site stays inside the site's gate until it is answered. `None`: it may not go in, and its
     /// answer was sent.
-    fn inside_its_site(&self, command: &Command, reply: Reply) -> Option<Reply> {
+    fn inside_its_site(&self, command: &TwinCommand, reply: ReplyHandle) -> Option<ReplyHandle> {
         let Some(site) = command.names_site() else { return Some(reply) };
         let entered = self.inner.gates.enter(site).and_then(|inside| Ok((inside, self.inner.directory.lead()?)));
         match entered.map(|(inside, lead)| (inside, lead, self.inner.directory.open_site(site))) {
             Ok((inside, _, Ok(_))) => return Some(inside.until_answered(reply)),
             // As with [`Directory::proven`](crate::directory::Directory::proven).
             Ok((_, lead, Err(refusal))) => {
-                lead.prove(Done::call(move |led| reply.send(Err(led.err().unwrap_or(refusal)))));
+                lead.prove(CommitCallback::call(move |led| reply.send(Err(led.err().unwrap_or(refusal)))));
             }
             Err(refusal) => reply.send(Err(refusal)),
         }
@@ -120,7 +120,8 @@ impl Cluster {
     pub async fn export_on(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
         let (cluster, is_active) = (self.clone(), self.role().is_active());
         let site = query.site.clone().filter(|_| is_active && self.has_further_cells());
-        let page = move || export::page(Beside { cluster: &cluster, is_active, are_versions_short: false }, &query);
+        let page =
+            move || export::page(TwinRecordContext { cluster: &cluster, is_active, are_versions_short: false }, &query);
         let page = tokio::task::spawn_blocking(page).await.unwrap_or_else(|_| Err(owner_changed()))?;
         // One that went meanwhile has left an empty page, which is no end.
         self.has_site(site.as_ref())?;

@@ -11,9 +11,11 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked, Neighbour, Release, Uplink};
 use twin_transports::limits::NEIGHBOURS_MAX;
-use twin_transports::link::Way;
+use twin_transports::link::LinkRoute;
 use twin_transports::uplink::claiming::YOUNG_FOR;
-use twin_transports::uplink::granting::{Contest, HOLDER_ANSWER_TIMEOUT, Ruling, Why, rule, rule_by_answer};
+use twin_transports::uplink::granting::{
+    ClaimDecision, ContestedClaim, GrantReason, HOLDER_ANSWER_TIMEOUT, rule, rule_by_answer,
+};
 
 use super::cluster::Cluster;
 use super::sites::GatewayView;
@@ -41,12 +43,12 @@ pub struct UplinkView {
     /// Links that the site has to this node.
     pub connections: usize,
     /// The reason why the pinned gateway does not hold the uplink.
-    pub pinned_lacks: Option<UplinkLack>,
+    pub pinned_lacks: Option<UnmetUplinkRequirement>,
 }
 
 /// A requirement for holding a site's uplink that a gateway does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UplinkLack {
+pub enum UnmetUplinkRequirement {
     /// A session.
     Session,
     /// An address in the LAN, where others reach it.
@@ -63,7 +65,7 @@ impl UplinkView {
         is_reached_by_fewer: impl FnOnce(&GatewayName) -> bool,
     ) -> Self {
         let uplink = &row.uplink;
-        let has_own = |gateway: &&GatewayView| matches!(gateway.way, Some(Way::Direct | Way::Tcp));
+        let has_own = |gateway: &&GatewayView| matches!(gateway.way, Some(LinkRoute::Direct | LinkRoute::Tcp));
         Self {
             one: uplink.one,
             pinned: uplink.pinned.clone(),
@@ -75,11 +77,11 @@ impl UplinkView {
             pinned_lacks: uplink.pinned.as_ref().and_then(|pinned| {
                 let gateway = gateways.iter().find(|gateway| gateway.name == *pinned && gateway.connected);
                 match gateway {
-                    None => Some(UplinkLack::Session),
-                    Some(gateway) if !gateway.is_on_lan => Some(UplinkLack::LanAddress),
+                    None => Some(UnmetUplinkRequirement::Session),
+                    Some(gateway) if !gateway.is_on_lan => Some(UnmetUplinkRequirement::LanAddress),
                     Some(_) => {
                         let is_kept_out = uplink.holder.as_ref() != Some(pinned) && is_reached_by_fewer(pinned);
-                        is_kept_out.then_some(UplinkLack::Neighbours)
+                        is_kept_out.then_some(UnmetUplinkRequirement::Neighbours)
                     }
                 }
             }),
@@ -174,7 +176,7 @@ impl Cluster {
         let site = &gateway.site;
         let row = self.inner.directory.open_site(site)?;
         // The claim itself shows that the gateway reaches the node.
-        let has_own = |way: &Way| matches!(way, Way::Direct | Way::Tcp);
+        let has_own = |way: &LinkRoute| matches!(way, LinkRoute::Direct | LinkRoute::Tcp);
         let may = self.inner.sessions.look(gateway, |session, _| {
             session.is_some_and(|session| session.hello.lan.is_some() && has_own(&session.hello.way))
         });
@@ -184,14 +186,14 @@ impl Cluster {
         let time = self.inner.directory.time()?;
         let is_pinned = row.uplink.pinned.as_ref() == Some(&gateway.name);
         let mut ruling = rule(&row.uplink.to_frame(), &gateway.name, &claim);
-        if let (Ruling::AskHolder, Some(holder)) = (ruling, row.uplink.holder) {
+        if let (ClaimDecision::AskHolder, Some(holder)) = (ruling, row.uplink.holder) {
             if !self.inner.uplinks.may_change(site, is_pinned, time.now) {
                 tracing::info!(%gateway, "its site's uplink has changed hands too often: the holder stays for a while");
                 return Ok(false);
             }
             let holder = GatewayId { site: site.clone(), name: holder };
             let answer = self.ask_holder(&holder, claim.epoch).await;
-            let contest = Contest {
+            let contest = ContestedClaim {
                 answer,
                 holder_is_lost: self.inner.sessions.has_lost_link(&holder, time.begun),
                 is_pinned,
@@ -200,18 +202,18 @@ impl Cluster {
             };
             ruling = rule_by_answer(&claim, contest);
             if is_pinned {
-                self.inner.uplinks.pin_ruled(gateway, answer.is_some() && ruling == Ruling::Refused);
+                self.inner.uplinks.pin_ruled(gateway, answer.is_some() && ruling == ClaimDecision::Refused);
             }
         }
-        let Ruling::Granted(why) = ruling else { return Ok(false) };
+        let ClaimDecision::Granted(why) = ruling else { return Ok(false) };
         let holder = Some(gateway.name.clone());
-        let is_successor = why == Why::Free && row.uplink.why == HOLDER_LEFT;
+        let is_successor = why == GrantReason::Free && row.uplink.why == HOLDER_LEFT;
         let shown = if is_successor { HOLDER_LEFT } else { why.as_str() };
         let passed = self.inner.directory.pass_uplink(site, claim.epoch, holder, shown).await?;
         if passed {
             tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "it holds the uplink of its site");
             // Nobody holds it only where the operator wanted that, or the holder has stopped.
-            if why != Why::Free {
+            if why != GrantReason::Free {
                 self.inner.uplinks.changed(site, is_pinned, time.now);
             }
         }

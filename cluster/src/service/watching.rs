@@ -7,9 +7,9 @@ use twin_core::event::EventNo;
 use twin_core::ids::{GatewayId, TwinId};
 
 use super::cluster::Cluster;
-use crate::events::event_ring::Observed;
-use crate::events::replay::{Replay, Wants};
-use crate::events::{EventId, Follower, Observation, ReportsOf, Reset};
+use crate::events::event_ring::EventWithId;
+use crate::events::replay::{EventPredicate, EventReplay};
+use crate::events::{EventId, EventSubscription, ReportSelection, StreamResetReason, TwinFollower};
 use crate::gateways::GatewaysSummary;
 
 impl Cluster {
@@ -24,12 +24,16 @@ impl Cluster {
     }
 
     /// Watches all committed events: from now on, or from the event with an id on. The first observer waits for a commit.
-    pub async fn observe(&self, after: Option<Result<EventId, Reset>>) -> Observation {
-        self.observe_with(&ReportsOf::All, after).await
+    pub async fn observe(&self, after: Option<Result<EventId, StreamResetReason>>) -> EventSubscription {
+        self.observe_with(&ReportSelection::All, after).await
     }
 
     /// Watches as [`Self::observe`] does, but is sure to hear only these twins' reports. Reports that nobody wants cost nothing.
-    pub async fn observe_with(&self, reports: &ReportsOf, after: Option<Result<EventId, Reset>>) -> Observation {
+    pub async fn observe_with(
+        &self,
+        reports: &ReportSelection,
+        after: Option<Result<EventId, StreamResetReason>>,
+    ) -> EventSubscription {
         self.inner.cell.observe(after, self.inner.cell.life_of_events(), reports).await
     }
 
@@ -37,13 +41,13 @@ impl Cluster {
     ///
     /// # Errors
     /// The ring does not have them.
-    pub fn events_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<Observed>>, Reset> {
+    pub fn events_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         self.inner.observers.first_after(id, count)
     }
 
     /// Events and alarms of devices that were committed after one, for an observer that has missed them; `None`: it is not known which it has.
     /// With an observation that was begun before, there is no gap between the two.
-    pub fn replay(&self, after: Option<EventNo>, wants: Wants) -> Replay {
+    pub fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
         self.inner.cell.replay(after, wants)
     }
 
@@ -53,7 +57,7 @@ impl Cluster {
     }
 
     /// Waits for something to happen to a twin. `None`: as many do so as may.
-    pub fn follow(&self, twin: &TwinId) -> Option<Follower> {
+    pub fn follow(&self, twin: &TwinId) -> Option<TwinFollower> {
         self.inner.observers.followers().follow(twin)
     }
 

@@ -6,19 +6,19 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use twin_cluster::ClusterOptions;
-use twin_core::command::{Answer, Command, Precondition};
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{Database, ReadableTable as _, TableDefinition};
-use twin_summed_file::SummedFile;
+use twin_summed_file::ChecksummedFile;
 use twin_transports::server::Submission;
 
 use crate::world::{World, document, put, report, sender, twin};
 
-struct Told(mpsc::UnboundedSender<(u32, Result<Answer, Refusal>)>);
+struct Told(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl Answers for Told {
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for Told {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send((index, answer)).unwrap();
     }
 }
@@ -32,12 +32,12 @@ async fn a_thousand_cold_twins_are_made_together() {
     let world = World::new().await;
     let before = world.cluster.stats();
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn Answers> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
     let submission = |at| Submission {
         twin: twin(&format!("s{at}")),
         command: put(Precondition::None),
         bytes: 10,
-        reply: Reply::shared(told.clone(), at),
+        reply: ReplyHandle::shared(told.clone(), at),
     };
     world.cluster.submit_all((0..TWINS).map(submission).collect());
     for _ in 0..TWINS {
@@ -62,23 +62,23 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
     // An answer that does not return holds the seat, with the activator behind it.
     let (is_held, held) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let hold = Reply::once(move |_| {
+    let hold = ReplyHandle::once(move |_| {
         is_held.send(()).unwrap();
         let _ = released.recv_timeout(Duration::from_secs(60));
     });
-    world.cluster.submit(&twin("s"), Command::Read, 0, hold);
+    world.cluster.submit(&twin("s"), TwinCommand::Read, 0, hold);
     tokio::task::spawn_blocking(move || held.recv_timeout(Duration::from_secs(60))).await.unwrap().unwrap();
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn Answers> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
     for number in 1..=REPORTS {
         let command = report(&gateway, number.into(), number.into());
-        world.cluster.submit(&twin("s"), command, 100, Reply::shared(told.clone(), number));
+        world.cluster.submit(&twin("s"), command, 100, ReplyHandle::shared(told.clone(), number));
     }
     assert!(answers.try_recv().is_err(), "somebody overtook the one who has the seat");
     release.send(()).unwrap();
     for number in 1..=REPORTS {
-        assert_eq!(answers.recv().await, Some((number, Ok(Answer::Done))));
+        assert_eq!(answers.recv().await, Some((number, Ok(CommandAnswer::Done))));
     }
 
     // In place a reading is answered before it returns.
@@ -86,7 +86,12 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
     loop {
         let answered = Arc::new(AtomicBool::new(false));
         let tell = Arc::clone(&answered);
-        world.cluster.submit(&twin("s"), Command::Read, 0, Reply::once(move |_| tell.store(true, Ordering::SeqCst)));
+        world.cluster.submit(
+            &twin("s"),
+            TwinCommand::Read,
+            0,
+            ReplyHandle::once(move |_| tell.store(true, Ordering::SeqCst)),
+        );
         if answered.load(Ordering::SeqCst) {
             break;
         }
@@ -97,7 +102,7 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
 
 /// Overwrites what is stored of a twin with something that is no row.
 fn damage(state_file: &std::path::Path, id: &str) {
-    let file = SummedFile::at(state_file).unwrap();
+    let file = ChecksummedFile::at(state_file).unwrap();
     let database = Database::builder().create_with_backend(file).unwrap();
     let write = database.begin_write().unwrap();
     {
@@ -123,12 +128,12 @@ async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_
     let world = World::open(directory, ClusterOptions::default()).await;
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn Answers> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
     let submission = |at: u32| Submission {
         twin: twin(if at.is_multiple_of(2) { "damaged" } else { "sound" }),
-        command: Command::Read,
+        command: TwinCommand::Read,
         bytes: 10,
-        reply: Reply::shared(told.clone(), at),
+        reply: ReplyHandle::shared(told.clone(), at),
     };
     // Twice: what could not be loaded is forgotten, and tried again.
     for _ in 0..2 {

@@ -1,7 +1,7 @@
 //! Sessions of AWS's clients, without the clients.
 
 use twin_cluster::limits::AWS_SESSIONS_BYTES_MAX;
-use twin_cluster::{AwsSession, Touch};
+use twin_cluster::{AwsSession, ThingAccess};
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 
@@ -17,7 +17,7 @@ fn session(ends_at: WallTime, filter: &str) -> AwsSession {
 async fn with_certificate() -> World {
     let world = World::new().await;
     world.put("lamp").await;
-    world.cluster.let_touch(&SiteId::default_site(), &CERTIFICATE, Touch::Thing(&twin("lamp"))).await.unwrap();
+    world.cluster.let_touch(&SiteId::default_site(), &CERTIFICATE, ThingAccess::Thing(&twin("lamp"))).await.unwrap();
     world
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
 use twin_core::command::Precondition;
-use twin_core::grain::Reply;
+use twin_core::grain::ReplyHandle;
 use twin_core::refusal::Refusal;
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 
 use crate::world::{put, twin};
 
@@ -17,7 +17,7 @@ const COMMANDS: usize = 500;
 #[tokio::test]
 async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     let directory = tempfile::tempdir().unwrap();
-    let options = Options { dirty_bytes_max: DIRTY_BYTES_MAX, ..Options::in_directory(directory.path()) };
+    let options = StorageOptions { dirty_bytes_max: DIRTY_BYTES_MAX, ..StorageOptions::in_directory(directory.path()) };
     let storage = Storage::open(options).unwrap();
     let budgets = storage.budgets();
     let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
@@ -25,7 +25,7 @@ async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     let answers: Vec<_> = (0..COMMANDS)
         .map(|number| {
             let (sender, receiver) = tokio::sync::oneshot::channel();
-            let reply = Reply::once(move |answer| sender.send(answer).unwrap());
+            let reply = ReplyHandle::once(move |answer| sender.send(answer).unwrap());
             cluster.submit(&twin(&format!("label-{number}")), put(Precondition::None), 100, reply);
             receiver
         })

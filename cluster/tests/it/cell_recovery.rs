@@ -2,20 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-use twin_cluster::membership::Joined;
+use twin_cluster::membership::JoinedCluster;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::recovery::RecoveryError;
 use twin_cluster::stored_cells::StoredCells;
-use twin_cluster::{CellChangeError, ChangeError, Cluster, Enrolment, Hold, MovePoint};
+use twin_cluster::{CellChangeError, ChangeError, Cluster, EnrolmentPolicy, MovePoint, PauseReason};
 use twin_core::clock::{Clock as _, SystemClock};
-use twin_core::command::{Command, Precondition};
+use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::Family;
-use twin_storage::{FORMAT_READ, Options, Storage};
-use twin_wires::Cut;
+use twin_storage::{FORMAT_READ, Storage, StorageOptions};
+use twin_wires::PartitionKind;
 
 use super::cells::{ask, make, make_site, put};
 use super::changes::{id, plan};
@@ -32,7 +32,7 @@ fn again(why: impl std::fmt::Debug) -> Refusal {
 }
 
 /// A fourth node, which has no vote in the first cell.
-async fn fourth(three: &Three) -> (Member, Joined) {
+async fn fourth(three: &Three) -> (Member, JoinedCluster) {
     let (directory, socket) = (tempfile::tempdir().unwrap(), free());
     let wire = three.wires.to(socket).unwrap();
     let ca = std::fs::read_to_string(three.nodes[0].directory.path().join("ca.pem")).unwrap();
@@ -65,7 +65,8 @@ async fn recover(first: &[Cluster], from: &str) -> Result<(), CellChangeError> {
 /// Waits until a node's own copy has a twin with this value.
 async fn has(part: &Cluster, id: &str, number: i64) {
     let (begun, id) = (Instant::now(), twin(id));
-    while part.read_copy(&id, Command::Read).await.ok().and_then(|answer| value(Ok(answer))) != Some(number.into()) {
+    while part.read_copy(&id, TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer))) != Some(number.into())
+    {
         assert!(begun.elapsed() < PATIENCE, "the copy never has {id}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -87,7 +88,7 @@ async fn give(first: &[Cluster], site: &SiteId, to: &Cluster) {
 
 /// A disk without a cell names it, and another disk makes up for it.
 async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
-    let open = |directory: &tempfile::TempDir| Storage::open(Options::in_directory(directory.path())).unwrap();
+    let open = |directory: &tempfile::TempDir| Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let (own, empty) = (open(lacking), tempfile::tempdir().unwrap());
     let refused = StoredCells::open(&own, &[]).await.err().unwrap();
     assert!(
@@ -123,7 +124,7 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     make_site(&old, &site).await;
     put(&old, |_| true, ("passes", &site), 1).await;
     put(&old, |_| true, ("label", &site), 1).await;
-    led(&first, async |leads| leads.put_site(&coming, Enrolment::List).await).await;
+    led(&first, async |leads| leads.put_site(&coming, EnrolmentPolicy::List).await).await;
     put(&first, |_| true, ("moved", &coming), 7).await;
     let epoch = led(&old, async |leads| leads.site(&site).await).await.epoch;
     let (tomorrow, mut planned) = (id("tomorrow"), plan("IS_DEFINED(tags.sku)", r#"{"price": 2}"#));
@@ -139,13 +140,13 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
 
     // n1 misses a change, a new twin, a deletion after which the id passes on, and a site that comes.
     has(&old[0], "label", 1).await;
-    wires.cut(nodes[0].socket, Cut::BothWays);
+    wires.cut(nodes[0].socket, PartitionKind::BothWays);
     let (ahead, present) = (&old[1..], &first[1..]);
     put(ahead, |_| true, ("label", &site), 2).await;
     put(ahead, |_| true, ("late", &site), 1).await;
-    let version = async |cells: &[Cluster], id| document(ask(cells, id, || Command::Read).await).desired_version;
+    let version = async |cells: &[Cluster], id| document(ask(cells, id, || TwinCommand::Read).await).desired_version;
     let (of_label, of_late) = (version(ahead, "label").await, version(ahead, "late").await);
-    let deleted = ask(ahead, "passes", || Command::Delete { precondition: Precondition::None }).await;
+    let deleted = ask(ahead, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     make(present, "passes", &default).await.unwrap();
     give(present, &coming, &old[0]).await;
@@ -176,13 +177,13 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     until("the cell is a new group", || !is_old() && first[0].cell_of_site(&site).unwrap() != Some(number)).await;
     let new = berlin(&first, 1).await;
     let held = led(&first, async |leads| leads.change(&tomorrow).await.map_err(refusal)).await.hold;
-    assert_eq!(held, Some(Hold::Restored), "the cell may have lost some of what a change did");
-    assert_eq!(value(ask(&new, "label", || Command::Read).await), Some(Value::from(1)));
+    assert_eq!(held, Some(PauseReason::Restored), "the cell may have lost some of what a change did");
+    assert_eq!(value(ask(&new, "label", || TwinCommand::Read).await), Some(Value::from(1)));
     assert!(version(&new, "label").await > of_label);
     assert!(document(make(&new, "late", &site).await).desired_version > of_late);
     assert_eq!(make(&new, "passes", &site).await, Err(Refusal::OtherSite { site: default }));
     assert!(led(&new, async |leads| leads.site(&site).await).await.epoch > epoch);
-    assert_eq!(value(ask(&new, "moved", || Command::Read).await), Some(Value::from(7)));
+    assert_eq!(value(ask(&new, "moved", || TwinCommand::Read).await), Some(Value::from(7)));
     until("the move is over", || first.iter().all(|node| node.placement().unwrap().is_some())).await;
     drop((first, new));
 

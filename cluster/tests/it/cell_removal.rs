@@ -1,11 +1,11 @@
 //! Sites of further cells are deleted, and such cells removed.
 
 use twin_cluster::{CellChangeError, Cluster, FIRST_CELL};
-use twin_core::command::Command;
-use twin_core::credentials::Credentials;
+use twin_core::command::TwinCommand;
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use super::cells::{add_cell, ask, make, make_site, put};
 use super::moves::led;
@@ -39,13 +39,13 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
         put(&berlin, |_| true, ("label", &site), number).await;
     }
     make(&berlin, "stolen", &site).await.unwrap();
-    let locked_out = Credentials { is_disabled: true, ..Credentials::default() };
+    let locked_out = DeviceCredentials { is_disabled: true, ..DeviceCredentials::default() };
     led(&berlin, async |leads| leads.set_device_credentials(&twin("stolen"), locked_out.clone()).await).await;
-    let version = document(ask(&berlin, "label", || Command::Read).await).desired_version;
+    let version = document(ask(&berlin, "label", || TwinCommand::Read).await).desired_version;
     let epoch = led(&berlin, async |leads| leads.site(&site).await).await.epoch;
 
     delete_site(&berlin, &site).await;
-    assert!(matches!(ask(&first, "label", || Command::Read).await, Err(Refusal::NotFound { .. })));
+    assert!(matches!(ask(&first, "label", || TwinCommand::Read).await, Err(Refusal::NotFound { .. })));
     let again = document(make(&first, "label", &default).await).desired_version;
     assert!(again > version, "{again} follows {version}");
     assert_eq!(first[0].device_credentials(&twin("stolen")), Ok(locked_out));
@@ -83,7 +83,7 @@ async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_
     let (number, site) = (berlin[0].id(), SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
     put(&berlin, |_| true, ("label", &site), 1).await;
-    let version = document(ask(&berlin, "label", || Command::Read).await).desired_version;
+    let version = document(ask(&berlin, "label", || TwinCommand::Read).await).desired_version;
     let refused = remove(&first, "berlin").await;
     let says_how = |why: &str| why.contains("store-17") && why.contains("site move --all-from berlin");
     assert!(matches!(&refused, Err(CellChangeError::NotEmpty(why)) if says_how(why)), "{refused:?}");
@@ -91,7 +91,7 @@ async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_
     drop(berlin);
 
     let away = (three.active(|_| true).await + 2) % 3;
-    three.wires.cut(three.nodes[away].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
     let present: Vec<Cluster> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
     // Not found: the answer of the first time was lost.
     assert!(matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. })));

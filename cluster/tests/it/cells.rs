@@ -1,11 +1,11 @@
 //! Several cells on the same nodes: their groups share the links between these, and nothing else.
 
-use twin_cluster::{Cluster, Enrolment};
-use twin_core::command::{Answer, Command, Precondition};
+use twin_cluster::{Cluster, EnrolmentPolicy};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use super::nodes::{PATIENCE, Three, found, value};
 use super::world::{document, twin};
@@ -23,7 +23,7 @@ pub(crate) async fn put(cells: &[Cluster], may: impl Fn(usize) -> bool, (id, sit
     loop {
         let leads = leader(cells, &may).await;
         let (tags, desired) = (Value::empty_object(), desired.clone());
-        let command = Command::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
+        let command = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
         match cells[leads].call(&twin(id), command, 10).await {
             Ok(_) => return,
             Err(refusal) => assert!(begun.elapsed() < PATIENCE, "{refusal}"),
@@ -66,7 +66,7 @@ pub(crate) async fn make_site(cells: &[Cluster], site: &SiteId) {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
-    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, Enrolment::Open).await {
+    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, EnrolmentPolicy::Open).await {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
@@ -83,15 +83,15 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
     let (ours, theirs) = (("ours", &default), ("theirs", &site));
     put(&first, |_| true, ours, 1).await;
     put(&second, |_| true, theirs, 2).await;
-    let read = async |cells: &[Cluster], at: usize, id: &str| match cells[at].read_copy(&twin(id), Command::Read).await
-    {
-        Err(Refusal::NotFound { .. }) => None,
-        answer => value(answer),
-    };
+    let read =
+        async |cells: &[Cluster], at: usize, id: &str| match cells[at].read_copy(&twin(id), TwinCommand::Read).await {
+            Err(Refusal::NotFound { .. }) => None,
+            answer => value(answer),
+        };
 
     // Whoever leads the one is cut off; the other one has a majority without it.
     let cut = leader(&first, |_| true).await;
-    three.wires.cut(three.nodes[cut].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[cut].socket, PartitionKind::BothWays);
     put(&second, |at| at != cut, theirs, 3).await;
     put(&first, |at| at != cut, ours, 4).await;
     three.wires.heal();
@@ -113,7 +113,11 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
 }
 
 /// Asks whichever node leads the cell, until one answers.
-pub(super) async fn ask(cells: &[Cluster], id: &str, command: impl Fn() -> Command) -> Result<Answer, Refusal> {
+pub(super) async fn ask(
+    cells: &[Cluster],
+    id: &str,
+    command: impl Fn() -> TwinCommand,
+) -> Result<CommandAnswer, Refusal> {
     let begun = std::time::Instant::now();
     loop {
         let leads = leader(cells, |_| true).await;
@@ -129,11 +133,11 @@ pub(super) async fn ask(cells: &[Cluster], id: &str, command: impl Fn() -> Comma
 }
 
 /// A twin of this site.
-pub(super) async fn make(cells: &[Cluster], id: &str, site: &SiteId) -> Result<Answer, Refusal> {
+pub(super) async fn make(cells: &[Cluster], id: &str, site: &SiteId) -> Result<CommandAnswer, Refusal> {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
     let put = || {
         let (site, tags, desired) = (Some(site.clone()), tags.clone(), desired.clone());
-        Command::Put { site, tags, desired, precondition: Precondition::None }
+        TwinCommand::Put { site, tags, desired, precondition: Precondition::None }
     };
     ask(cells, id, put).await
 }
@@ -147,21 +151,21 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let berlin = add_cell(&three, "berlin", near).await;
     let (default, site) = (SiteId::default_site(), SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
-    let refused = first[leader(&first, |_| true).await].put_site(&site, Enrolment::Open).await;
+    let refused = first[leader(&first, |_| true).await].put_site(&site, EnrolmentPolicy::Open).await;
     assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{refused:?}");
 
     // What one cell has, or had last, the other one does not get.
     make(&berlin, "theirs", &site).await.unwrap();
     assert_eq!(make(&first, "theirs", &default).await, Err(Refusal::OtherSite { site: site.clone() }));
-    let read = first[leader(&first, |_| true).await].call(&twin("theirs"), Command::Read, 10).await;
+    let read = first[leader(&first, |_| true).await].call(&twin("theirs"), TwinCommand::Read, 10).await;
     assert!(matches!(read, Err(Refusal::Unavailable { .. })), "never `not found`: {read:?}");
     make(&first, "ours", &default).await.unwrap();
     assert_eq!(make(&berlin, "ours", &site).await, Err(Refusal::OtherSite { site: default.clone() }));
 
     // An id that is free again goes on above all numbers that it had.
     make(&first, "passes", &default).await.unwrap();
-    let before = document(ask(&first, "passes", || Command::Read).await).desired_version;
-    let deleted = ask(&first, "passes", || Command::Delete { precondition: Precondition::None }).await;
+    let before = document(ask(&first, "passes", || TwinCommand::Read).await).desired_version;
+    let deleted = ask(&first, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     let after = document(make(&berlin, "passes", &site).await).desired_version;
     assert!(after > before, "{after} follows {before}");

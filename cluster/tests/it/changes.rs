@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use twin_cluster::limits::CHANGES_WHOLE_MAX;
-use twin_cluster::{ChangeError, ChangePlan, ChangeState, ChangeView, Cluster, Enrolment, Hold, Rule, Targets, Wave};
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange};
+use twin_cluster::{
+    ChangeError, ChangePlan, ChangeState, ChangeTargets, ChangeView, Cluster, EnrolmentPolicy, PauseReason,
+    RolloutWave, Rule,
+};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::json::parse;
 use twin_core::path::Path;
@@ -27,7 +30,7 @@ pub(super) fn id(text: &str) -> ChangeId {
 
 pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
     ChangePlan {
-        targets: Targets::Where(condition.to_owned()),
+        targets: ChangeTargets::Where(condition.to_owned()),
         tags: None,
         desired: Some(json(desired)),
         method: None,
@@ -42,12 +45,12 @@ pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
 async fn furnish(cluster: &Cluster, stores: usize, labels: usize) {
     for store in 0..stores {
         let site = SiteId::new(&format!("store-{store}")).unwrap();
-        cluster.put_site(&site, Enrolment::Open).await.unwrap();
+        cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap();
         let mut put = tokio::task::JoinSet::new();
         for label in 0..labels {
             let (cluster, site) = (cluster.clone(), site.clone());
             put.spawn(async move {
-                let command = Command::PutBriefly {
+                let command = TwinCommand::PutBriefly {
                     site: Some(site),
                     tags: Some(json(r#"{"kind": "label"}"#)),
                     desired: Some(json(r#"{"price": 1}"#)),
@@ -84,7 +87,7 @@ async fn read(world: &World, id: &str) -> (Option<Value>, u64) {
 
 async fn steer(world: &World, id: &str, desired: &str) {
     let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(desired)) });
-    let steer = Command::Steer { tags: None, desired, precondition: Precondition::None };
+    let steer = TwinCommand::Steer { tags: None, desired, precondition: Precondition::None };
     document(world.call(id, &steer).await);
 }
 
@@ -139,7 +142,7 @@ async fn a_revert_sets_back_what_is_still_the_changes() {
         .unwrap();
     until(&world.cluster, &change, &[ChangeState::Completed]).await;
     steer(&world, "l-0-3", r#"{"price": 7}"#).await;
-    world.call("l-0-4", &Command::Delete { precondition: Precondition::None }).await.unwrap();
+    world.call("l-0-4", &TwinCommand::Delete { precondition: Precondition::None }).await.unwrap();
     let counts = world.cluster.change_counts(&change).await.unwrap();
     assert_eq!((counts.total.pending, counts.total.gone, counts.late.len()), (19, 1, 19), "{:?}", counts.total);
     let (revert, _) = world.cluster.revert_change(&change, "t").await.unwrap();
@@ -166,12 +169,12 @@ async fn the_next_wave_waits_for_the_rule_and_for_people() {
     let change = id("firmware");
     let store = SiteId::new("store-1").unwrap();
     let mut plan = plan("tags.kind = 'label'", r#"{"price": 2}"#);
-    plan.waves = vec![Wave::Sites(vec![store]), Wave::Percent(10_000)];
+    plan.waves = vec![RolloutWave::Sites(vec![store]), RolloutWave::Percent(10_000)];
     plan.rule.next_applied = Some(9_000);
     world.cluster.begin_change(&change, plan, "t").await.unwrap();
     // No device answers.
     let view = until(&world.cluster, &change, &[ChangeState::Paused]).await;
-    assert!(matches!(&view.hold, Some(Hold::Rule(why)) if why.contains("0 of 10")), "{view:?}");
+    assert!(matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 10")), "{view:?}");
     let counts = world.cluster.change_counts(&change).await.unwrap();
     assert_eq!((counts.total.pending, counts.total.waiting), (10, 20), "{:?}", counts.total);
     assert_eq!(read(&world, "l-0-0").await.0, Some(1.into()));
@@ -208,8 +211,8 @@ async fn what_a_twin_cannot_take_is_counted_and_stops_nobody() {
     let refused = world.cluster.begin_change(&id("bad"), impossible, "t").await;
     assert!(matches!(refused, Err(ChangeError::Refusal(Refusal::Rule(_)))), "{refused:?}");
     assert_eq!(world.cluster.change(&id("bad")).await, Err(ChangeError::NotFound(id("bad"))));
-    let answer = world.call("l-0-0", &Command::Read).await.unwrap();
-    assert!(matches!(answer, Answer::Document { .. }));
+    let answer = world.call("l-0-0", &TwinCommand::Read).await.unwrap();
+    assert!(matches!(answer, CommandAnswer::Document { .. }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

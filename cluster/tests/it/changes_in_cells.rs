@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use twin_cluster::{ChangeError, ChangeState, Cluster, Enrolment, Hold, Wave};
-use twin_core::command::{Command, Precondition};
+use twin_cluster::{ChangeError, ChangeState, Cluster, EnrolmentPolicy, PauseReason, RolloutWave};
+use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -35,7 +35,7 @@ async fn until<T: std::fmt::Debug>(
 }
 
 async fn put(cells: &Cells, site: &SiteId, label: &str) {
-    let put = || Command::PutBriefly {
+    let put = || TwinCommand::PutBriefly {
         site: Some(site.clone()),
         tags: Some(json(r#"{"kind": "label"}"#)),
         desired: Some(json(r#"{"price": 1}"#)),
@@ -48,7 +48,7 @@ async fn put(cells: &Cells, site: &SiteId, label: &str) {
 /// The prices of a store's labels, but for its first one.
 async fn prices(cells: &Cells, site: &SiteId) -> Vec<Value> {
     let price = async |label| {
-        let twin = document(cells.ask(site, &format!("{site}-{label}"), || Command::Read).await);
+        let twin = document(cells.ask(site, &format!("{site}-{label}"), || TwinCommand::Read).await);
         twin.desired.as_object().unwrap()["price"].clone()
     };
     let mut prices = join_all((1..LABELS).map(price)).await;
@@ -63,7 +63,7 @@ async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leads_are_
     add_cell(&three, "berlin", (leads + 1) % 3).await;
     let cells = Cells::of(&three).await;
     let [a, b, c] = ["a", "b", "c"].map(|name| SiteId::new(name).unwrap());
-    until(&cells, async |first| Ok(first.put_site(&a, Enrolment::Open).await.map(drop)?), |()| true).await;
+    until(&cells, async |first| Ok(first.put_site(&a, EnrolmentPolicy::Open).await.map(drop)?), |()| true).await;
     for site in [&b, &c] {
         make_site(&cells.berlin, site).await;
     }
@@ -74,17 +74,17 @@ async fn a_change_takes_effect_once_in_all_cells_while_sites_move_and_leads_are_
     // The first wave is a store of the further cell, and its devices do not answer.
     let change = id("prices");
     let mut plan = plan("tags.kind = 'label'", r#"{"price": 2}"#);
-    plan.waves = vec![Wave::Sites(vec![b.clone()]), Wave::Percent(10_000)];
+    plan.waves = vec![RolloutWave::Sites(vec![b.clone()]), RolloutWave::Percent(10_000)];
     plan.rule.next_applied = Some(9_000);
     until(&cells, async |first| first.begin_change(&change, plan.clone(), "t").await, |_| true).await;
     let view = until(&cells, async |first| first.change(&change).await, |view| view.hold.is_some()).await;
-    assert!(matches!(&view.hold, Some(Hold::Rule(why)) if why.contains("0 of 300")), "{view:?}");
+    assert!(matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 300")), "{view:?}");
     assert_eq!((view.twins, prices(&cells, &b).await, prices(&cells, &c).await), (900, vec![2.into()], vec![1.into()]));
 
     // A store that is changed and one that waits trade their cells. An id goes to a store of another cell.
     cells.move_to(&b, "first").await;
     cells.move_to(&a, "berlin").await;
-    let deleted = cells.ask(&c, "c-0", || Command::Delete { precondition: Precondition::None }).await;
+    let deleted = cells.ask(&c, "c-0", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     put(&cells, &b, "c-0").await;
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use twin_core::command::{Answer, Command, Sender};
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::numbers::Seq;
 use twin_core::op::Op;
 use twin_core::path::Path;
@@ -21,22 +21,22 @@ const ALLOCATIONS_MAX: f64 = 3.7;
 /// With fewer on this thread, the turns were taken elsewhere.
 const ALLOCATIONS_MIN: f64 = 2.5;
 
-struct Told(mpsc::UnboundedSender<Result<Answer, Refusal>>);
+struct Told(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-impl Answers for Told {
-    fn answer(&self, _: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for Told {
+    fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send(answer).unwrap();
     }
 }
 
-fn report(sender: &Sender, round: u64) -> Command {
+fn report(sender: &MessageSender, round: u64) -> TwinCommand {
     let set = |property| Op::Set {
         path: Path::from_keys([format!("property-{property:02}")]),
         value: (round as f64 + f64::from(property) / 8.0).into(),
     };
     let ops: Vec<Op> = (0..12).map(set).collect();
     let number = Seq::new(round);
-    Command::Report { sender: sender.clone(), first: number, last: number, report: PackedReport::from(&ops[..]) }
+    TwinCommand::Report { sender: sender.clone(), first: number, last: number, report: PackedReport::from(&ops[..]) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,19 +50,19 @@ async fn a_report_to_an_active_twin_costs_a_few_allocations() {
     let mut per_update: f64 = 0.0;
     for round in 1..=6 {
         let (told, mut answers) = mpsc::unbounded_channel();
-        let told: Arc<dyn Answers> = Arc::new(Told(told));
+        let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
         let submission = |at| Submission {
             twin: twin(&format!("s{at}")),
             command: report(&gateway, round),
             bytes: 300,
-            reply: Reply::shared(told.clone(), at as u32),
+            reply: ReplyHandle::shared(told.clone(), at as u32),
         };
         let batch: Vec<Submission> = (0..TWINS).map(submission).collect();
         // Turns in place are this thread's, so that counting what this thread allocates counts all of them.
         let cost = allocation_counter::measure(|| world.cluster.submit_all(batch));
         drop(told);
         for _ in 0..TWINS {
-            assert_eq!(answers.recv().await, Some(Ok(Answer::Done)));
+            assert_eq!(answers.recv().await, Some(Ok(CommandAnswer::Done)));
         }
         // The first round makes the properties. A twin that was busy for a moment counts less here, not more.
         if round > 1 {

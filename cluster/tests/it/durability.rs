@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
-use twin_core::command::Answer;
-use twin_storage::Options;
+use twin_core::command::CommandAnswer;
+use twin_storage::StorageOptions;
 
 use crate::world::{World, reported, sender};
 
@@ -12,7 +12,10 @@ use crate::world::{World, reported, sender};
 async fn what_was_acknowledged_is_there_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     // None while the files are copied one after the other: together they would be of no one moment.
-    let storage = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::in_directory(directory.path()) };
+    let storage = StorageOptions {
+        checkpoint_interval: Duration::from_secs(3600),
+        ..StorageOptions::in_directory(directory.path())
+    };
     let world = World::on(storage, directory, ClusterOptions::default()).await;
     let gateway = sender("g");
     for number in 0..50 {
@@ -20,7 +23,7 @@ async fn what_was_acknowledged_is_there_after_a_crash() {
         world.put(&id).await;
         world.attach(&id, &gateway, 0).await.unwrap();
         for n in 1..=10 {
-            assert_eq!(world.report(&id, &gateway, n, n).await, Ok(Answer::Done));
+            assert_eq!(world.report(&id, &gateway, n, n).await, Ok(CommandAnswer::Done));
         }
     }
     // A copy of the files as they are now, without any goodbye: what a power cut leaves (as far as synced).

@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 use twin_cluster::security::SecurityEvent;
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 use twin_transports::endpoint::{client_endpoint, quic_client_config};
 use twin_transports::tls::SERVER_NAME;
 
@@ -27,7 +27,7 @@ async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged
         })),
         ..ClusterOptions::default()
     };
-    let storage = Storage::open(Options::in_directory(directory.path())).unwrap();
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let cluster = Cluster::start(storage, options, Arc::new(SystemClock::new())).await.unwrap();
 
     // The first packet of a gateway, which speaks another protocol than nodes do.

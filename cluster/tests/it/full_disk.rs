@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use twin_cluster::{Cluster, ClusterOptions, ConflictPolicy, Enrolment, SiteChange, TwinQuery};
+use twin_cluster::{Cluster, ClusterOptions, ConflictPolicy, EnrolmentPolicy, SiteChange, TwinQuery};
 use twin_consensus::limits::COMMIT_DEADLINE;
 use twin_core::clock::SystemClock;
-use twin_core::command::Answer;
+use twin_core::command::CommandAnswer;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{BackendError, StorageBackend};
-use twin_storage::{DataFile, DirectoryDisk, Disk, Options, Storage};
+use twin_storage::{DataFile, DirectoryDisk, Disk, Storage, StorageOptions};
 
 use crate::world::{World, reported, sender};
 
@@ -112,7 +112,8 @@ async fn world() -> (World, Arc<Room>) {
     let directory = tempfile::tempdir().unwrap();
     let full = Arc::<Room>::default();
     let disk = SharedDisk { inner: DirectoryDisk::new(directory.path()), room: Arc::clone(&full) };
-    let storage = Storage::open(Options { disk_reserve_bytes: 0, ..Options::on_disk(Arc::new(disk)) }).unwrap();
+    let storage =
+        Storage::open(StorageOptions { disk_reserve_bytes: 0, ..StorageOptions::on_disk(Arc::new(disk)) }).unwrap();
     let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
     (World { directory, cluster }, full)
 }
@@ -139,7 +140,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
         world.put(twin).await;
     }
     world.attach("d", &gateway, 0).await.unwrap();
-    assert_eq!(world.report("d", &gateway, 1, 6).await, Ok(Answer::Done));
+    assert_eq!(world.report("d", &gateway, 1, 6).await, Ok(CommandAnswer::Done));
 
     full.store(true);
     let answer = bounded("the write", world.report("d", &gateway, 2, 7)).await;
@@ -157,7 +158,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     let again = bounded("the write, sent again", world.report("d", &gateway, 2, 7)).await;
     assert!(again.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{again:?}");
     let shop = SiteId::new("shop").unwrap();
-    let refused = bounded("another write", world.cluster.put_site(&shop, Enrolment::Open)).await;
+    let refused = bounded("another write", world.cluster.put_site(&shop, EnrolmentPolicy::Open)).await;
     assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
 
     pass(2 * COMMIT_DEADLINE).await;
@@ -168,10 +169,10 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
             answer => break answer,
         }
     };
-    assert_eq!(answer, Ok(Answer::Duplicate), "it was committed, and is taken once");
+    assert_eq!(answer, Ok(CommandAnswer::Duplicate), "it was committed, and is taken once");
     assert_eq!(reported(&world.read("d").await.unwrap()), Some(&7.into()));
-    assert_eq!(world.report("d", &gateway, 3, 8).await, Ok(Answer::Done));
-    world.cluster.put_site(&shop, Enrolment::Open).await.unwrap();
+    assert_eq!(world.report("d", &gateway, 3, 8).await, Ok(CommandAnswer::Done));
+    world.cluster.put_site(&shop, EnrolmentPolicy::Open).await.unwrap();
     let poisonings = world.cluster.stats().poisonings;
     assert_eq!(poisonings, 0, "the chain went on");
     world.cluster.shutdown().await;
@@ -183,7 +184,7 @@ async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
     let (world, full) = world().await;
     let shop = SiteId::new("shop").unwrap();
     full.store(true);
-    let unknown = bounded("the write", world.cluster.put_site(&shop, Enrolment::Open)).await;
+    let unknown = bounded("the write", world.cluster.put_site(&shop, EnrolmentPolicy::Open)).await;
     assert!(matches!(unknown, Err(Refusal::Unavailable { .. })), "{unknown:?}");
     full.store(false);
     let deny = SiteChange { conflict: Some(ConflictPolicy::DenyNew), ..SiteChange::default() };
@@ -191,7 +192,7 @@ async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
         assert!(refusal.retry_after().is_some(), "{refusal}");
     }
     let site = world.cluster.site(&shop).await.unwrap();
-    assert_eq!((site.enrolment, site.conflict), (Enrolment::Open, ConflictPolicy::DenyNew));
+    assert_eq!((site.enrolment, site.conflict), (EnrolmentPolicy::Open, ConflictPolicy::DenyNew));
     world.cluster.shutdown().await;
 }
 
@@ -201,7 +202,7 @@ async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what
     let gateway = sender("g");
     world.put("d").await;
     world.attach("d", &gateway, 0).await.unwrap();
-    assert_eq!(world.report("d", &gateway, 1, 6).await, Ok(Answer::Done));
+    assert_eq!(world.report("d", &gateway, 1, 6).await, Ok(CommandAnswer::Done));
     full.store(true);
     let answer = bounded("the write", world.report("d", &gateway, 2, 7)).await;
     assert!(answer.is_err(), "{answer:?}");
@@ -222,7 +223,7 @@ async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
     let room = Arc::<Room>::default();
     let open = || {
         let disk = SharedDisk { inner: DirectoryDisk::new(directory.path()), room: Arc::clone(&room) };
-        Storage::open(Options { disk_reserve_bytes: 0, ..Options::on_disk(Arc::new(disk)) }).unwrap()
+        Storage::open(StorageOptions { disk_reserve_bytes: 0, ..StorageOptions::on_disk(Arc::new(disk)) }).unwrap()
     };
     let start = |storage| Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
     start(open()).await.unwrap().shutdown().await;

@@ -1,15 +1,15 @@
 //! Histories of twins whose grains run ahead of the log.
 
 use futures_util::future::join_all;
-use twin_core::command::{ChangeKind, Command, Precondition, SectionChange};
+use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
 use twin_core::path::Path;
 use twin_core::value::Value;
 
 use crate::world::{World, put, twin};
 
-fn set(price: i64) -> Command {
+fn set(price: i64) -> TwinCommand {
     let desired = Some(SectionChange { at: Path::from_keys(["price"]), kind: ChangeKind::Replace(price.into()) });
-    Command::SteerBriefly { tags: None, desired, precondition: Precondition::None }
+    TwinCommand::SteerBriefly { tags: None, desired, precondition: Precondition::None }
 }
 
 async fn prices(world: &World) -> Vec<Value> {
@@ -18,7 +18,7 @@ async fn prices(world: &World) -> Vec<Value> {
 }
 
 /// Gives all commands to the twin before any is waited for.
-async fn at_once(world: &World, commands: impl IntoIterator<Item = Command>) {
+async fn at_once(world: &World, commands: impl IntoIterator<Item = TwinCommand>) {
     for answer in join_all(commands.into_iter().map(|command| world.submit("label", command))).await {
         answer.unwrap();
     }
@@ -33,7 +33,7 @@ async fn changes_that_are_in_flight_together_are_all_in_the_history() {
     at_once(&world, (20..30).map(set)).await;
     assert_eq!(prices(&world).await, (0..30).map(Value::from).collect::<Vec<_>>());
 
-    let delete = Command::Delete { precondition: Precondition::None };
+    let delete = TwinCommand::Delete { precondition: Precondition::None };
     at_once(&world, [set(30), delete, put(Precondition::None), set(31)]).await;
     assert_eq!(prices(&world).await, [Value::from(31)], "a later life begins without the history");
 }

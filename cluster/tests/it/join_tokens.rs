@@ -8,7 +8,7 @@ use twin_cluster::membership::joining::JoinError;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::{DirectoryDisk, FORMAT_VERSION};
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use super::nodes::{Member, free, until};
 
@@ -31,7 +31,7 @@ impl Clock for PutForward {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what_is_written() {
-    let (wires, clock) = (Wires::new().unwrap(), Arc::<PutForward>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let first = Member::found_by(clock.clone(), disk, directory, &wires).await;

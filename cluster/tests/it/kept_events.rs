@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use twin_cluster::ClusterOptions;
-use twin_cluster::event_ring::{EventId, KeptUpTo};
+use twin_cluster::event_ring::{EventId, StoredEventCursor};
 use twin_cluster::limits::{KEPT_EVENTS_BYTES_MAX, KEPT_EVENTS_FREED_PART};
-use twin_cluster::replay::Replay;
+use twin_cluster::replay::EventReplay;
 use twin_core::alarm::{Alarm, Severity};
-use twin_core::command::{Answer, Command};
-use twin_core::event::{EventNo, OutboundKind};
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::event::{EventNo, TwinEventKind};
 use twin_core::numbers::{Boot, Seq, WallTime};
 use twin_core::refusal::Refusal;
 
@@ -34,8 +34,8 @@ async fn tell(world: &World, number: u64, payload_bytes: usize) {
     loop {
         let (sender, boot, seq) = (sender("g"), Boot::new(1), Seq::new(number));
         let (name, payload) = (number.to_string(), payload.as_str().into());
-        match world.submit("label", Command::Event { sender, boot, seq, name, payload }).await {
-            Ok(Answer::Done | Answer::Duplicate) => return,
+        match world.submit("label", TwinCommand::Event { sender, boot, seq, name, payload }).await {
+            Ok(CommandAnswer::Done | CommandAnswer::Duplicate) => return,
             Err(Refusal::Busy { retry_after_ms, .. } | Refusal::Unavailable { retry_after_ms, .. })
                 if begun.elapsed() < PATIENCE =>
             {
@@ -51,8 +51,8 @@ async fn alarm(world: &World, twin: &str, number: u64) {
     let (sender, seq) = (sender("g"), Seq::new(number));
     let (name, payload) = (number.to_string(), "open".into());
     let alarm = Alarm { name, severity: Severity::Major, raised_at: WallTime::new(1), payload };
-    let alarm = Command::Alarm { sender, first: seq, last: seq, alarm: Some(Box::new(alarm)) };
-    assert_eq!(world.submit(twin, alarm).await, Ok(Answer::Done));
+    let alarm = TwinCommand::Alarm { sender, first: seq, last: seq, alarm: Some(Box::new(alarm)) };
+    assert_eq!(world.submit(twin, alarm).await, Ok(CommandAnswer::Done));
 }
 
 /// The last kept event before what an observer hears.
@@ -60,16 +60,16 @@ fn place(id: EventId) -> EventNo {
     id.kept.unwrap().no
 }
 
-fn replay(world: &World, twin: &'static str, after: EventNo) -> Replay {
+fn replay(world: &World, twin: &'static str, after: EventNo) -> EventReplay {
     world.cluster.replay(Some(after), Arc::new(move |of, _| of.as_str() == twin))
 }
 
 /// The numbers of the next events of a twin, whether some are missing, and whether there may be more.
-async fn next(replay: &mut Replay) -> (Vec<u64>, bool, bool) {
+async fn next(replay: &mut EventReplay) -> (Vec<u64>, bool, bool) {
     let page = replay.next_page().await.unwrap();
     let numbers = page.events.into_iter().map(|event| match event.kind {
-        OutboundKind::Event { name, .. } => name.parse().unwrap(),
-        OutboundKind::Alarm { alarm } => alarm.alarm.name.parse().unwrap(),
+        TwinEventKind::Event { name, .. } => name.parse().unwrap(),
+        TwinEventKind::Alarm { alarm } => alarm.alarm.name.parse().unwrap(),
         other => panic!("{other:?}"),
     });
     (numbers.collect(), page.lacks_some, page.more)
@@ -187,8 +187,8 @@ async fn an_observer_behind_one_event_gets_those_after_it_over_any_number_of_lea
     assert_eq!(replayed(&world, "label", back.heard.unwrap()).await, (vec![2, 3, 4, 5], false));
     // An id of before events were kept, one of another cluster, and one of a disk that was set back say nothing of what is kept here.
     let kept = first.id.kept.unwrap();
-    let of_another = KeptUpTo { life: !kept.life, ..kept };
-    let to_come = KeptUpTo { no: EventNo { term: kept.no.term + 100, ..kept.no }, ..kept };
+    let of_another = StoredEventCursor { life: !kept.life, ..kept };
+    let to_come = StoredEventCursor { no: EventNo { term: kept.no.term + 100, ..kept.no }, ..kept };
     for kept in [None, Some(of_another), Some(to_come)] {
         let id = EventId { kept, ..first.id };
         assert_eq!(world.cluster.observe(Some(Ok(id))).await.heard, None);

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::LocalBoxFuture;
-use twin_cluster::tokens::{NotAdmitted, Scope, TokenError, TokenWanted};
-use twin_cluster::{Enrolment, NewKey, Touch, TwinQuery};
-use twin_core::command::{Command, Precondition};
-use twin_core::grain::Reply;
+use twin_cluster::tokens::{TokenError, TokenRejection, TokenRequest, TokenScope};
+use twin_cluster::{CredentialKind, EnrolmentPolicy, ThingAccess, TwinQuery};
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TokenName};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_transports::server::Backend as _;
-use twin_wires::{Cut, Weather};
+use twin_transports::server::SessionBackend as _;
+use twin_wires::{NetworkImpairment, PartitionKind};
 
 use super::nodes::{PATIENCE, Three, surely, until};
 use super::world::twin;
@@ -20,15 +20,15 @@ fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
 }
 
-fn put_in(site: &SiteId) -> Command {
+fn put_in(site: &SiteId) -> TwinCommand {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    Command::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
+    TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }
 
 /// Makes a site, and twins in it, through the active node among those for which `may` holds.
 async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &SiteId, twins: usize) {
     let active = &async || &three.nodes[three.active(may).await].cluster;
-    surely(async || active().await.put_site(site, Enrolment::Open).await).await;
+    surely(async || active().await.put_site(site, EnrolmentPolicy::Open).await).await;
     let puts = (0..twins)
         .map(|number| surely(async move || active().await.call(&twin(&format!("l-{number}")), put_in(site), 10).await));
     futures_util::future::join_all(puts).await;
@@ -41,7 +41,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
     let old = loop {
         make_site(&three, |_| true, &store, 300).await;
         // Slow enough that it is mostly cut off in the middle.
-        three.wires.set_weather(Weather { delay: Duration::from_millis(30), lost_every: None });
+        three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(30), lost_every: None });
         let deleting = surely(async || {
             let old = three.active(|_| true).await;
             match three.nodes[old].cluster.remove_site(&store, true).await {
@@ -52,8 +52,8 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
         })
         .await;
         let Some((old, removal)) = deleting else { continue };
-        three.wires.cut(three.nodes[old].socket, Cut::BothWays);
-        three.wires.set_weather(Weather::default());
+        three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
+        three.wires.set_weather(NetworkImpairment::default());
         match tokio::time::timeout(PATIENCE, removal.done()).await.expect("the caller is told") {
             Err(Refusal::Unavailable { .. }) => break old,
             ended => assert!(ended.is_ok() && begun.elapsed() < PATIENCE, "{ended:?}"),
@@ -107,9 +107,10 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     let old = three.active(|_| true).await;
     let cluster = three.nodes[old].cluster.clone();
     let store = site("store-1");
-    surely(async || three.nodes[three.active(|_| true).await].cluster.put_site(&store, Enrolment::Open).await).await;
+    surely(async || three.nodes[three.active(|_| true).await].cluster.put_site(&store, EnrolmentPolicy::Open).await)
+        .await;
     // Slow enough that it is mostly cut off between the proof that it leads and the mark.
-    three.wires.set_weather(Weather { delay: Duration::from_millis(100), lost_every: None });
+    three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(100), lost_every: None });
     let removal = tokio::spawn({
         let (cluster, store) = (cluster.clone(), store.clone());
         async move { cluster.remove_site(&store, true).await.map(drop) }
@@ -118,7 +119,7 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     for number in 0.. {
         let (answer, answered) = std::sync::mpsc::channel();
         // Said at once where the site's gate is closed.
-        let reply = Reply::once(move |put| drop(answer.send(put)));
+        let reply = ReplyHandle::once(move |put| drop(answer.send(put)));
         cluster.submit(&twin(&format!("late-{number}")), put_in(&store), 10, reply);
         if removal.is_finished() || matches!(answered.try_recv(), Ok(Err(Refusal::Busy { .. }))) {
             break;
@@ -126,9 +127,9 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
         assert!(begun.elapsed() < PATIENCE, "the gate stays open");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    three.wires.cut(three.nodes[old].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
     let answer = tokio::time::timeout(PATIENCE, removal).await.expect("it waits until this node leads again").unwrap();
-    three.wires.set_weather(Weather::default());
+    three.wires.set_weather(NetworkImpairment::default());
     three.wires.heal();
     three.whole().await;
     assert!(matches!(answer, Ok(()) | Err(Refusal::Unavailable { .. })), "{answer:?}");
@@ -141,9 +142,9 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     let begun = Instant::now();
     let (store, nowhere) = (site("store-1"), site("nowhere"));
     let (known, unknown) = (GatewayName::new("g").unwrap(), GatewayName::new("h").unwrap());
-    let token = |name: &str| TokenWanted {
+    let token = |name: &str| TokenRequest {
         name: TokenName::new(name).unwrap(),
-        scope: Scope::Operate,
+        scope: TokenScope::Operate,
         lives_for: None,
         policy_site: None,
         site: None,
@@ -158,7 +159,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     let (client, lamp, no_lamp) = ([7; 32], twin("l-0"), twin("l-1"));
     surely(async || {
         let cluster = &three.nodes[three.active(|_| true).await].cluster;
-        cluster.let_touch(&store, &client, Touch::Thing(&lamp)).await
+        cluster.let_touch(&store, &client, ThingAccess::Thing(&lamp)).await
     })
     .await;
 
@@ -171,7 +172,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
             other => Refusal::Invalid { message: other.to_string() },
         };
         let of_strangers = |not| match not {
-            NotAdmitted::Unavailable(refusal) => refusal,
+            TokenRejection::Unavailable(refusal) => refusal,
             // To a client it is a refusal for good.
             other => Refusal::Invalid { message: format!("{other:?}") },
         };
@@ -188,7 +189,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
             Box::pin(cluster.remove_gateway(&nowhere, &known)),
             Box::pin(async { cluster.remove_gateway_with_twins(&store, &unknown).await.map(drop) }),
             Box::pin(async {
-                cluster.rotate_gateway(&store, &unknown, NewKey::Secret, PATIENCE, None).await.map(drop)
+                cluster.rotate_gateway(&store, &unknown, CredentialKind::Secret, PATIENCE, None).await.map(drop)
             }),
             Box::pin(cluster.end_old_key(&nowhere, &known)),
             Box::pin(async { cluster.call(&twin("t"), put_in(&nowhere), 10).await.map(drop) }),
@@ -197,8 +198,8 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
             Box::pin(async { cluster.change_devices(&nowhere, &[twin("t")], &[]).await.map(drop) }),
             Box::pin(async { cluster.remove_site(&nowhere, false).await.map(drop) }),
             Box::pin(cluster.check_touch(&nowhere, &client, &lamp)),
-            Box::pin(cluster.let_touch(&nowhere, &client, Touch::AllThings)),
-            Box::pin(cluster.let_touch(&store, &client, Touch::Thing(&no_lamp))),
+            Box::pin(cluster.let_touch(&nowhere, &client, ThingAccess::AllThings)),
+            Box::pin(cluster.let_touch(&store, &client, ThingAccess::Thing(&no_lamp))),
             Box::pin(async {
                 let invited = cluster.invite_node(String::new(), Some("n9".to_owned())).await;
                 invited.map(drop).map_err(Refusal::from)
@@ -222,7 +223,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         assert!(begun.elapsed() < PATIENCE, "while it leads it says what is wrong");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    three.wires.cut(three.nodes[old].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
     // It believes that it leads until a lease is over: that is when it would answer from the past.
     let refused = asked(old).await;
     assert_eq!(refused.len(), 21, "{refused:?}");

@@ -1,12 +1,12 @@
 //! Twins that are made, deleted and made again.
 
-use twin_cluster::{Enrolment, FIRST_CELL, TwinQuery};
-use twin_core::command::{Command, Precondition};
-use twin_core::credentials::{Credentials, Proof};
+use twin_cluster::{EnrolmentPolicy, FIRST_CELL, TwinQuery};
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::Family;
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 
 use crate::world::{World, put, twin};
 
@@ -15,7 +15,7 @@ async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
     let world = World::new().await;
     let first = world.put("label").await;
     assert_eq!((first.desired_version.get(), first.incarnation.get()), (1, 1));
-    world.cluster.call(&twin("label"), Command::Delete { precondition: Precondition::None }, 0).await.unwrap();
+    world.cluster.call(&twin("label"), TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
     assert!(matches!(world.read("label").await, Err(Refusal::NotFound { .. })));
 
     let world = world.restart().await;
@@ -29,10 +29,10 @@ async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
 async fn what_lets_a_device_in_outlives_its_twin() {
     let world = World::new().await;
     let lamp = twin("lamp");
-    let locked_out = Credentials { proof: Proof::Certificate([7; 32]), is_disabled: true };
+    let locked_out = DeviceCredentials { proof: AuthenticationMethod::Certificate([7; 32]), is_disabled: true };
     world.put("lamp").await;
     world.cluster.set_device_credentials(&lamp, locked_out.clone()).await.unwrap();
-    world.cluster.call(&lamp, Command::Delete { precondition: Precondition::None }, 0).await.unwrap();
+    world.cluster.call(&lamp, TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
     assert_eq!(world.cluster.device_credentials(&lamp).unwrap(), locked_out);
 
     let world = world.restart().await;
@@ -46,9 +46,13 @@ async fn credentials_that_are_registered_while_their_device_is_deregistered_go_w
     let lamp = twin("lamp");
     for _ in 0..50 {
         world.put("lamp").await;
-        assert_eq!(world.cluster.device_credentials(&lamp).unwrap(), Credentials::default(), "of an earlier life");
-        let keys = Credentials::from(Proof::Keys(vec![vec![7; 20]]));
-        let delete = Command::Deregister { precondition: Precondition::None };
+        assert_eq!(
+            world.cluster.device_credentials(&lamp).unwrap(),
+            DeviceCredentials::default(),
+            "of an earlier life"
+        );
+        let keys = DeviceCredentials::from(AuthenticationMethod::Keys(vec![vec![7; 20]]));
+        let delete = TwinCommand::Deregister { precondition: Precondition::None };
         let (registered, deleted) =
             tokio::join!(world.cluster.set_device_credentials(&lamp, keys), world.cluster.call(&lamp, delete, 0));
         deleted.unwrap();
@@ -57,7 +61,7 @@ async fn credentials_that_are_registered_while_their_device_is_deregistered_go_w
     let World { directory, cluster } = world;
     cluster.shutdown().await;
     drop(cluster);
-    let storage = Storage::open(Options::in_directory(directory.path())).unwrap();
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let rows = storage.reader().group(FIRST_CELL).unwrap().scan(Family::Cluster, &[], None, 10).unwrap().rows;
     assert_eq!(rows.len(), 1, "that of the cluster itself");
 }
@@ -68,7 +72,7 @@ async fn listing_follows_the_twins_lives_page_by_page() {
     for number in 0..25 {
         world.put(&format!("label-{number:02}")).await;
     }
-    world.cluster.call(&twin("label-07"), Command::Delete { precondition: Precondition::None }, 0).await.unwrap();
+    world.cluster.call(&twin("label-07"), TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
     let mut seen = Vec::new();
     let mut after = None;
     loop {
@@ -94,7 +98,7 @@ async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
     let query = TwinQuery { site: Some(unknown.clone()), after: None, limit: 10 };
     assert!(matches!(world.cluster.list_twins(query).await, Err(Refusal::SiteNotFound { .. })));
     let mut command = put(Precondition::None);
-    if let Command::Put { site, .. } = &mut command {
+    if let TwinCommand::Put { site, .. } = &mut command {
         *site = Some(unknown);
     }
     assert!(matches!(world.cluster.call(&twin("x"), command, 0).await, Err(Refusal::SiteNotFound { .. })));
@@ -104,15 +108,15 @@ async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
 async fn sites_and_gateways_survive_a_restart_and_credentials_are_made_once() {
     let world = World::new().await;
     let site = SiteId::new("store-1").unwrap();
-    assert!(world.cluster.put_site(&site, Enrolment::Open).await.unwrap());
-    assert!(!world.cluster.put_site(&site, Enrolment::Open).await.unwrap());
+    assert!(world.cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap());
+    assert!(!world.cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap());
     let name = twin_core::ids::GatewayName::new("bs-1").unwrap();
     let made = world.cluster.add_gateway(&site, &name, None).await.unwrap();
     assert!(matches!(world.cluster.add_gateway(&site, &name, None).await, Err(Refusal::GatewayExists { .. })));
 
     let world = world.restart().await;
     let view = world.cluster.site(&site).await.unwrap();
-    assert_eq!(view.enrolment, Enrolment::Open);
+    assert_eq!(view.enrolment, EnrolmentPolicy::Open);
     assert_eq!(view.gateways.len(), 1);
     assert!(!view.gateways[0].connected);
     let other = twin_core::ids::GatewayName::new("bs-2").unwrap();

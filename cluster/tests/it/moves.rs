@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use twin_cluster::{Cluster, Enrolment, MovePoint, PlaceView, TwinQuery};
-use twin_core::command::{Answer, Command, Precondition};
+use twin_cluster::{Cluster, EnrolmentPolicy, MovePoint, PlacementView, TwinQuery};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
@@ -47,7 +47,7 @@ impl Cells {
     }
 
     /// Waits until the site is no longer on its way to the cell `to`, and returns its placement.
-    async fn settled(&self, site: &SiteId, to: &str) -> PlaceView {
+    async fn settled(&self, site: &SiteId, to: &str) -> PlacementView {
         let begun = Instant::now();
         loop {
             let cells = self.of_site(site).await;
@@ -56,7 +56,7 @@ impl Cells {
             let since = begun.elapsed();
             let is_current =
                 cells[0].id() == self.first[0].id() || self.first[leads].staleness().is_some_and(|age| age < since);
-            let is_over = |place: &PlaceView| place.moving.is_none() && (place.cell == to || is_current);
+            let is_over = |place: &PlacementView| place.moving.is_none() && (place.cell == to || is_current);
             match cells[leads].site(site).await {
                 Ok(view) if view.place.as_ref().is_some_and(is_over) => {
                     return view.place.unwrap();
@@ -83,7 +83,12 @@ impl Cells {
     }
 
     /// Sends a command to the cell that has the site, wherever it is by then.
-    pub(super) async fn ask(&self, site: &SiteId, id: &str, command: impl Fn() -> Command) -> Result<Answer, Refusal> {
+    pub(super) async fn ask(
+        &self,
+        site: &SiteId,
+        id: &str,
+        command: impl Fn() -> TwinCommand,
+    ) -> Result<CommandAnswer, Refusal> {
         let begun = Instant::now();
         loop {
             let cells = self.of_site(site).await;
@@ -100,7 +105,7 @@ impl Cells {
 
     async fn set(&self, site: &SiteId, id: &str, value: i64) {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let put = || Command::Put {
+        let put = || TwinCommand::Put {
             site: Some(site.clone()),
             tags: Value::empty_object(),
             desired: desired.clone(),
@@ -110,7 +115,7 @@ impl Cells {
     }
 
     async fn version(&self, site: &SiteId, id: &str) -> u64 {
-        document(self.ask(site, id, || Command::Read).await).desired_version.get()
+        document(self.ask(site, id, || TwinCommand::Read).await).desired_version.get()
     }
 }
 
@@ -129,7 +134,7 @@ pub(super) async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Res
 
 async fn new_site(cells: &[Cluster], site: &SiteId) {
     let begun = Instant::now();
-    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, Enrolment::List).await {
+    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, EnrolmentPolicy::List).await {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -156,7 +161,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
     cells.set(&site, "label-7", 7).await;
     make(&cells.first, "gone", &site).await.unwrap();
     let version_before = cells.version(&site, "gone").await;
-    let deleted = ask(&cells.first, "gone", || Command::Delete { precondition: Precondition::None }).await;
+    let deleted = ask(&cells.first, "gone", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     let gateway = GatewayName::new("g1").unwrap();
     led(&cells.first, async |leads| match leads.add_gateway(&site, &gateway, None).await {
@@ -173,7 +178,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         cells.move_to(&site, to).await;
         let (here, other) = if to == "first" { (&cells.first, &cells.berlin) } else { (&cells.berlin, &cells.first) };
         let view = led(here, async |leads| leads.site(&site).await).await;
-        assert_eq!((view.enrolment, view.gateways.len(), view.cell), (Enrolment::List, 1, cells.id(to)));
+        assert_eq!((view.enrolment, view.gateways.len(), view.cell), (EnrolmentPolicy::List, 1, cells.id(to)));
         assert!(view.epoch > epoch, "owners rise");
         epoch = view.epoch;
         assert_eq!(led(here, async |leads| leads.devices(&site, None, 10).await).await.0, [twin("listed")]);
@@ -186,15 +191,15 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
             query.after = Some(next);
         }
         assert_eq!(listed, TWINS);
-        let of_seven = document(cells.ask(&site, "label-7", || Command::Read).await);
+        let of_seven = document(cells.ask(&site, "label-7", || TwinCommand::Read).await);
         assert_eq!(of_seven.desired.as_object().unwrap().get("v"), Some(&Value::from(7)));
         let history = led(here, async |leads| leads.history(&twin("label-7")).await).await;
         assert_eq!(history.iter().map(|entry| entry.version).collect::<Vec<_>>(), [of_seven.version]);
-        let answer = cells.ask(&site, "gone", || Command::Read).await;
+        let answer = cells.ask(&site, "gone", || TwinCommand::Read).await;
         assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
         // The other cell has nothing of it, and says so to nobody.
         let other = &other[leader(other, |_| true).await];
-        let answer = other.call(&twin("label-7"), Command::Read, 10).await;
+        let answer = other.call(&twin("label-7"), TwinCommand::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
         assert!(other.history(&twin("label-7")).await.is_err_and(|refusal| refusal.retry_after().is_some()));
         assert!(other.site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
@@ -202,7 +207,10 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
 
     // Nothing but the mark of the site's return, unless the lead has moved.
     while let Ok(Ok(heard)) = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await {
-        assert!(matches!(heard.event, twin_cluster::event_ring::Event::Arrival(_)), "the twins live on: {heard:?}");
+        assert!(
+            matches!(heard.event, twin_cluster::event_ring::ObserverEvent::Arrival(_)),
+            "the twins live on: {heard:?}"
+        );
     }
     cells.set(&site, "gone", 1).await;
     let version = cells.version(&site, "gone").await;
@@ -248,7 +256,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         left = later;
         if point != MovePoint::Begun && point != MovePoint::Left {
             let old = &cells.first[at];
-            let refused = old.call(&twin(&id(0)), Command::Read, 10).await;
+            let refused = old.call(&twin(&id(0)), TwinCommand::Read, 10).await;
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{point:?}: {refused:?}");
         }
         drop(cells);
@@ -265,7 +273,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             cells.move_to(&site, "berlin").await;
         }
         for twin in 0..20 {
-            let document = document(cells.ask(&site, &id(twin), || Command::Read).await);
+            let document = document(cells.ask(&site, &id(twin), || TwinCommand::Read).await);
             assert_eq!(document.desired.as_object().unwrap().get("v"), Some(&Value::from(1)), "{point:?} {twin}");
         }
         assert_eq!(cells.version(&site, &id(0)).await, version_before);
@@ -296,7 +304,7 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     assert!(place.reason.as_ref().is_some_and(|reason| reason.starts_with("stayed: ")), "{place:?}");
     cells.set(&site, "label", 1).await;
     cells.move_to(&site, "berlin").await;
-    assert_eq!(document(cells.ask(&site, "label", || Command::Read).await).desired_version.get(), 2);
+    assert_eq!(document(cells.ask(&site, "label", || TwinCommand::Read).await).desired_version.get(), 2);
 
     let refused = cells.first[0].move_site(&SiteId::default_site(), cells.id("berlin"), String::new()).await;
     assert!(matches!(refused, Err(Refusal::Invalid { .. } | Refusal::Unavailable { .. })), "{refused:?}");
@@ -323,7 +331,7 @@ impl Cells {
     /// Makes a twin in a site, or changes the one that is there. Gives its version, or the site that has it.
     async fn claim(&self, site: &SiteId, id: &str, value: i64) -> Result<u64, SiteId> {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let put = || Command::Put {
+        let put = || TwinCommand::Put {
             site: Some(site.clone()),
             tags: Value::empty_object(),
             desired: desired.clone(),
@@ -341,7 +349,7 @@ impl Cells {
         let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
         for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
             if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
-                let deleted = self.ask(&site, id, || Command::Delete { precondition: Precondition::None }).await;
+                let deleted = self.ask(&site, id, || TwinCommand::Delete { precondition: Precondition::None }).await;
                 assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
                 owner = None;
                 continue;

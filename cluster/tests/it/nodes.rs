@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use twin_cluster::membership::Joined;
+use twin_cluster::membership::JoinedCluster;
 use twin_cluster::membership::invitations::JoinToken;
 use twin_cluster::membership::joining::{JoinError, JoinRequest, SharedFiles, join};
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::{Clock, SystemClock};
-use twin_core::command::{Answer, Command, Precondition};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{DirectoryDisk, Disk, FORMAT_READ, Options, Storage, StorageStats};
+use twin_storage::{DirectoryDisk, Disk, FORMAT_READ, Storage, StorageOptions, StorageStats};
 use twin_transports::tls::{NodeCertificates, NodeKey, SERVER_NAME};
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use super::world::{document, twin};
 
@@ -92,7 +92,8 @@ impl Member {
         let (socket, wire) = (peers.addr, peers.advertise.as_ref().unwrap().parse().unwrap());
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
-        let storage = Storage::open(Options { log_bytes_max: LOG_BYTES, ..Options::on_disk(disk) }).unwrap();
+        let storage =
+            Storage::open(StorageOptions { log_bytes_max: LOG_BYTES, ..StorageOptions::on_disk(disk) }).unwrap();
         let stats = storage.stats();
         let node_name = (!name.is_empty()).then(|| name.to_owned());
         let options = ClusterOptions { node_name, peers: Some(peers), ..ClusterOptions::default() };
@@ -101,7 +102,7 @@ impl Member {
         Self { directory, cluster, stats, socket, wire }
     }
 
-    pub(crate) async fn found(wires: &Wires) -> Self {
+    pub(crate) async fn found(wires: &TestNetwork) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let disk = Arc::new(DirectoryDisk::new(directory.path()));
         Self::found_by(Arc::new(SystemClock::new()), disk, directory, wires).await
@@ -112,7 +113,7 @@ impl Member {
         clock: Arc<dyn Clock>,
         disk: Arc<dyn Disk>,
         directory: tempfile::TempDir,
-        wires: &Wires,
+        wires: &TestNetwork,
     ) -> Self {
         let socket = free();
         let options = peers(directory.path(), socket, wires.to(socket).unwrap());
@@ -120,7 +121,7 @@ impl Member {
     }
 
     /// Stops as a process does, and starts again on the same disk and at the same address.
-    pub(crate) async fn restart(self, name: &str, joined: Option<Joined>) -> Self {
+    pub(crate) async fn restart(self, name: &str, joined: Option<JoinedCluster>) -> Self {
         let Self { directory, cluster, socket, wire, .. } = self;
         cluster.shutdown().await;
         drop(cluster);
@@ -146,7 +147,7 @@ impl Member {
         directory: &Path,
         wire: SocketAddr,
         state_format: u32,
-    ) -> Result<(Joined, Vec<(String, String)>), JoinError> {
+    ) -> Result<(JoinedCluster, Vec<(String, String)>), JoinError> {
         let key = NodeKey::load_or_create(directory, None).unwrap();
         let request = JoinRequest {
             secret: Some(token.secret),
@@ -163,7 +164,7 @@ impl Member {
         join(&[self.wire.to_string()], &key.as_guest(&token.ca).unwrap(), &request).await
     }
 
-    pub(crate) async fn join(&self, name: &str, wires: &Wires) -> (Self, Joined) {
+    pub(crate) async fn join(&self, name: &str, wires: &TestNetwork) -> (Self, JoinedCluster) {
         let directory = tempfile::tempdir().unwrap();
         let disk = Arc::new(DirectoryDisk::new(directory.path()));
         self.join_by(Arc::new(SystemClock::new()), disk, directory, name, wires).await
@@ -176,8 +177,8 @@ impl Member {
         disk: Arc<dyn Disk>,
         directory: tempfile::TempDir,
         name: &str,
-        wires: &Wires,
-    ) -> (Self, Joined) {
+        wires: &TestNetwork,
+    ) -> (Self, JoinedCluster) {
         let token = self.invite().await;
         self.join_with(&token, clock, disk, directory, name, wires).await
     }
@@ -190,8 +191,8 @@ impl Member {
         disk: Arc<dyn Disk>,
         directory: tempfile::TempDir,
         name: &str,
-        wires: &Wires,
-    ) -> (Self, Joined) {
+        wires: &TestNetwork,
+    ) -> (Self, JoinedCluster) {
         let socket = free();
         let wire = wires.to(socket).unwrap();
         let (joined, files) = self.admit(token, name, directory.path(), wire, FORMAT_READ).await.unwrap();
@@ -202,10 +203,10 @@ impl Member {
         (Self::start_by(clock, disk, directory, name, options).await, joined)
     }
 
-    pub(crate) async fn put(&self, id: &str, value: impl Display) -> Result<Answer, Refusal> {
+    pub(crate) async fn put(&self, id: &str, value: impl Display) -> Result<CommandAnswer, Refusal> {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
         let command =
-            Command::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
+            TwinCommand::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
         self.cluster.call(&twin(id), command, 10).await
     }
 }
@@ -257,7 +258,7 @@ pub(crate) async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Refusal>) 
 
 /// The active node among those for which `may` holds.
 pub(crate) async fn active_of(nodes: &[Member], may: impl Fn(usize) -> bool) -> usize {
-    let active = || (0..nodes.len()).find(|at| may(*at) && nodes[*at].cluster.role() == Role::Active);
+    let active = || (0..nodes.len()).find(|at| may(*at) && nodes[*at].cluster.role() == NodeRole::Active);
     found("one is active", active).await
 }
 
@@ -279,13 +280,13 @@ pub(crate) async fn prefer(nodes: &[Member], at: usize) {
 pub(crate) struct Three {
     pub(crate) nodes: Vec<Member>,
     /// The roster that each node received when it joined.
-    pub(crate) joined: Vec<Option<Joined>>,
-    pub(crate) wires: Wires,
+    pub(crate) joined: Vec<Option<JoinedCluster>>,
+    pub(crate) wires: TestNetwork,
 }
 
 impl Three {
     pub(crate) async fn start() -> Self {
-        let wires = Wires::new().unwrap();
+        let wires = TestNetwork::new().unwrap();
         let first = Member::found(&wires).await;
         let (second, told_second) = first.join("n2", &wires).await;
         let (third, told_third) = first.join("n3", &wires).await;
@@ -298,7 +299,7 @@ impl Three {
     /// Waits until all vote, answer, and have everything.
     pub(crate) async fn whole(&self) {
         until("three voters that lack nothing", || {
-            let active = self.nodes.iter().find(|node| node.cluster.role() == Role::Active);
+            let active = self.nodes.iter().find(|node| node.cluster.role() == NodeRole::Active);
             active.and_then(|node| node.cluster.overview().ok()).is_some_and(|view| {
                 view.losses_survived == Some(1) && view.nodes.iter().all(|node| node.lag_entries == Some(0))
             })
@@ -351,13 +352,13 @@ impl Three {
     }
 }
 
-pub(crate) fn value(answer: Result<Answer, Refusal>) -> Option<Value> {
+pub(crate) fn value(answer: Result<CommandAnswer, Refusal>) -> Option<Value> {
     document(answer).desired.as_object().unwrap().get("v").cloned()
 }
 
 impl Member {
-    pub(crate) async fn read(&self, id: &str) -> Result<Answer, Refusal> {
-        self.cluster.call(&twin(id), Command::Read, 10).await
+    pub(crate) async fn read(&self, id: &str) -> Result<CommandAnswer, Refusal> {
+        self.cluster.call(&twin(id), TwinCommand::Read, 10).await
     }
 
     /// Writes until it is done, to the only voter. Among several the lead may move: see [`Three::put`].

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use twin_core::command::{Answer, Command, Held};
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::numbers::{AttachmentNo, Seq};
 use twin_core::refusal::Refusal;
 use twin_transports::server::Submission;
@@ -19,15 +19,15 @@ async fn a_report_resent_after_a_restart_takes_effect_once() {
     assert!(matches!(world.report("s", &gateway, 1, 5).await, Err(Refusal::NotAttached)));
     assert!(matches!(
         world.attach("s", &gateway, 0).await,
-        Ok(Answer::Attached { attachment, .. }) if attachment == AttachmentNo::new(1)
+        Ok(CommandAnswer::Attached { attachment, .. }) if attachment == AttachmentNo::new(1)
     ));
-    assert_eq!(world.report("s", &gateway, 1, 5).await, Ok(Answer::Done));
-    assert_eq!(world.report("s", &gateway, 2, 6).await, Ok(Answer::Done));
+    assert_eq!(world.report("s", &gateway, 1, 5).await, Ok(CommandAnswer::Done));
+    assert_eq!(world.report("s", &gateway, 2, 6).await, Ok(CommandAnswer::Done));
 
     let world = world.restart().await;
-    assert_eq!(world.report("s", &gateway, 1, 5).await, Ok(Answer::Duplicate));
+    assert_eq!(world.report("s", &gateway, 1, 5).await, Ok(CommandAnswer::Duplicate));
     assert_eq!(world.report("s", &gateway, 4, 9).await, Err(Refusal::Gap { next: Seq::new(3) }));
-    assert_eq!(world.report("s", &gateway, 3, 7).await, Ok(Answer::Done));
+    assert_eq!(world.report("s", &gateway, 3, 7).await, Ok(CommandAnswer::Done));
     let document = world.read("s").await.unwrap();
     assert_eq!(reported(&document), Some(&7.into()));
     assert_eq!(document.reported_version.get(), 4);
@@ -40,8 +40,8 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite() {
     let (old, new) = (sender("old"), sender("newer"));
     world.attach("s", &old, 0).await.unwrap();
     world.report("s", &old, 1, 1).await.unwrap();
-    let held = Held { last: AttachmentNo::new(1), gateway: old.gateway.clone() };
-    assert_eq!(world.attach("s", &new, 0).await, Ok(Answer::Held(Box::new(held))));
+    let held = LatestAttachment { last: AttachmentNo::new(1), gateway: old.gateway.clone() };
+    assert_eq!(world.attach("s", &new, 0).await, Ok(CommandAnswer::Held(Box::new(held))));
     world.attach("s", &new, 1).await.unwrap();
     world.report("s", &new, 1, 2).await.unwrap();
     assert_eq!(world.report("s", &old, 2, 1).await, Err(Refusal::Superseded));
@@ -61,12 +61,12 @@ async fn many_reports_in_flight_keep_their_order() {
             &crate::world::twin("s"),
             crate::world::report(&gateway, number, number),
             100,
-            Reply::once(move |answer| sender.send(answer).unwrap()),
+            ReplyHandle::once(move |answer| sender.send(answer).unwrap()),
         );
         answers.push(receiver);
     }
     for answer in answers {
-        assert_eq!(answer.await.unwrap(), Ok(Answer::Done));
+        assert_eq!(answer.await.unwrap(), Ok(CommandAnswer::Done));
     }
     let document = world.read("s").await.unwrap();
     assert_eq!(reported(&document), Some(&2000.into()));
@@ -74,10 +74,10 @@ async fn many_reports_in_flight_keep_their_order() {
     assert!(world.cluster.stats().entries < 1000, "changes share entries: {:?}", world.cluster.stats());
 }
 
-struct Told(mpsc::UnboundedSender<Result<Answer, Refusal>>);
+struct Told(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-impl Answers for Told {
-    fn answer(&self, _: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for Told {
+    fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send(answer).unwrap();
     }
 }
@@ -103,8 +103,8 @@ async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
                 let mut newest = vec![0; TWINS as usize];
                 for round in 0..20 * TWINS {
                     let at = round % TWINS;
-                    let read = cluster.call(&twin(&format!("s{at}")), Command::Read, 0).await;
-                    let Ok(Answer::Document { document, .. }) = read else { panic!("{read:?}") };
+                    let read = cluster.call(&twin(&format!("s{at}")), TwinCommand::Read, 0).await;
+                    let Ok(CommandAnswer::Document { document, .. }) = read else { panic!("{read:?}") };
                     assert!(document.reported_version.get() >= newest[at as usize], "a reading went back");
                     newest[at as usize] = document.reported_version.get();
                 }
@@ -113,14 +113,14 @@ async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
         .collect();
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn Answers> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
     for number in 1..=BATCHES {
         // Each twin twice in a batch: the second time its seat is held by the batch itself.
         let batch = (0..2 * TWINS).map(|at| Submission {
             twin: twin(&format!("s{}", at % TWINS)),
             command: report(&gateway, 2 * number - 1 + at / TWINS, 2 * number + at / TWINS),
             bytes: 100,
-            reply: Reply::shared(told.clone(), at as u32),
+            reply: ReplyHandle::shared(told.clone(), at as u32),
         });
         world.cluster.submit_all(batch.collect());
         tokio::task::yield_now().await;
@@ -128,7 +128,7 @@ async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
     drop(told);
     let mut count = 0;
     while let Some(answer) = answers.recv().await {
-        assert_eq!(answer, Ok(Answer::Done));
+        assert_eq!(answer, Ok(CommandAnswer::Done));
         count += 1;
     }
     assert_eq!(count, 2 * TWINS * BATCHES);

@@ -1,28 +1,32 @@
 //! Changes with an idempotency key through the whole of grain, committer and storage.
 
 use twin_cluster::ClusterOptions;
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::IdempotencyKey;
-use twin_core::once::{Fingerprint, Once, OnceAnswer};
+use twin_core::once::{IdempotentAnswer, IdempotentChange, RequestFingerprint};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 
 use crate::world::{World, twin};
 
-fn patch(n: i64) -> Command {
+fn patch(n: i64) -> TwinCommand {
     let value = twin_core::json::parse(format!(r#"{{"n": {n}}}"#).as_bytes(), "test").unwrap();
     let change = SectionChange { at: Path::root(), kind: ChangeKind::Merge(value) };
-    Command::SteerBriefly { tags: None, desired: Some(change), precondition: Precondition::None }
+    TwinCommand::SteerBriefly { tags: None, desired: Some(change), precondition: Precondition::None }
 }
 
-fn once(key: &str, n: i64) -> Command {
+fn once(key: &str, n: i64) -> TwinCommand {
     let key = IdempotencyKey::new(key).unwrap();
-    Command::Once(Box::new(Once { key, fingerprint: Fingerprint(n.cast_unsigned(), 0), change: patch(n) }))
+    TwinCommand::Once(Box::new(IdempotentChange {
+        key,
+        fingerprint: RequestFingerprint(n.cast_unsigned(), 0),
+        change: patch(n),
+    }))
 }
 
-async fn send(world: &World, key: &str, n: i64) -> Result<OnceAnswer, Refusal> {
+async fn send(world: &World, key: &str, n: i64) -> Result<IdempotentAnswer, Refusal> {
     match world.call("label", &once(key, n)).await? {
-        Answer::Once(answer) => Ok(*answer),
+        CommandAnswer::Once(answer) => Ok(*answer),
         other => panic!("{other:?}"),
     }
 }

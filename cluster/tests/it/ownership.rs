@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
-use twin_core::command::Answer;
+use twin_core::command::CommandAnswer;
 use twin_core::refusal::Refusal;
 
 use crate::world::{World, reported, sender};
@@ -32,7 +32,7 @@ async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doub
         });
         for (n, answer) in window.iter().zip(answers) {
             match answer {
-                Ok(Answer::Done | Answer::Duplicate) => {
+                Ok(CommandAnswer::Done | CommandAnswer::Duplicate) => {
                     assert!(*n >= number, "acknowledged in order");
                     number = n + 1;
                 }

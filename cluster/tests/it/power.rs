@@ -1,7 +1,7 @@
 //! Power cuts under a whole node: what it answered is there when it starts again, versions never went back, and what is sent again takes
 //! effect once.
 //!
-//! See [`Cuts`] for how to choose at which calls to the disk it goes. Threads and timers decide what a call is, so a run is not repeated to
+//! See [`PowerCuts`] for how to choose at which calls to the disk it goes. Threads and timers decide what a call is, so a run is not repeated to
 //! the call.
 
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
-use twin_core::command::{Answer, Command, Precondition};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
-use twin_core::grain::Reply;
+use twin_core::grain::ReplyHandle;
 use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
-use twin_faulty_disk::{Cuts, Fate, FaultyDisk};
-use twin_storage::{Options, Storage};
+use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts};
+use twin_storage::{Storage, StorageOptions};
 
 use crate::faulty_disk::NodeDisk;
 use crate::world::{document, put, report, reported, sender, twin};
@@ -57,7 +57,7 @@ async fn with_power<T>(disk: &FaultyDisk, answer: impl Future<Output = T>) -> Op
 }
 
 async fn start(disk: &FaultyDisk) -> Option<Node> {
-    let mut options = Options::on_disk(Arc::new(NodeDisk(disk.clone())));
+    let mut options = StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone())));
     // Many of them in a script.
     options.checkpoint_interval = Duration::from_millis(5);
     let storage = Storage::open(options).ok()?;
@@ -114,7 +114,7 @@ struct Witness {
     acked: u64,
 }
 
-async fn call(node: &Node, id: &str, command: Command) -> Option<Result<Answer, Refusal>> {
+async fn call(node: &Node, id: &str, command: TwinCommand) -> Option<Result<CommandAnswer, Refusal>> {
     let answer = with_power(&node.disk, node.cluster.call(&twin(id), command, 100)).await;
     // The storage failed, or nobody leads any more.
     answer.filter(|answer| !matches!(answer, Err(Refusal::Unavailable { .. })))
@@ -136,14 +136,14 @@ impl Witness {
         let answers: Vec<_> = (self.acked + 1..=self.sent)
             .map(|number| {
                 let (told, answer) = tokio::sync::oneshot::channel();
-                let reply = Reply::once(move |answer| drop(told.send(answer)));
+                let reply = ReplyHandle::once(move |answer| drop(told.send(answer)));
                 node.cluster.submit(&twin("steady"), report(&gateway, number, number), 100, reply);
                 answer
             })
             .collect();
         for answer in answers {
             match with_power(&node.disk, answer).await?.ok()? {
-                Ok(Answer::Done | Answer::Duplicate) => self.acked += 1,
+                Ok(CommandAnswer::Done | CommandAnswer::Duplicate) => self.acked += 1,
                 Err(Refusal::Unavailable { .. } | Refusal::Gap { .. }) => return None,
                 other => panic!("{other:?}"),
             }
@@ -156,21 +156,21 @@ impl Witness {
         for round in 0..ROUNDS {
             self.made(node, "steady", when).await?;
             if round == 0 {
-                let attach = Command::Attach {
+                let attach = TwinCommand::Attach {
                     sender: sender("g"),
                     saw: AttachmentNo::default(),
                     may_create: false,
                     is_new: true,
                 };
-                assert!(matches!(call(node, "steady", attach).await?, Ok(Answer::Attached { .. })), "{when}");
+                assert!(matches!(call(node, "steady", attach).await?, Ok(CommandAnswer::Attached { .. })), "{when}");
             }
             self.report(node, REPORTS).await?;
-            let read = document(call(node, "steady", Command::Read).await?);
+            let read = document(call(node, "steady", TwinCommand::Read).await?);
             assert_eq!(value_of(&read), self.sent, "{when}");
             self.steady.saw(&read, when);
             self.made(node, "mortal", when).await?;
             self.mortal.exists = None;
-            let deleted = call(node, "mortal", Command::Delete { precondition: Precondition::None }).await?;
+            let deleted = call(node, "mortal", TwinCommand::Delete { precondition: Precondition::None }).await?;
             assert!(deleted.is_ok(), "{when}: {deleted:?}");
             self.mortal.exists = Some(false);
         }
@@ -180,8 +180,8 @@ impl Witness {
     /// Checks that everything that was answered is still there, and that no version went back.
     async fn verify(&mut self, node: &Node, when: &str) {
         for (id, seen) in [("steady", &mut self.steady), ("mortal", &mut self.mortal)] {
-            match call(node, id, Command::Read).await.expect("answered") {
-                Ok(Answer::Document { document, .. }) => {
+            match call(node, id, TwinCommand::Read).await.expect("answered") {
+                Ok(CommandAnswer::Document { document, .. }) => {
                     assert_ne!(seen.exists, Some(false), "{when}: {id} was deleted");
                     seen.saw(&document, when);
                     if id == "steady" {
@@ -197,7 +197,7 @@ impl Witness {
 }
 
 /// Says whether the script came so far.
-async fn cut(call_number: u64, fate: Fate, seed: u64) -> bool {
+async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let when = format!("seed {seed}, {fate:?} at call {call_number}");
     let (disk, mut witness) = (FaultyDisk::new(), Witness::default());
     disk.cut_at(call_number, fate, seed ^ call_number);
@@ -213,10 +213,11 @@ async fn cut(call_number: u64, fate: Fate, seed: u64) -> bool {
 
     // It goes on: what was not acknowledged is sent again, and each report has one effect.
     witness.made(&node, "steady", &when).await.expect("answered");
-    let attach = Command::Attach { sender: sender("g"), saw: AttachmentNo::default(), may_create: false, is_new: true };
+    let attach =
+        TwinCommand::Attach { sender: sender("g"), saw: AttachmentNo::default(), may_create: false, is_new: true };
     assert!(call(&node, "steady", attach).await.expect("answered").is_ok(), "{when}");
     witness.report(&node, 1).await.unwrap_or_else(|| panic!("{when}: {witness:?}"));
-    let read = document(call(&node, "steady", Command::Read).await.expect("answered"));
+    let read = document(call(&node, "steady", TwinCommand::Read).await.expect("answered"));
     witness.steady.saw(&read, &when);
     assert_eq!(read.reported_version.get(), 1 + witness.sent, "{when}: one effect each");
     witness.made(&node, "mortal", &when).await.expect("answered");
@@ -226,7 +227,7 @@ async fn cut(call_number: u64, fate: Fate, seed: u64) -> bool {
 
 #[test]
 fn a_node_that_loses_power_keeps_what_it_answered_and_no_version_goes_back() {
-    let cuts = Cuts::from_environment(STRIDE);
+    let cuts = PowerCuts::from_environment(STRIDE);
     let mut number = cuts.first();
     loop {
         let mut came_so_far = true;

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use twin_cluster::limits::{ACTIVATORS, GRAIN_SHARDS};
-use twin_cluster::{Cluster, Enrolment, ExportQuery};
-use twin_core::command::{Answer, Command, Held, Precondition};
-use twin_core::grain::Reply;
+use twin_cluster::{Cluster, EnrolmentPolicy, ExportQuery};
+use twin_core::command::{CommandAnswer, LatestAttachment, Precondition, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
-use twin_transports::link::Way;
-use twin_transports::server::{Backend as _, Downlink, VerifiedHello};
+use twin_transports::link::LinkRoute;
+use twin_transports::server::{Downlink, SessionBackend as _, VerifiedHello};
 
 use crate::world::{World, document, twin};
 
@@ -25,7 +25,7 @@ struct Link(Mutex<Option<&'static str>>);
 
 impl Downlink for Link {
     fn desired_changed(&self, _: &TwinId) {}
-    fn roamed(&self, _: &TwinId, _: Held) {}
+    fn roamed(&self, _: &TwinId, _: LatestAttachment) {}
     fn call(&self, _: Call) -> bool {
         false
     }
@@ -38,9 +38,9 @@ fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
 }
 
-fn put_in(site: &SiteId) -> Command {
+fn put_in(site: &SiteId) -> TwinCommand {
     let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    Command::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
+    TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }
 
 fn hello(gateway: &GatewayId, outbox: u8, boot: u64, nonce: u8) -> VerifiedHello {
@@ -51,7 +51,7 @@ fn hello(gateway: &GatewayId, outbox: u8, boot: u64, nonce: u8) -> VerifiedHello
         boot_nonce: [nonce; 16],
         agent: String::new(),
         peer: String::new(),
-        way: Way::Direct,
+        way: LinkRoute::Direct,
         lan: None,
         key: GatewayKey::Secret([0; 32]),
         ends_at: None,
@@ -100,7 +100,7 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
 async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, Enrolment::Open).await.unwrap();
+    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     world.cluster.add_gateway(&store, &GatewayName::new("g").unwrap(), None).await.unwrap();
     let mut before = None;
     for number in 0..300 {
@@ -122,7 +122,7 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
-    assert!(world.cluster.put_site(&store, Enrolment::Open).await.unwrap());
+    assert!(world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap());
     let view = world.cluster.site(&store).await.unwrap();
     assert_eq!((view.gateways.len(), view.epoch, view.deleting), (0, 2, false));
     let after = document(world.cluster.call(&twin("l-299"), put_in(&store), 10).await);
@@ -133,7 +133,7 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
 async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, Enrolment::Open).await.unwrap();
+    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     let [gone, other] = ["gone", "other"].map(|name| {
         let mut sender = crate::world::sender(name);
         sender.gateway.site = store.clone();
@@ -145,11 +145,11 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
     for number in 0..300 {
         let sender = if number % 10 == 0 { &other } else { &gone };
         let command =
-            Command::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
+            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
         let (answer, answered) = tokio::sync::oneshot::channel();
-        let reply = Reply::once(move |attached| answer.send(attached).unwrap());
+        let reply = ReplyHandle::once(move |attached| answer.send(attached).unwrap());
         world.cluster.submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
-        assert!(matches!(answered.await.unwrap(), Ok(Answer::Attached { .. })));
+        assert!(matches!(answered.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
     }
     // Begun, and not waited for: the node stops long before it is done.
     world.cluster.remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
@@ -172,7 +172,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
     let store = site("store-1");
     let (mut came, mut went) = (0, 0);
     for round in 0..200 {
-        world.cluster.put_site(&store, Enrolment::Open).await.unwrap();
+        world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
         let id = twin(&format!("l-{round}"));
         let put = world.cluster.call(&id, put_in(&store), 10);
         let remove = async {
@@ -186,7 +186,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
             (Ok(_), Err(Refusal::SiteNotEmpty { .. })) => {
                 came += 1;
                 assert_eq!(twins_of(&world.cluster, &store).await, 1);
-                world.cluster.call(&id, Command::Delete { precondition: Precondition::None }, 0).await.unwrap();
+                world.cluster.call(&id, TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
             }
             (Err(Refusal::Busy { .. } | Refusal::SiteNotFound { .. }), Ok(_)) => went += 1,
             other => panic!("round {round}: {other:?}"),
@@ -200,18 +200,18 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
 async fn an_attach_makes_no_twin_in_a_site_that_goes() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, Enrolment::Open).await.unwrap();
+    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     let mut sender = crate::world::sender("g");
     sender.gateway.site = store.clone();
     let attach = |id: &str| {
         let (told, answer) = tokio::sync::oneshot::channel();
         let command =
-            Command::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
-        let reply = twin_core::grain::Reply::once(move |answer| told.send(answer).unwrap());
-        twin_transports::server::Backend::submit(&world.cluster, &twin(id), command, 100, reply);
+            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
+        let reply = twin_core::grain::ReplyHandle::once(move |answer| told.send(answer).unwrap());
+        twin_transports::server::SessionBackend::submit(&world.cluster, &twin(id), command, 100, reply);
         async { answer.await.unwrap() }
     };
-    assert!(matches!(attach("a").await, Ok(Answer::Attached { .. })));
+    assert!(matches!(attach("a").await, Ok(CommandAnswer::Attached { .. })));
     let removal = world.cluster.remove_site(&store, true).await.unwrap();
     let late: Vec<_> = (0..200).map(|n| attach(&format!("late-{n}"))).collect();
     for answer in late {
@@ -230,20 +230,20 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
 async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, Enrolment::Open).await.unwrap();
+    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     let late = twin("late");
     let (is_held, held) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let hold = Reply::once(move |_| {
+    let hold = ReplyHandle::once(move |_| {
         is_held.send(()).unwrap();
         let _ = released.recv_timeout(Duration::from_secs(60));
     });
-    world.cluster.submit(&late, Command::Read, 0, hold);
+    world.cluster.submit(&late, TwinCommand::Read, 0, hold);
     tokio::task::spawn_blocking(move || held.recv_timeout(Duration::from_secs(60))).await.unwrap().unwrap();
     // One more before it, so that it has to wait.
-    world.cluster.submit(&late, Command::Read, 0, Reply::once(|_| ()));
+    world.cluster.submit(&late, TwinCommand::Read, 0, ReplyHandle::once(|_| ()));
     let (answer, answered) = tokio::sync::oneshot::channel();
-    world.cluster.submit(&late, put_in(&store), 10, Reply::once(move |put| drop(answer.send(put))));
+    world.cluster.submit(&late, put_in(&store), 10, ReplyHandle::once(move |put| drop(answer.send(put))));
 
     let (cluster, going) = (world.cluster.clone(), store.clone());
     let mut removal = tokio::spawn(async move { cluster.remove_site(&going, true).await?.done().await });

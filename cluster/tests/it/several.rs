@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
-use twin_core::command::{Command, Precondition};
+use twin_core::command::{Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{Options, Storage};
-use twin_transports::server::Backend as _;
-use twin_wires::{Cut, Weather, Wires};
+use twin_storage::{Storage, StorageOptions};
+use twin_transports::server::SessionBackend as _;
+use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
 
 use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, until, value};
 use super::world::twin;
@@ -66,7 +66,7 @@ async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes
         three.restart_as(standby, given).await;
         let http = format!("http://{given}");
         until("the others know it", || {
-            let view = three.nodes.iter().find(|node| node.cluster.role() == Role::Active);
+            let view = three.nodes.iter().find(|node| node.cluster.role() == NodeRole::Active);
             view.and_then(|node| node.cluster.overview().ok()).is_some_and(|view| {
                 let node = &view.nodes[standby];
                 (&*node.name, node.http.as_deref()) == ("n9", Some(&*http))
@@ -79,7 +79,7 @@ async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn gateways_are_told_of_all_nodes_where_there_are_several() {
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     until("the first one serves", || first.cluster.is_ready()).await;
     assert!(first.cluster.gateway_addresses().is_empty());
@@ -95,7 +95,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
     let leads = three.active(|_| true).await;
     let aside = (leads + 1) % 3;
     let standby = &three.nodes[aside];
-    let copied = async || value(standby.cluster.read_copy(&twin("t"), Command::Read).await);
+    let copied = async || value(standby.cluster.read_copy(&twin("t"), TwinCommand::Read).await);
     // Looked at in this order: a pause between the two makes the copy older.
     let covers = |written: Instant| {
         let since = written.elapsed();
@@ -107,7 +107,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
         until("the copy is newer than the write", || covers(written)).await;
         assert_eq!(copied().await, Some(number.into()));
     }
-    three.wires.cut(standby.socket, Cut::BothWays);
+    three.wires.cut(standby.socket, PartitionKind::BothWays);
     three.put(|at| at != aside, "t", 9).await;
     let written = Instant::now();
     until("the copy grows old", || standby.cluster.staleness().is_some_and(|age| age > Duration::from_secs(3))).await;
@@ -133,7 +133,7 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
         assert!(begun.elapsed() < PATIENCE, "an observer hears of no write");
     };
     let last = observation.begun_at;
-    three.wires.cut(three.nodes[old].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
     // It believes that it leads until a lease is over: that is when it would answer from the past.
     assert!(three.nodes[old].read("t").await.is_err(), "no quorum says that this is the newest");
     three.put(|at| at != old, "t", 3).await;
@@ -142,8 +142,8 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
         assert!(three.nodes[old].put("t", 9).await.is_err());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    until("the old leader knows that it serves nobody", || three.nodes[old].cluster.role() != Role::Active).await;
-    assert_eq!(three.nodes[old].cluster.role(), Role::Standby { active: None }, "gateways do not wait for it");
+    until("the old leader knows that it serves nobody", || three.nodes[old].cluster.role() != NodeRole::Active).await;
+    assert_eq!(three.nodes[old].cluster.role(), NodeRole::Standby { active: None }, "gateways do not wait for it");
     let waits = three.nodes[old].cluster.ready_or_standby();
     tokio::time::timeout(PATIENCE, waits).await.expect("the watchdog does not wait for a lead that is elsewhere");
     assert!(observation.events.recv().await.is_err(), "what was told ends");
@@ -180,7 +180,7 @@ async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     first.put_surely("early", 7).await;
     let begun = Instant::now();
@@ -198,7 +198,7 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
     three.whole().await;
     // Again where the handover is refused, or the first node is elected once more.
     let read = surely(async || {
-        if three.nodes[0].cluster.role() == Role::Active {
+        if three.nodes[0].cluster.role() == NodeRole::Active {
             three.nodes[0].cluster.hand_over().await?;
         }
         match three.nodes[1].read("early").await {
@@ -213,20 +213,20 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     for (id, text) in more_than(2 * LOG_BYTES, "early") {
         first.put_surely(&id, &text).await;
     }
-    wires.set_weather(Weather { delay: Duration::from_millis(50), lost_every: None });
+    wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: None });
     let (second, _) = first.join("n2", &wires).await;
     until("the second one is sent a copy", || first.cluster.has_copied()).await;
-    wires.set_weather(Weather { delay: Duration::from_millis(50), lost_every: Some(4) });
+    wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: Some(4) });
     for (id, text) in more_than(2 * LOG_BYTES, "t") {
         first.put_surely(&id, &text).await;
     }
     assert!(second.stats.snapshots_installed.get() == 0, "the copy was quicker than the changes: nothing was tried");
-    wires.set_weather(Weather::default());
+    wires.set_weather(NetworkImpairment::default());
     until("both have all", || {
         let view = first.cluster.overview();
         view.is_ok_and(|view| view.nodes.len() == 2 && view.nodes.iter().all(|node| node.lag_entries == Some(0)))
@@ -239,14 +239,14 @@ async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
-    let storage = Storage::open(Options::in_directory(directory.path())).unwrap();
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let alone = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
     // What its log no longer has goes to the next node as it was until now: with a founder that others did not need to reach.
     let begun = Instant::now();
     while alone.log_begins_at().is_none() {
-        let command = Command::Put {
+        let command = TwinCommand::Put {
             site: None,
             tags: Value::empty_object(),
             desired: Value::empty_object(),
@@ -273,7 +273,7 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     let away = (leads + 1) % 3;
-    three.wires.cut(three.nodes[away].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
     // Twice what the log may hold.
     for (id, text) in more_than(2 * LOG_BYTES, "t") {
         three.put(|at| at != away, &id, &text).await;
@@ -283,7 +283,7 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     three.whole().await;
     let leads = three.active(|_| true).await;
     let other = (0..3).find(|at| ![away, leads].contains(at)).unwrap();
-    three.wires.cut(three.nodes[other].socket, Cut::BothWays);
+    three.wires.cut(three.nodes[other].socket, PartitionKind::BothWays);
     // Only the one that was away can confirm this.
     three.put(|at| at != other, "t", 8).await;
     three.wires.heal();

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use twin_cluster::{Cluster, ClusterOptions, Enrolment};
+use twin_cluster::{Cluster, ClusterOptions, EnrolmentPolicy};
 use twin_core::clock::SystemClock;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::value::Value;
 use twin_faulty_disk::FaultyDisk;
@@ -16,7 +16,7 @@ use twin_gateway::limits::OUTBOX_BYTES_MIN;
 use twin_gateway::{Credentials, Gateway, Options, Report};
 use twin_storage::Storage;
 use twin_transports::auth::GatewaySecret;
-use twin_transports::server::{Server, ServerOptions};
+use twin_transports::server::{GatewayServer, ServerOptions};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 use crate::faulty_disk::{GatewayDisk, NodeDisk};
@@ -45,17 +45,17 @@ fn label(gateway: usize, device: u64) -> TwinId {
 impl Store {
     async fn open() -> Self {
         let (disk, folder) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
-        let storage = Storage::open(twin_storage::Options::on_disk(Arc::new(NodeDisk(disk.clone())))).unwrap();
+        let storage = Storage::open(twin_storage::StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone())))).unwrap();
         let options = ClusterOptions { admitted_bytes_max: BUDGET_BYTES, ..ClusterOptions::default() };
         let cluster = Cluster::start(storage, options, Arc::new(SystemClock::new())).await.unwrap();
         let certificates = NodeCertificates::load_or_create(folder.path(), SERVER_NAME, &[]).unwrap();
         let address = "127.0.0.1:0".parse().unwrap();
         let options = ServerOptions::new(address, certificates.quic_server_config().unwrap());
-        let server = Server::bind(options, Arc::new(cluster.clone())).unwrap();
+        let server = GatewayServer::bind(options, Arc::new(cluster.clone())).unwrap();
         let node = server.handle().local_addr().to_string();
         tokio::spawn(server.run());
         let site = SiteId::new("store").unwrap();
-        cluster.put_site(&site, Enrolment::Open).await.unwrap();
+        cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap();
         let mut gateways = Vec::new();
         for number in 0..GATEWAYS {
             let name = GatewayName::new(&format!("g{number}")).unwrap();
@@ -174,8 +174,8 @@ async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_
         assert_eq!((status.backlog_messages, status.dead_letters), (0, 0));
         assert!(status.counters.credit_waits > 0, "its outbox held what the node had no room for");
         for device in 0..DEVICES.min(taken) {
-            let answer = store.cluster.call(&label(number, device), Command::Read, 0).await.unwrap();
-            let Answer::Document { document, .. } = answer else { panic!("{answer:?}") };
+            let answer = store.cluster.call(&label(number, device), TwinCommand::Read, 0).await.unwrap();
+            let CommandAnswer::Document { document, .. } = answer else { panic!("{answer:?}") };
             // Its last report, and each of them once: the first version is 1, and the attach's report made the second.
             let reports = taken / DEVICES + u64::from(taken % DEVICES > device);
             let last = (reports - 1) * DEVICES + device + 1;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_core::clock::SystemClock;
 use twin_faulty_disk::FaultyDisk;
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use super::faulty_disk::NodeDisk;
 use super::nodes::{Member, PATIENCE};
@@ -17,7 +17,7 @@ const SLOW: Duration = Duration::from_millis(250);
 /// Of two nodes one votes, and each write waits for its disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_quick() {
-    let (disk, wires) = (FaultyDisk::new(), Wires::new().unwrap());
+    let (disk, wires) = (FaultyDisk::new(), TestNetwork::new().unwrap());
     let (clock, its_disk) = (Arc::new(SystemClock::new()), Arc::new(NodeDisk(disk.clone())));
     let first = Member::found_by(clock.clone(), its_disk, tempfile::tempdir().unwrap(), &wires).await;
     // Not this machine's: that may be as slow while others use it.
@@ -26,7 +26,7 @@ async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_q
     disk.be_slow(SLOW);
     let begun = Instant::now();
     for number in 0.. {
-        let is_second = second.cluster.role() == Role::Active;
+        let is_second = second.cluster.role() == NodeRole::Active;
         // Refused while the lead moves.
         let written = if is_second { second.put("t", number).await } else { first.put("t", number).await };
         if is_second && written.is_ok() {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use twin_cluster::membership;
-use twin_cluster::membership::role::Role;
-use twin_wires::Wires;
+use twin_cluster::membership::role::NodeRole;
+use twin_wires::TestNetwork;
 
 use super::nodes::{Member, PATIENCE, until};
 
@@ -15,11 +15,11 @@ const ANSWER_BYTES: usize = 48 * 1024 * 1024;
 const SLOW: usize = 8;
 
 /// A second node, and the active one as it knows it.
-async fn standby_of(first: &Member, wires: &Wires) -> (Member, membership::Member) {
+async fn standby_of(first: &Member, wires: &TestNetwork) -> (Member, membership::ClusterMember) {
     let (second, _) = first.join("n2", wires).await;
     let active = || match second.cluster.role() {
-        Role::Standby { active } => active,
-        Role::Active | Role::TakingOver => None,
+        NodeRole::Standby { active } => active,
+        NodeRole::Active | NodeRole::TakingOver => None,
     };
     until("the second one knows who leads", || active().is_some()).await;
     let active = active().unwrap();
@@ -28,7 +28,7 @@ async fn standby_of(first: &Member, wires: &Wires) -> (Member, membership::Membe
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     first.cluster.on_forwarded(Arc::new(|(mut stream, _)| {
         tokio::spawn(async move {
@@ -63,7 +63,7 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
 async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
     /// 30 MB/s where a round trip takes 100 ms.
     const UNDER_WAY_BYTES: usize = 3_000_000;
-    let wires = Wires::new().unwrap();
+    let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     let sent = Arc::new(AtomicUsize::new(0));
     let sending = Arc::clone(&sent);

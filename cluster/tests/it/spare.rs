@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use twin_cluster::limits::VOTE_MOVES_AFTER;
 use twin_cluster::membership::overview::{ClusterView, NodeState, NodeView};
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::DirectoryDisk;
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 use super::nodes::{Member, active_of, found, prefer, surely, until};
 
@@ -33,7 +33,7 @@ impl Clock for PutForward {
 
 /// As the active one sees them.
 fn seen(nodes: &[Member]) -> Option<ClusterView> {
-    nodes.iter().find(|node| node.cluster.role() == Role::Active)?.cluster.overview().ok()
+    nodes.iter().find(|node| node.cluster.role() == NodeRole::Active)?.cluster.overview().ok()
 }
 
 /// Names of the nodes that vote.
@@ -42,7 +42,7 @@ fn voters(view: &ClusterView) -> Vec<&str> {
 }
 
 /// A node that joined, and has caught up.
-async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &Wires) -> Member {
+async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &TestNetwork) -> Member {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let (active, token) = surely(async || {
@@ -61,7 +61,7 @@ async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &W
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
-    let (wires, clock) = (Wires::new().unwrap(), Arc::<PutForward>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let mut nodes = vec![Member::found_by(clock.clone(), disk, directory, &wires).await];
@@ -69,10 +69,10 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
         nodes.push(joined(&nodes, &clock, name, &wires).await);
     }
     until("three vote", || seen(&nodes).is_some_and(|view| view.losses_survived == Some(1))).await;
-    let lost = nodes.iter().position(|node| node.cluster.role() != Role::Active).unwrap();
+    let lost = nodes.iter().position(|node| node.cluster.role() != NodeRole::Active).unwrap();
     let lost_name = format!("n{}", lost + 1);
 
-    wires.cut(nodes[lost].socket, Cut::BothWays);
+    wires.cut(nodes[lost].socket, PartitionKind::BothWays);
     until("its loss is seen", || seen(&nodes).is_some_and(|view| view.nodes[lost].state == NodeState::Away)).await;
     nodes.push(joined(&nodes, &clock, "n4", &wires).await);
     let view = found("one is active", || seen(&nodes)).await;

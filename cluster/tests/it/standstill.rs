@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use super::nodes::{Member, Three, until};
 
@@ -11,7 +11,7 @@ use super::nodes::{Member, Three, until};
 async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
     // Raft has threads of its own, and goes on.
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let wires = Arc::new(Wires::new().unwrap());
+    let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();
     let first = own.spawn(async move { Member::found(&theirs).await }).await.unwrap();
     let (second, told_second) = first.join("n2", &wires).await;
@@ -36,7 +36,7 @@ async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stands_still_and_has_no_successor_says_for_how_long() {
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let wires = Arc::new(Wires::new().unwrap());
+    let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();
     let only = own.spawn(async move { Member::found(&theirs).await }).await.unwrap();
     assert_eq!(only.cluster.standstill(), None);

@@ -6,7 +6,7 @@ use twin_cluster::DiskView;
 use twin_core::clock::SystemClock;
 use twin_core::ids::SiteId;
 use twin_faulty_disk::FaultyDisk;
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use super::cells::{add_cell, leader, make_site, put};
 use super::faulty_disk::NodeDisk;
@@ -14,7 +14,7 @@ use super::nodes::{Member, Three, until};
 
 /// Three nodes, and the disk of each.
 async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {
-    let (clock, wires) = (Arc::new(SystemClock::new()), Wires::new().unwrap());
+    let (clock, wires) = (Arc::new(SystemClock::new()), TestNetwork::new().unwrap());
     let disks: Vec<FaultyDisk> = (0..3).map(|_| FaultyDisk::new()).collect();
     let disk = |at: usize| Arc::new(NodeDisk(disks[at].clone()));
     let first = Member::found_by(clock.clone(), disk(0), tempfile::tempdir().unwrap(), &wires).await;

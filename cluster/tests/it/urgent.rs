@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
 use twin_core::alarm::{Alarm, Severity};
-use twin_core::command::{Answer, Command, Sender};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::numbers::{AttachmentNo, Boot, Seq, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_faulty_disk::FaultyDisk;
-use twin_storage::Options;
-use twin_transports::server::Backend as _;
+use twin_storage::StorageOptions;
+use twin_transports::server::SessionBackend as _;
 
 use crate::faulty_disk::NodeDisk;
 use crate::world::{World, report, sender, twin};
@@ -22,7 +22,7 @@ const BUDGET_BYTES: usize = 64 * 1024;
 /// Starts a node on this disk, with a small memory budget for commands.
 async fn on_disk(disk: &FaultyDisk) -> World {
     let options = ClusterOptions { admitted_bytes_max: BUDGET_BYTES, ..ClusterOptions::default() };
-    World::on(Options::on_disk(Arc::new(NodeDisk(disk.clone()))), tempfile::tempdir().unwrap(), options).await
+    World::on(StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone()))), tempfile::tempdir().unwrap(), options).await
 }
 
 impl World {
@@ -30,26 +30,26 @@ impl World {
     fn begin(
         &self,
         id: &str,
-        command: Command,
+        command: TwinCommand,
         bytes: usize,
         urgent: bool,
-    ) -> tokio::sync::oneshot::Receiver<Result<Answer, Refusal>> {
+    ) -> tokio::sync::oneshot::Receiver<Result<CommandAnswer, Refusal>> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let reply = Reply::once(move |answer| sender.send(answer).unwrap());
+        let reply = ReplyHandle::once(move |answer| sender.send(answer).unwrap());
         if urgent {
             self.cluster.submit_urgent(&twin(id), command, bytes, reply);
         } else {
-            twin_transports::server::Backend::submit(&self.cluster, &twin(id), command, bytes, reply);
+            twin_transports::server::SessionBackend::submit(&self.cluster, &twin(id), command, bytes, reply);
         }
         receiver
     }
 }
 
-fn attach(sender: &Sender) -> Command {
-    Command::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true }
+fn attach(sender: &MessageSender) -> TwinCommand {
+    TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true }
 }
 
-fn alarm(sender: &Sender) -> Command {
+fn alarm(sender: &MessageSender) -> TwinCommand {
     let alarm = Alarm {
         name: "door".into(),
         severity: Severity::Major,
@@ -57,7 +57,7 @@ fn alarm(sender: &Sender) -> Command {
         payload: Value::from("open"),
     };
     let first = Seq::new(1);
-    Command::Alarm { sender: sender.clone(), first, last: first, alarm: Some(Box::new(alarm)) }
+    TwinCommand::Alarm { sender: sender.clone(), first, last: first, alarm: Some(Box::new(alarm)) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,15 +80,15 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
     let many: Vec<_> = (0..100).map(|_| world.begin("label", attach(&gateway), 100, true)).collect();
     assert!(world.cluster.stats().admitted_bytes <= (2 * BUDGET_BYTES + BUDGET_BYTES / 8) as u64);
     disk.be_slow(Duration::ZERO);
-    assert!(matches!(attached.await.unwrap(), Ok(Answer::Attached { .. })));
+    assert!(matches!(attached.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
     let mut busy = 0;
     for answer in many {
         busy += u32::from(matches!(answer.await.unwrap(), Err(Refusal::Busy { .. })));
     }
     assert!(busy >= 80, "{busy} of 100 were refused");
     let taken = world.begin("freezer", alarm(&gateway), 100, false).await.unwrap();
-    assert_eq!(taken, Ok(Answer::Done));
-    assert_eq!(hog.await.unwrap(), Ok(Answer::Done));
+    assert_eq!(taken, Ok(CommandAnswer::Done));
+    assert_eq!(hog.await.unwrap(), Ok(CommandAnswer::Done));
     world.cluster.shutdown().await;
 }
 
@@ -103,7 +103,7 @@ async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_eve
     }
     let event = |number| {
         let (sender, boot, seq) = (gateway.clone(), Boot::new(1), Seq::new(number));
-        Command::Event { sender, boot, seq, name: "button".into(), payload: "pressed".into() }
+        TwinCommand::Event { sender, boot, seq, name: "button".into(), payload: "pressed".into() }
     };
     // Nothing is committed soon, so four fifths stay used.
     disk.be_slow(Duration::from_millis(300));
@@ -113,8 +113,8 @@ async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_eve
     let reported = world.begin("label", report(&gateway, 1, 7), 100, false);
     disk.be_slow(Duration::ZERO);
     for answer in [hog, reported] {
-        assert_eq!(answer.await.unwrap(), Ok(Answer::Done));
+        assert_eq!(answer.await.unwrap(), Ok(CommandAnswer::Done));
     }
-    assert_eq!(world.begin("label", event(1), 100, false).await.unwrap(), Ok(Answer::Done));
+    assert_eq!(world.begin("label", event(1), 100, false).await.unwrap(), Ok(CommandAnswer::Done));
     world.cluster.shutdown().await;
 }

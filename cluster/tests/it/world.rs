@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
-use twin_core::command::{Answer, Command, Precondition, Sender, StateBody};
+use twin_core::command::{CommandAnswer, MessageSender, Precondition, StateBody, TwinCommand};
 use twin_core::document::TwinDocument;
-use twin_core::grain::Reply;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, OutboxId, Seq, Stay};
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 
 pub(crate) struct World {
     pub(crate) directory: tempfile::TempDir,
@@ -30,11 +30,11 @@ impl World {
     }
 
     pub(crate) async fn open(directory: tempfile::TempDir, options: ClusterOptions) -> Self {
-        let storage = Options::in_directory(directory.path());
+        let storage = StorageOptions::in_directory(directory.path());
         Self::on(storage, directory, options).await
     }
 
-    pub(crate) async fn on(storage: Options, directory: tempfile::TempDir, options: ClusterOptions) -> Self {
+    pub(crate) async fn on(storage: StorageOptions, directory: tempfile::TempDir, options: ClusterOptions) -> Self {
         let cluster = start(storage, options).await;
         Self { directory, cluster }
     }
@@ -55,7 +55,7 @@ impl World {
     }
 
     /// As a client does: comes again when there is no room for one more active twin, as another one is about to leave.
-    pub(crate) async fn call(&self, id: &str, command: &Command) -> Result<Answer, Refusal> {
+    pub(crate) async fn call(&self, id: &str, command: &TwinCommand) -> Result<CommandAnswer, Refusal> {
         let begun = std::time::Instant::now();
         loop {
             match self.cluster.call(&twin(id), command.clone(), 10).await {
@@ -70,30 +70,37 @@ impl World {
     }
 
     pub(crate) async fn read(&self, id: &str) -> Result<TwinDocument, Refusal> {
-        match self.call(id, &Command::Read).await? {
-            Answer::Document { document, .. } => Ok(*document),
+        match self.call(id, &TwinCommand::Read).await? {
+            CommandAnswer::Document { document, .. } => Ok(*document),
             other => panic!("{other:?}"),
         }
     }
 
     /// Submits a command as a session does.
-    pub(crate) async fn submit(&self, id: &str, command: Command) -> Result<Answer, Refusal> {
+    pub(crate) async fn submit(&self, id: &str, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        self.cluster.submit(&twin(id), command, 100, Reply::once(move |answer| sender.send(answer).unwrap()));
+        self.cluster.submit(&twin(id), command, 100, ReplyHandle::once(move |answer| sender.send(answer).unwrap()));
         receiver.await.expect("every command is answered")
     }
 
-    pub(crate) async fn attach(&self, id: &str, sender: &Sender, saw: u64) -> Result<Answer, Refusal> {
+    pub(crate) async fn attach(&self, id: &str, sender: &MessageSender, saw: u64) -> Result<CommandAnswer, Refusal> {
         let sender = sender.clone();
-        self.submit(id, Command::Attach { sender, saw: AttachmentNo::new(saw), may_create: false, is_new: true }).await
+        self.submit(id, TwinCommand::Attach { sender, saw: AttachmentNo::new(saw), may_create: false, is_new: true })
+            .await
     }
 
-    pub(crate) async fn report(&self, id: &str, sender: &Sender, number: u64, value: u64) -> Result<Answer, Refusal> {
+    pub(crate) async fn report(
+        &self,
+        id: &str,
+        sender: &MessageSender,
+        number: u64,
+        value: u64,
+    ) -> Result<CommandAnswer, Refusal> {
         self.submit(id, report(sender, number, value)).await
     }
 }
 
-async fn start(storage: Options, options: ClusterOptions) -> Cluster {
+async fn start(storage: StorageOptions, options: ClusterOptions) -> Cluster {
     // `RUST_LOG=twin_cluster=debug` shows what a failing test did; without it nothing is printed.
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
@@ -105,27 +112,27 @@ pub(crate) fn twin(id: &str) -> TwinId {
     TwinId::new(id).unwrap()
 }
 
-pub(crate) fn put(precondition: Precondition) -> Command {
-    Command::Put { site: None, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
+pub(crate) fn put(precondition: Precondition) -> TwinCommand {
+    TwinCommand::Put { site: None, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
 }
 
-pub(crate) fn document(answer: Result<Answer, Refusal>) -> TwinDocument {
+pub(crate) fn document(answer: Result<CommandAnswer, Refusal>) -> TwinDocument {
     match answer {
-        Ok(Answer::Document { document, .. }) => *document,
+        Ok(CommandAnswer::Document { document, .. }) => *document,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) fn sender(gateway: &str) -> Sender {
-    Sender {
+pub(crate) fn sender(gateway: &str) -> MessageSender {
+    MessageSender {
         gateway: GatewayId { site: SiteId::default_site(), name: GatewayName::new(gateway).unwrap() },
         outbox: OutboxId([gateway.len() as u8; 16]),
         stay: Stay { boot: twin_core::numbers::Boot::new(1), counter: 1 },
     }
 }
 
-pub(crate) fn report(sender: &Sender, number: u64, value: u64) -> Command {
-    Command::State {
+pub(crate) fn report(sender: &MessageSender, number: u64, value: u64) -> TwinCommand {
+    TwinCommand::State {
         sender: sender.clone(),
         first: Seq::new(number),
         last: Seq::new(number),

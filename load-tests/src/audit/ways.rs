@@ -7,7 +7,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use socket2::{Domain, Socket, Type};
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 /// The host that the nodes advertise.
 pub(crate) const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -35,7 +35,7 @@ fn refuse_tcp(addr: SocketAddr) -> io::Result<Socket> {
 
 /// The ways of one gateway.
 pub(crate) struct Ways {
-    wires: Wires,
+    wires: TestNetwork,
     nodes: Vec<SocketAddr>,
     /// The addresses that the gateway connects to, with their ports for TCP.
     addrs: Vec<(SocketAddr, Socket)>,
@@ -44,7 +44,7 @@ pub(crate) struct Ways {
 impl Ways {
     /// To these nodes.
     pub(crate) fn to(nodes: &[SocketAddr]) -> io::Result<Self> {
-        let wires = Wires::new()?;
+        let wires = TestNetwork::new()?;
         let way = |node: &SocketAddr| loop {
             let addr = wires.to(*node)?;
             // Another program may have that port for TCP.
@@ -64,12 +64,12 @@ impl Ways {
     }
 
     /// Cuts the gateway off.
-    pub(crate) fn cut(&self, how: Cut) {
+    pub(crate) fn cut(&self, how: PartitionKind) {
         // A node that hears nothing is one that does not hear the gateway.
         let nodes_are = match how {
-            Cut::BothWays => Cut::BothWays,
-            Cut::Deaf => Cut::Mute,
-            Cut::Mute => Cut::Deaf,
+            PartitionKind::BothWays => PartitionKind::BothWays,
+            PartitionKind::Deaf => PartitionKind::Mute,
+            PartitionKind::Mute => PartitionKind::Deaf,
         };
         self.nodes.iter().for_each(|node| self.wires.cut(*node, nodes_are));
     }
@@ -95,14 +95,14 @@ mod tests {
         let mut packet = [0; 8];
         gateway.send_to(b"1", way).unwrap();
         let (_, from) = node.recv_from(&mut packet).unwrap();
-        ways.cut(Cut::Mute);
+        ways.cut(PartitionKind::Mute);
         gateway.send_to(b"2", way).unwrap();
         node.send_to(b"down", from).unwrap();
         assert_eq!(gateway.recv_from(&mut packet).unwrap(), (4, way));
         node.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
         assert!(node.recv_from(&mut packet).is_err(), "it is heard while it is mute");
         node.set_read_timeout(None).unwrap();
-        ways.cut(Cut::Deaf);
+        ways.cut(PartitionKind::Deaf);
         node.send_to(b"lost", from).unwrap();
         gateway.send_to(b"3", way).unwrap();
         // What it said before may have waited in the wires.

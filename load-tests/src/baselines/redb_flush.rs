@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use redb::{Database, Durability, TableDefinition};
-use twin_summed_file::SummedFile;
+use twin_summed_file::ChecksummedFile;
 
 /// Cache of the file, as the node's files have it.
 const CACHE_BYTES: usize = 32 * 1024 * 1024;
@@ -18,7 +18,7 @@ pub(crate) fn redb_flush(
     lasting: Duration,
     mut next: impl FnMut() -> Vec<(Vec<u8>, Vec<u8>)>,
 ) -> anyhow::Result<f64> {
-    let file = SummedFile::at(file).context("the baseline's redb file")?;
+    let file = ChecksummedFile::at(file).context("the baseline's redb file")?;
     let db = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file)?;
     let (mut written, mut took) = (0, Duration::ZERO);
     while took < lasting {
@@ -50,7 +50,7 @@ mod tests {
         let file = dir.path().join("raw.redb");
         let table = TableDefinition::<&[u8], &[u8]>::new("rows");
         std::fs::write(&file, "").unwrap();
-        drop(Database::builder().create_with_backend(SummedFile::at(&file).unwrap()).unwrap());
+        drop(Database::builder().create_with_backend(ChecksummedFile::at(&file).unwrap()).unwrap());
         let per_s = redb_flush(&file, table, Duration::from_millis(20), || vec![(vec![1], vec![2])]).unwrap();
         assert!(per_s > 0.0);
     }

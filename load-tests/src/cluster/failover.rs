@@ -7,7 +7,7 @@
 use std::mem::discriminant;
 use std::time::Instant;
 
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 use crate::bench::Bench;
 use crate::cluster::args::FailoverArgs;
@@ -20,8 +20,14 @@ use crate::output::{Figure, Target, print_table};
 /// Name of the command, and of its figures.
 const COMMAND: &str = "failover";
 /// The faults that end the active node, in turn.
-const ENDS: [Fault; 6] =
-    [Fault::Kill, Fault::Pause, Fault::Cut(Cut::Deaf), Fault::Kill, Fault::Pause, Fault::Cut(Cut::Mute)];
+const ENDS: [Fault; 6] = [
+    Fault::Kill,
+    Fault::Pause,
+    Fault::Cut(PartitionKind::Deaf),
+    Fault::Kill,
+    Fault::Pause,
+    Fault::Cut(PartitionKind::Mute),
+];
 /// A store may wait so long for its first write, in seconds.
 const FIRST_S_MAX: f64 = 2.0;
 /// And its last gateway so much longer.
@@ -48,7 +54,7 @@ struct CameBack {
 pub(crate) fn run(args: &FailoverArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting three nodes");
-    let mut members = Members::start(bench.node()?, Some(Wires::new()?))?;
+    let mut members = Members::start(bench.node()?, Some(TestNetwork::new()?))?;
     let crowd = match args.gateways {
         0 => None,
         gateways => Some(Crowd::open(&mut bench, &members, gateways)?),

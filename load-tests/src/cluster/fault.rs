@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use crate::planted_disk::DiskIs;
 
@@ -15,7 +15,7 @@ pub(crate) enum Fault {
     /// SIGSTOP, then SIGCONT.
     Pause,
     /// The others are cut off from it. Gateways and REST clients reach it all the same.
-    Cut(Cut),
+    Cut(PartitionKind),
     /// The node's log, of which there is much, has no reader.
     Unread,
     /// The node's disk is full or hangs, or is well again.
@@ -37,7 +37,7 @@ impl FromStr for Fault {
 
     fn from_str(name: &str) -> Result<Self, String> {
         let named = |fault: &Self| fault.to_string().replace([' ', ','], "-") == name;
-        let all = || [Self::Kill, Self::Pause, Self::Cut(Cut::BothWays)].into_iter().chain(Self::PLANTED);
+        let all = || [Self::Kill, Self::Pause, Self::Cut(PartitionKind::BothWays)].into_iter().chain(Self::PLANTED);
         all().find(named).ok_or_else(|| {
             let names: Vec<String> = all().map(|fault| fault.to_string().replace([' ', ','], "-")).collect();
             format!("it is one of {}", names.join(", "))
@@ -50,9 +50,9 @@ impl fmt::Display for Fault {
         f.write_str(match self {
             Self::Kill => "killed",
             Self::Pause => "paused",
-            Self::Cut(Cut::BothWays) => "cut off",
-            Self::Cut(Cut::Deaf) => "cut off, nothing reaches it",
-            Self::Cut(Cut::Mute) => "cut off, nobody hears it",
+            Self::Cut(PartitionKind::BothWays) => "cut off",
+            Self::Cut(PartitionKind::Deaf) => "cut off, nothing reaches it",
+            Self::Cut(PartitionKind::Mute) => "cut off, nobody hears it",
             Self::Unread => "unread",
             Self::Disk(DiskIs::Full) => "full",
             Self::Disk(DiskIs::Hanging) => "hanging",

@@ -9,7 +9,7 @@ use anyhow::{Context as _, bail, ensure};
 use http::Method;
 use serde_json::{Value, json};
 use twin_cluster::limits::CAUGHT_UP_ENTRIES;
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use crate::cluster::Fault;
 use crate::member::Member;
@@ -37,13 +37,13 @@ pub(crate) struct Members {
     processes: Vec<Option<NodeProcess>>,
     rests: Vec<Rest>,
     /// The wires between the nodes, which can be cut; `None` if the nodes reach each other directly.
-    wires: Option<Wires>,
+    wires: Option<TestNetwork>,
 }
 
 impl Members {
     /// Founds a cluster of this node, which does not run, and waits until two more of its kind vote with it. `wires`: for cutting them off;
     /// they take CPU time for each packet.
-    pub(crate) fn start(founder: NodeSpec, wires: Option<Wires>) -> anyhow::Result<Self> {
+    pub(crate) fn start(founder: NodeSpec, wires: Option<TestNetwork>) -> anyhow::Result<Self> {
         let mut members = Self::found(founder, wires)?;
         for _ in 1..NODES {
             members.add()?;
@@ -53,7 +53,7 @@ impl Members {
     }
 
     /// A cluster of one, of a node that does not run. It may have twins.
-    pub(crate) fn found(founder: NodeSpec, wires: Option<Wires>) -> anyhow::Result<Self> {
+    pub(crate) fn found(founder: NodeSpec, wires: Option<TestNetwork>) -> anyhow::Result<Self> {
         let mut members = Self { specs: Vec::new(), processes: Vec::new(), rests: Vec::new(), wires };
         members.start_first(founder, None)?;
         Ok(members)
@@ -280,7 +280,7 @@ impl Members {
         Ok(())
     }
 
-    fn wires(&self) -> anyhow::Result<&Wires> {
+    fn wires(&self) -> anyhow::Result<&TestNetwork> {
         self.wires.as_ref().context("there are no wires that could be cut")
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use redb::{Database, Durability, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _};
-use twin_summed_file::SummedFile;
+use twin_summed_file::ChecksummedFile;
 
 use super::seeded_id;
 
@@ -46,7 +46,7 @@ pub(super) struct Template {
 /// Copies the rows of twins `0..count` for the numbers `count..twins`, twin `n % count` being the model of twin `n`; says what
 /// it copied.
 pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<Template>> {
-    let file = SummedFile::at(file).context("the node's state file")?;
+    let file = ChecksummedFile::at(file).context("the node's state file")?;
     let db = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file)?;
     let templates = templates(&db, count)?;
     if templates.is_empty() {

@@ -5,14 +5,14 @@
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::Kind;
+use crate::BackupFrameKind;
 
 /// Bytes of a backup's key.
 pub const KEY_BYTES: usize = 32;
 
-pub(crate) struct Cipher(LessSafeKey);
+pub(crate) struct BackupCipher(LessSafeKey);
 
-impl Cipher {
+impl BackupCipher {
     pub(crate) fn new(key: &[u8; KEY_BYTES]) -> Self {
         match UnboundKey::new(&AES_256_GCM, key) {
             Ok(key) => Self(LessSafeKey::new(key)),
@@ -20,14 +20,14 @@ impl Cipher {
         }
     }
 
-    pub(crate) fn seal(&self, kind: Kind, place: u64, payload: &mut Vec<u8>) {
+    pub(crate) fn seal(&self, kind: BackupFrameKind, place: u64, payload: &mut Vec<u8>) {
         if self.0.seal_in_place_append_tag(nonce(place), Aad::from([kind as u8]), payload).is_err() {
             unreachable!("frames are far shorter than 64 GiB");
         }
     }
 
     /// `None`: another key, or another payload.
-    pub(crate) fn open(&self, kind: Kind, place: u64, mut payload: Vec<u8>) -> Option<Vec<u8>> {
+    pub(crate) fn open(&self, kind: BackupFrameKind, place: u64, mut payload: Vec<u8>) -> Option<Vec<u8>> {
         let length = self.0.open_in_place(nonce(place), Aad::from([kind as u8]), &mut payload).ok()?.len();
         payload.truncate(length);
         Some(payload)

@@ -1,13 +1,13 @@
 //! Frames.
 
-use crate::ReadError;
+use crate::BackupReadError;
 use crate::limits::FILE_NAME_BYTES_MAX;
 
 /// The kind of a frame. The numbers are in files: never reused, never changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
-    /// The [`Manifest`](crate::Manifest); the first.
+pub enum BackupFrameKind {
+    /// The [`BackupManifest`](crate::BackupManifest); the first.
     Manifest = 1,
     /// A file of the data directory.
     File = 2,
@@ -23,7 +23,7 @@ pub enum Kind {
     End = 255,
 }
 
-impl Kind {
+impl BackupFrameKind {
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         [Self::Manifest, Self::File, Self::Group, Self::Rows, Self::GroupEnd, Self::Failed, Self::End]
             .into_iter()
@@ -33,7 +33,7 @@ impl Kind {
 
 /// A frame between the manifest and the end.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Frame {
+pub enum BackupFrame {
     /// A file of the data directory.
     File {
         /// The file's name, without a directory.
@@ -64,14 +64,14 @@ pub enum Frame {
     },
 }
 
-impl Frame {
-    pub(crate) fn kind(&self) -> Kind {
+impl BackupFrame {
+    pub(crate) fn kind(&self) -> BackupFrameKind {
         match self {
-            Self::File { .. } => Kind::File,
-            Self::Group(_) => Kind::Group,
+            Self::File { .. } => BackupFrameKind::File,
+            Self::Group(_) => BackupFrameKind::Group,
             // Nobody writes what cannot be read; as rows it is refused when it is.
-            Self::Rows { .. } | Self::Sealed { .. } => Kind::Rows,
-            Self::GroupEnd { .. } => Kind::GroupEnd,
+            Self::Rows { .. } | Self::Sealed { .. } => BackupFrameKind::Rows,
+            Self::GroupEnd { .. } => BackupFrameKind::GroupEnd,
         }
     }
 
@@ -91,16 +91,16 @@ impl Frame {
     }
 
     /// `None`: not one of these kinds.
-    pub(crate) fn read(kind: Kind, mut payload: Vec<u8>) -> Result<Option<Self>, ReadError> {
-        let short = || ReadError::Damaged("a frame is too short for what it should hold".to_owned());
-        if kind == Kind::File {
+    pub(crate) fn read(kind: BackupFrameKind, mut payload: Vec<u8>) -> Result<Option<Self>, BackupReadError> {
+        let short = || BackupReadError::Damaged("a frame is too short for what it should hold".to_owned());
+        if kind == BackupFrameKind::File {
             let length = usize::from(*payload.first().ok_or_else(short)?);
             let name = payload.get(1..=length).ok_or_else(short)?;
             let name = String::from_utf8(name.to_vec()).ok().filter(|name| is_plain(name));
-            let name = name.ok_or_else(|| ReadError::Damaged("a file in it has no plain name".to_owned()))?;
+            let name = name.ok_or_else(|| BackupReadError::Damaged("a file in it has no plain name".to_owned()))?;
             return Ok(Some(Self::File { name, content: payload.split_off(1 + length) }));
         }
-        if !matches!(kind, Kind::Group | Kind::Rows | Kind::GroupEnd) {
+        if !matches!(kind, BackupFrameKind::Group | BackupFrameKind::Rows | BackupFrameKind::GroupEnd) {
             return Ok(None);
         }
         if payload.len() < 4 {
@@ -109,8 +109,8 @@ impl Frame {
         let rest = payload.split_off(4);
         let number = u32::from_be_bytes(payload.try_into().map_err(|_| short())?);
         Ok(Some(match kind {
-            Kind::Rows => Self::Rows { count: number, bytes: rest },
-            Kind::GroupEnd => Self::GroupEnd { group: number, covered: rest },
+            BackupFrameKind::Rows => Self::Rows { count: number, bytes: rest },
+            BackupFrameKind::GroupEnd => Self::GroupEnd { group: number, covered: rest },
             _ => Self::Group(number),
         }))
     }

@@ -15,7 +15,7 @@
 //! Of a node whose state is sealed the payloads are sealed as well, all but the manifest's (`cipher`).
 //!
 //! A frame is its kind (1 byte), the length of its payload (4) and the payload; numbers are big-endian. **A file without its end mark is
-//! no backup**, and neither is one whose digest is another: [`Reader`] says which, and nothing is to be kept of either.
+//! no backup**, and neither is one whose digest is another: [`BackupReader`] says which, and nothing is to be kept of either.
 //!
 //! The digest is against accidents, not against people who can change the file: keep backups where only operators write.
 
@@ -27,10 +27,10 @@ mod reader;
 mod writer;
 
 pub use cipher::KEY_BYTES;
-pub use frame::{Frame, Kind};
-pub use manifest::Manifest;
-pub use reader::{ReadError, Reader};
-pub use writer::Writer;
+pub use frame::{BackupFrame, BackupFrameKind};
+pub use manifest::BackupManifest;
+pub use reader::{BackupReadError, BackupReader};
+pub use writer::BackupWriter;
 
 /// Media type of the stream.
 pub const MEDIA_TYPE: &str = "application/vnd.twinmesh.backup";

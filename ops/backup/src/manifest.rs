@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The first frame of a backup, as JSON. What a newer release adds is skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Manifest {
+pub struct BackupManifest {
     /// Id of the node that it was taken of.
     pub node: String,
     /// When that was, by that node's clock, as RFC 3339 text. For people.

@@ -4,13 +4,13 @@ use std::io::{self, Read};
 
 use ring::digest::{Context, SHA256};
 
-use crate::cipher::{Cipher, KEY_BYTES};
+use crate::cipher::{BackupCipher, KEY_BYTES};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::{DIGEST_BYTES, FORMAT_VERSION, Frame, Kind, MAGIC, Manifest};
+use crate::{BackupFrame, BackupFrameKind, BackupManifest, DIGEST_BYTES, FORMAT_VERSION, MAGIC};
 
 /// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub enum BackupReadError {
     /// The backup cannot be read.
     #[error("it cannot be read: {0}")]
     Io(io::Error),
@@ -39,7 +39,7 @@ pub enum ReadError {
     Failed(String),
 }
 
-impl From<io::Error> for ReadError {
+impl From<io::Error> for BackupReadError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
@@ -47,93 +47,93 @@ impl From<io::Error> for ReadError {
 
 /// Reads frames, and checks the digest at the end.
 ///
-/// **Invariant:** [`Reader::next_frame`] says `None` only for a file that is whole to its last byte. Whatever it said before is worth
+/// **Invariant:** [`BackupReader::next_frame`] says `None` only for a file that is whole to its last byte. Whatever it said before is worth
 /// nothing until then.
-pub struct Reader<R> {
+pub struct BackupReader<R> {
     from: R,
     digest: Context,
     frames: u64,
     is_sealed: bool,
-    cipher: Option<Cipher>,
+    cipher: Option<BackupCipher>,
     is_over: bool,
 }
 
-impl<R> std::fmt::Debug for Reader<R> {
+impl<R> std::fmt::Debug for BackupReader<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reader").field("frames", &self.frames).finish_non_exhaustive()
     }
 }
 
-impl<R: Read> Reader<R> {
+impl<R: Read> BackupReader<R> {
     /// Reads the beginning.
-    pub fn begin(from: R) -> Result<(Self, Manifest), ReadError> {
+    pub fn begin(from: R) -> Result<(Self, BackupManifest), BackupReadError> {
         let mut reader =
             Self { from, digest: Context::new(&SHA256), frames: 0, is_sealed: false, cipher: None, is_over: false };
         let mut head = [0; 12];
         reader.fill(&mut head)?;
         let (magic, version) = head.split_at(MAGIC.len());
         if magic != MAGIC {
-            return Err(ReadError::Foreign);
+            return Err(BackupReadError::Foreign);
         }
-        let version = version.try_into().map(u32::from_be_bytes).map_err(|_| ReadError::Foreign)?;
+        let version = version.try_into().map(u32::from_be_bytes).map_err(|_| BackupReadError::Foreign)?;
         if version > FORMAT_VERSION {
-            return Err(ReadError::Newer(version));
+            return Err(BackupReadError::Newer(version));
         }
         let (kind, manifest) = reader.payload()?;
-        if kind != Kind::Manifest {
-            return Err(ReadError::Damaged("it begins with something else than its manifest".to_owned()));
+        if kind != BackupFrameKind::Manifest {
+            return Err(BackupReadError::Damaged("it begins with something else than its manifest".to_owned()));
         }
-        let manifest: Manifest =
-            serde_json::from_slice(&manifest).map_err(|error| ReadError::Damaged(format!("its manifest: {error}")))?;
+        let manifest: BackupManifest = serde_json::from_slice(&manifest)
+            .map_err(|error| BackupReadError::Damaged(format!("its manifest: {error}")))?;
         reader.is_sealed = manifest.sealed.is_some();
         Ok((reader, manifest))
     }
 
     /// Opens what is sealed. Without it, a sealed backup can be checked to its end, and not read.
     pub fn unseal(&mut self, key: &[u8; KEY_BYTES]) {
-        self.cipher = Some(Cipher::new(key));
+        self.cipher = Some(BackupCipher::new(key));
     }
 
     /// The next frame; `None`: that was all, and it is what was written.
-    pub fn next_frame(&mut self) -> Result<Option<Frame>, ReadError> {
+    pub fn next_frame(&mut self) -> Result<Option<BackupFrame>, BackupReadError> {
         if self.is_over {
             return Ok(None);
         }
         let (kind, payload) = self.payload()?;
         match kind {
-            Kind::End => {
+            BackupFrameKind::End => {
                 self.end()?;
                 self.is_over = true;
                 Ok(None)
             }
-            Kind::Failed => Err(ReadError::Failed(String::from_utf8_lossy(&payload).into_owned())),
+            BackupFrameKind::Failed => Err(BackupReadError::Failed(String::from_utf8_lossy(&payload).into_owned())),
             kind if self.is_sealed => {
-                let Some(cipher) = &self.cipher else { return Ok(Some(Frame::Sealed { bytes: payload.len() })) };
+                let Some(cipher) = &self.cipher else { return Ok(Some(BackupFrame::Sealed { bytes: payload.len() })) };
                 // The manifest was the first, and this one is counted already.
-                let payload = cipher.open(kind, self.frames - 1, payload).ok_or(ReadError::NotUnsealed)?;
+                let payload = cipher.open(kind, self.frames - 1, payload).ok_or(BackupReadError::NotUnsealed)?;
                 Self::plain(kind, payload)
             }
             kind => Self::plain(kind, payload),
         }
     }
 
-    fn plain(kind: Kind, payload: Vec<u8>) -> Result<Option<Frame>, ReadError> {
-        match Frame::read(kind, payload)? {
+    fn plain(kind: BackupFrameKind, payload: Vec<u8>) -> Result<Option<BackupFrame>, BackupReadError> {
+        match BackupFrame::read(kind, payload)? {
             Some(frame) => Ok(Some(frame)),
-            None => Err(ReadError::Damaged(format!("a frame of kind {} has no place there", kind as u8))),
+            None => Err(BackupReadError::Damaged(format!("a frame of kind {} has no place there", kind as u8))),
         }
     }
 
     /// Kind and payload of a frame; of the end mark, nothing of its payload.
-    fn payload(&mut self) -> Result<(Kind, Vec<u8>), ReadError> {
+    fn payload(&mut self) -> Result<(BackupFrameKind, Vec<u8>), BackupReadError> {
         let mut head = [0; 5];
         self.fill(&mut head)?;
         let [kind, length @ ..] = head;
         let length = u32::from_be_bytes(length) as usize;
-        let kind = Kind::from_number(kind)
+        let kind = BackupFrameKind::from_number(kind)
             .filter(|_| length <= FRAME_BYTES_MAX)
-            .ok_or_else(|| ReadError::Damaged(format!("after {} frames comes something else", self.frames)))?;
-        if kind == Kind::End {
+            .ok_or_else(|| BackupReadError::Damaged(format!("after {} frames comes something else", self.frames)))?;
+        if kind == BackupFrameKind::End {
             return Ok((kind, Vec::new()));
         }
         let mut payload = vec![0; length];
@@ -142,28 +142,28 @@ impl<R: Read> Reader<R> {
         Ok((kind, payload))
     }
 
-    fn end(&mut self) -> Result<(), ReadError> {
+    fn end(&mut self) -> Result<(), BackupReadError> {
         let mut frames = [0; 8];
         self.fill(&mut frames)?;
         let digest = std::mem::replace(&mut self.digest, Context::new(&SHA256)).finish();
         let mut written = [0; DIGEST_BYTES];
         self.fill(&mut written)?;
         if written != digest.as_ref() {
-            return Err(ReadError::Damaged("its checksum is another".to_owned()));
+            return Err(BackupReadError::Damaged("its checksum is another".to_owned()));
         }
         if u64::from_be_bytes(frames) != self.frames {
-            return Err(ReadError::Damaged("frames are missing".to_owned()));
+            return Err(BackupReadError::Damaged("frames are missing".to_owned()));
         }
         match self.from.read(&mut [0])? {
             0 => Ok(()),
-            _ => Err(ReadError::Damaged("something follows its end".to_owned())),
+            _ => Err(BackupReadError::Damaged("something follows its end".to_owned())),
         }
     }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), ReadError> {
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<(), BackupReadError> {
         self.from.read_exact(bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => ReadError::Truncated { frames: self.frames },
-            _ => ReadError::Io(error),
+            io::ErrorKind::UnexpectedEof => BackupReadError::Truncated { frames: self.frames },
+            _ => BackupReadError::Io(error),
         })?;
         self.digest.update(bytes);
         Ok(())
@@ -173,10 +173,10 @@ impl<R: Read> Reader<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Writer;
+    use crate::BackupWriter;
 
-    fn manifest() -> Manifest {
-        Manifest {
+    fn manifest() -> BackupManifest {
+        BackupManifest {
             node: "00".repeat(16),
             created_at: "2026-01-01T00:00:00.000Z".into(),
             release: "0.1.0".into(),
@@ -190,17 +190,17 @@ mod tests {
         }
     }
 
-    fn frames() -> Vec<Frame> {
+    fn frames() -> Vec<BackupFrame> {
         vec![
-            Frame::File { name: "ca.pem".into(), content: b"certificate".to_vec() },
-            Frame::Group(1),
-            Frame::Rows { count: 3, bytes: vec![7; 50] },
-            Frame::GroupEnd { group: 1, covered: vec![1, 2, 3] },
+            BackupFrame::File { name: "ca.pem".into(), content: b"certificate".to_vec() },
+            BackupFrame::Group(1),
+            BackupFrame::Rows { count: 3, bytes: vec![7; 50] },
+            BackupFrame::GroupEnd { group: 1, covered: vec![1, 2, 3] },
         ]
     }
 
     fn written() -> Vec<u8> {
-        let (mut writer, mut out) = Writer::begin(&manifest(), None);
+        let (mut writer, mut out) = BackupWriter::begin(&manifest(), None);
         for frame in frames() {
             out.extend(writer.frame(&frame));
         }
@@ -208,8 +208,8 @@ mod tests {
         out
     }
 
-    fn read(bytes: &[u8]) -> Result<Vec<Frame>, ReadError> {
-        let (mut reader, read) = Reader::begin(bytes)?;
+    fn read(bytes: &[u8]) -> Result<Vec<BackupFrame>, BackupReadError> {
+        let (mut reader, read) = BackupReader::begin(bytes)?;
         let mut frames = Vec::new();
         while let Some(frame) = reader.next_frame()? {
             frames.push(frame);
@@ -227,7 +227,7 @@ mod tests {
     fn cut_anywhere_it_is_refused() {
         let whole = written();
         for length in 0..whole.len() {
-            assert!(matches!(read(&whole[..length]), Err(ReadError::Truncated { .. })), "cut at {length}");
+            assert!(matches!(read(&whole[..length]), Err(BackupReadError::Truncated { .. })), "cut at {length}");
         }
     }
 
@@ -250,7 +250,7 @@ mod tests {
         let mut newer = written();
         newer[11] = 9;
         assert!(said(&newer).contains("format 9"), "{}", said(&newer));
-        let (writer, mut given_up) = Writer::begin(&manifest(), None);
+        let (writer, mut given_up) = BackupWriter::begin(&manifest(), None);
         given_up.extend(writer.failed("rows change too fast"));
         assert!(said(&given_up).contains("rows change too fast"));
         let mut longer = written();
@@ -260,9 +260,9 @@ mod tests {
 
     #[test]
     fn a_sealed_one_shows_nothing_is_checked_without_its_key_and_read_with_it() {
-        let manifest = Manifest { sealed: Some("00".repeat(32)), ..manifest() };
+        let manifest = BackupManifest { sealed: Some("00".repeat(32)), ..manifest() };
         let key = [7; KEY_BYTES];
-        let (mut writer, mut bytes) = Writer::begin(&manifest, Some(&key));
+        let (mut writer, mut bytes) = BackupWriter::begin(&manifest, Some(&key));
         for frame in frames() {
             bytes.extend(writer.frame(&frame));
         }
@@ -272,7 +272,7 @@ mod tests {
                 && !bytes.windows(20).any(|window| window == [7; 20])
         );
         let read = |key: Option<&[u8; KEY_BYTES]>, bytes: &[u8]| {
-            let (mut reader, _) = Reader::begin(bytes)?;
+            let (mut reader, _) = BackupReader::begin(bytes)?;
             if let Some(key) = key {
                 reader.unseal(key);
             }
@@ -280,13 +280,13 @@ mod tests {
             while let Some(frame) = reader.next_frame()? {
                 frames.push(frame);
             }
-            Ok::<_, ReadError>(frames)
+            Ok::<_, BackupReadError>(frames)
         };
         assert_eq!(read(Some(&key), &bytes).unwrap(), frames());
         let unread = read(None, &bytes).unwrap();
         assert_eq!(unread.len(), frames().len());
-        assert!(unread.iter().all(|frame| matches!(frame, Frame::Sealed { .. })));
-        assert!(matches!(read(Some(&[8; KEY_BYTES]), &bytes), Err(ReadError::NotUnsealed)));
+        assert!(unread.iter().all(|frame| matches!(frame, BackupFrame::Sealed { .. })));
+        assert!(matches!(read(Some(&[8; KEY_BYTES]), &bytes), Err(BackupReadError::NotUnsealed)));
         let flipped = |at: usize| {
             let mut bytes = bytes.clone();
             bytes[at] ^= 1;

@@ -21,7 +21,7 @@ use ring::rand::SecureRandom as _;
 use serde::{Deserialize, Serialize};
 use twin_small_file::read_small_file;
 use twin_storage::{DataFile, Disk};
-use twin_transports::tls::{CA_KEY_FILE, OwnCa, TlsError};
+use twin_transports::tls::{CA_KEY_FILE, OwnCaRecord, TlsError};
 
 /// File name in the data directory.
 pub const IDENTITY_FILE: &str = "node.json";
@@ -94,7 +94,7 @@ pub enum IdentityError {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct IdentityFile {
     version: u32,
     node: String,
     /// SHA-256 of its CA's public key; `None`: whichever comes next, as earlier releases noted none.
@@ -153,7 +153,7 @@ pub(crate) fn load_or_create(
         Some(node) => node.to_owned(),
         None => draw()?,
     };
-    create(data_dir, &path, &Written { version: VERSION, node: node.clone(), ca: None })
+    create(data_dir, &path, &IdentityFile { version: VERSION, node: node.clone(), ca: None })
         .map_err(|cause| IdentityError::Io { path, cause })?;
     Ok(node)
 }
@@ -161,7 +161,7 @@ pub(crate) fn load_or_create(
 /// The id of a directory that is made now, and what stands in its [`IDENTITY_FILE`]. `ca` is the SHA-256 of the CA that its gateways
 /// trust, if that is known.
 pub(crate) fn drawn(ca: Option<&str>) -> Result<(String, String), IdentityError> {
-    let written = Written { version: VERSION, node: draw()?, ca: ca.map(ToOwned::to_owned) };
+    let written = IdentityFile { version: VERSION, node: draw()?, ca: ca.map(ToOwned::to_owned) };
     let path = Path::new(IDENTITY_FILE);
     let text = serde_json::to_string(&written)
         .map_err(|error| IdentityError::Io { path: path.to_owned(), cause: error.into() })?;
@@ -170,16 +170,16 @@ pub(crate) fn drawn(ca: Option<&str>) -> Result<(String, String), IdentityError>
 }
 
 /// The CA of a directory that has its identity.
-pub(crate) struct CaOfNode {
+pub(crate) struct NodeCaRecord {
     data_dir: PathBuf,
 }
 
-impl CaOfNode {
+impl NodeCaRecord {
     pub(crate) fn new(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.to_owned() }
     }
 
-    fn read(&self) -> Result<Written, TlsError> {
+    fn read(&self) -> Result<IdentityFile, TlsError> {
         let path = self.data_dir.join(IDENTITY_FILE);
         let bytes = read_small_file(&path, FILE_BYTES_MAX).map_err(io::Error::from);
         let written = bytes.and_then(|bytes| parse(&path, &bytes).map_err(io::Error::other));
@@ -187,7 +187,7 @@ impl CaOfNode {
     }
 }
 
-impl OwnCa for CaOfNode {
+impl OwnCaRecord for NodeCaRecord {
     fn known(&self) -> Result<Option<String>, TlsError> {
         match self.read() {
             // Taken away while the node runs. The next start makes it again, and learns what is there.
@@ -198,7 +198,7 @@ impl OwnCa for CaOfNode {
 
     fn remember(&self, sha256: &str) -> Result<(), TlsError> {
         let path = self.data_dir.join(IDENTITY_FILE);
-        let written = Written { ca: Some(sha256.to_owned()), ..self.read()? };
+        let written = IdentityFile { ca: Some(sha256.to_owned()), ..self.read()? };
         create(&self.data_dir, &path, &written).map_err(|source| TlsError::File { path, source })
     }
 }
@@ -213,9 +213,9 @@ fn draw() -> Result<String, IdentityError> {
     }))
 }
 
-fn parse(path: &Path, bytes: &[u8]) -> Result<Written, IdentityError> {
+fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {
     let malformed = |why: String| IdentityError::Malformed { path: path.to_owned(), why };
-    let written: Written =
+    let written: IdentityFile =
         serde_json::from_slice(bytes).map_err(|error| malformed(format!("is not what a node writes ({error})")))?;
     if written.version != VERSION {
         return Err(malformed(format!("has version {}, this release reads {VERSION}", written.version)));
@@ -235,7 +235,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Written, IdentityError> {
 }
 
 /// A crash leaves either no identity or all of it.
-fn create(data_dir: &Path, path: &Path, written: &Written) -> io::Result<()> {
+fn create(data_dir: &Path, path: &Path, written: &IdentityFile) -> io::Result<()> {
     let beside = path.with_extension("json.new");
     // What a crash left, or a user put there: opening a pipe would wait.
     let _ = fs::remove_file(&beside);

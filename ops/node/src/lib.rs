@@ -28,7 +28,7 @@ pub use node::Node;
 pub use options::{JoinOptions, NodeOptions, PeerOptions};
 pub use rejoin::rejoin;
 pub use reload::ReloadError;
-pub use twin_cluster::membership::GivenUp;
+pub use twin_cluster::membership::NodeStopReason;
 pub use twin_cluster::zones::Zone;
 pub use twin_storage::StateKey;
 pub use twin_transports::open_files;

@@ -20,7 +20,7 @@ pub(crate) static LOG: LogQueue = LogQueue::new();
 /// Lines that wait to be written.
 #[derive(Debug)]
 pub(crate) struct LogQueue {
-    lines: Mutex<Lines>,
+    lines: Mutex<QueuedLogLines>,
     /// Notified when a line comes, and when all are written.
     changed: Condvar,
     dropped: AtomicU64,
@@ -28,7 +28,7 @@ pub(crate) struct LogQueue {
 }
 
 #[derive(Debug)]
-struct Lines {
+struct QueuedLogLines {
     text: Vec<u8>,
     /// Lines that were taken out are being written.
     is_writing: bool,
@@ -37,7 +37,7 @@ struct Lines {
 impl LogQueue {
     const fn new() -> Self {
         Self {
-            lines: Mutex::new(Lines { text: Vec::new(), is_writing: false }),
+            lines: Mutex::new(QueuedLogLines { text: Vec::new(), is_writing: false }),
             changed: Condvar::new(),
             dropped: AtomicU64::new(0),
             writer: Once::new(),
@@ -74,7 +74,7 @@ impl LogQueue {
     /// Waits until every line is written, for [`LOG_EXIT_TIMEOUT`] at most.
     pub(crate) fn finish(&self) {
         let mut lines = self.lines.lock();
-        let is_left = |lines: &mut Lines| lines.is_writing || !lines.text.is_empty();
+        let is_left = |lines: &mut QueuedLogLines| lines.is_writing || !lines.text.is_empty();
         self.changed.wait_while_for(&mut lines, is_left, LOG_EXIT_TIMEOUT);
     }
 

@@ -7,15 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::pki_types::{IpAddr, ServerName};
-use twin_cluster::membership::invitations::{JoinToken, NotAJoinToken};
+use twin_cluster::membership::invitations::{InvalidJoinToken, JoinToken};
 use twin_cluster::membership::joining::{JoinError, JoinRequest, SharedFiles, join};
-use twin_cluster::membership::{Joined, NODE_NAME_DEFAULT};
+use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::{is_founder_of_others, is_of_member};
 use twin_small_file::read_small_file;
 use twin_storage::{FORMAT_READ, Storage};
 use twin_transports::private_file;
-use twin_transports::tls::{CA_FILE, CA_KEY_FILE, KeySeal, NodeCertificates, NodeKey, TlsError};
+use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher, NodeCertificates, NodeKey, TlsError};
 
 use crate::options::{NodeOptions, PeerOptions};
 
@@ -29,7 +29,7 @@ const MEMBER_BYTES_MAX: u64 = 64 * 1024;
 pub enum MemberError {
     /// The text given is no join token.
     #[error(transparent)]
-    Token(#[from] NotAJoinToken),
+    Token(#[from] InvalidJoinToken),
     /// The cluster did not let it in.
     #[error(transparent)]
     Join(#[from] JoinError),
@@ -129,10 +129,10 @@ pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> 
 /// for, which a new member is given. `is_sealed`: all that it stores. `is_used`: there is something in `storage`.
 pub(crate) async fn joined(
     options: &NodeOptions,
-    seal: Option<&KeySeal>,
+    seal: Option<&CaKeyCipher>,
     is_sealed: bool,
     (is_used, storage): (bool, &Storage),
-) -> Result<Option<Joined>, MemberError> {
+) -> Result<Option<JoinedCluster>, MemberError> {
     let path = options.data_dir.join(MEMBER_FILE);
     let failed = |cause| MemberError::File { path: path.clone(), cause };
     match read_small_file(&path, MEMBER_BYTES_MAX).map_err(io::Error::from) {
@@ -193,7 +193,7 @@ pub(crate) fn replica_of(key: &NodeKey) -> u64 {
     drawn | 2
 }
 
-fn write_durably(dir: &Path, path: &Path, joined: &Joined) -> io::Result<()> {
+fn write_durably(dir: &Path, path: &Path, joined: &JoinedCluster) -> io::Result<()> {
     let beside = path.with_extension("json.new");
     let mut file = fs::File::create(&beside)?;
     file.write_all(&serde_json::to_vec(joined)?)?;
@@ -207,9 +207,9 @@ pub(crate) fn peers(
     peer: &PeerOptions,
     data_dir: &Path,
     certificates: &Arc<NodeCertificates>,
-    seal: Option<&KeySeal>,
+    seal: Option<&CaKeyCipher>,
     is_sealed: bool,
-    joined: Option<Joined>,
+    joined: Option<JoinedCluster>,
 ) -> Result<PeersOptions, MemberError> {
     let key = NodeKey::load_or_create(data_dir, seal)?;
     let theirs = Arc::clone(certificates);

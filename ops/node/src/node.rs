@@ -11,16 +11,16 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
-use twin_cluster::membership::GivenUp;
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::NodeStopReason;
+use twin_cluster::membership::role::NodeRole;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_mqtt::MqttServer;
-use twin_storage::{Budgets, StorageFailure};
+use twin_storage::{StorageBudgets, StorageFailure};
 use twin_transports::server::{ServerHandle, TransportStats};
-use twin_transports::tls::{NodeCertificates, Reloaded};
+use twin_transports::tls::{NodeCertificates, ReloadedCertificates};
 
-use crate::audit::{Audit, Watch};
+use crate::audit::{AuditLog, SecurityMonitor};
 use crate::limits::PROGRESS_RETRY;
 use crate::reload::{self, ReloadError};
 use crate::rest::RestServer;
@@ -32,15 +32,15 @@ pub(crate) use files::ca_seal;
 pub struct Node {
     cluster: Cluster,
     token: Option<TokenFile>,
-    audit: Audit,
-    watch: Watch,
+    audit: AuditLog,
+    watch: SecurityMonitor,
     certificates: Arc<NodeCertificates>,
     http_url: String,
     quic: ServerHandle,
     mqtt: Option<MqttServer>,
     rest: RestServer,
     closing: CancellationToken,
-    budgets: Arc<Budgets>,
+    budgets: Arc<StorageBudgets>,
     failure: watch::Receiver<Option<StorageFailure>>,
     is_sealed: bool,
 }
@@ -85,7 +85,7 @@ impl Node {
 
     /// Reads the certificate files again; new connections are shown the new certificates. What is bad is refused, and all stays as it
     /// was. `who` asked for it, for the audit log.
-    pub async fn reload_certificates(&self, who: &str) -> Result<Reloaded, ReloadError> {
+    pub async fn reload_certificates(&self, who: &str) -> Result<ReloadedCertificates, ReloadError> {
         reload::reload(Arc::clone(&self.certificates), &self.audit, who).await
     }
 
@@ -120,9 +120,9 @@ impl Node {
     /// The node's current role in its cluster: `active`, `standby` or `learner`.
     pub fn role(&self) -> &'static str {
         match self.cluster.role() {
-            Role::Active => "active",
-            Role::Standby { .. } | Role::TakingOver if self.cluster.votes() => "standby",
-            Role::Standby { .. } | Role::TakingOver => "learner",
+            NodeRole::Active => "active",
+            NodeRole::Standby { .. } | NodeRole::TakingOver if self.cluster.votes() => "standby",
+            NodeRole::Standby { .. } | NodeRole::TakingOver => "learner",
         }
     }
 
@@ -165,7 +165,7 @@ impl Node {
 
     /// Resolves if this node's cluster goes on without it: it was removed, or the cluster was recovered from another disk. It takes no part any
     /// more and should be shut down.
-    pub async fn given_up(&self) -> GivenUp {
+    pub async fn given_up(&self) -> NodeStopReason {
         let mut why = self.cluster.given_up();
         let why = why.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         match why {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use twin_cluster::ClusterOptions;
 use twin_core::clock::{Clock, SystemClock};
-use twin_storage::{Disk, Options as StorageOptions, StateKey};
+use twin_storage::{Disk, StateKey, StorageOptions};
 use twin_transports::swap::CertificateFiles;
 use twin_transports::tls::SERVER_NAME;
 

@@ -7,8 +7,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use twin_cluster::membership::joining::{JoinError, JoinRequest, Renewed, join};
-use twin_cluster::membership::{Joined, NODE_NAME_DEFAULT};
+use twin_cluster::membership::joining::{JoinError, JoinRequest, RenewedIdentity, join};
+use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_small_file::read_small_text;
 use twin_storage::{DataFile, Disk, FORMAT_READ};
 use twin_transports::private_file;
@@ -55,7 +55,7 @@ pub async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) ->
         seals: seal.is_some(),
         state_format: FORMAT_READ,
         encrypts: Some(is_sealed),
-        renewed: Some(Renewed { key: new.sha256(), replica }),
+        renewed: Some(RenewedIdentity { key: new.sha256(), replica }),
     };
     let (joined, _) = join(peers, &old.as_guest(&ca)?, &request).await?;
     if joined.members.iter().all(|member| member.replica != replica) {
@@ -70,18 +70,18 @@ pub async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) ->
 
 /// How a node starts that was taken anew.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NewLife {
+pub(crate) struct RejoinStart {
     /// The files of the old one are gone.
     pub(crate) begins: bool,
     pub(crate) is_sealed: bool,
 }
 
 /// Puts what a new life begins with in the place of the old one, if the cluster has taken this node anew. Done twice it does the same.
-pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<NewLife, MemberError> {
+pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, MemberError> {
     let beside = data_dir.join(REJOIN_DIR);
     let member = beside.join(MEMBER_FILE);
-    let Ok(joined) = fs::read(&member) else { return Ok(NewLife::default()) };
-    let _: Joined = serde_json::from_slice(&joined).map_err(|error| failed(&member)(error.into()))?;
+    let Ok(joined) = fs::read(&member) else { return Ok(RejoinStart::default()) };
+    let _: JoinedCluster = serde_json::from_slice(&joined).map_err(|error| failed(&member)(error.into()))?;
     for path in DataFile::ALL.map(|file| disk.path(file)) {
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&path)(error)),
@@ -94,7 +94,7 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<NewLife, MemberE
         private_file::write(&to, &bytes).map_err(failed(&to))?;
     }
     tracing::warn!("this node begins anew with a copy of the cluster's twins, as its disk was set back");
-    Ok(NewLife { begins: true, is_sealed: beside.join(SEALED_FILE).exists() })
+    Ok(RejoinStart { begins: true, is_sealed: beside.join(SEALED_FILE).exists() })
 }
 
 /// The files of the new life are there.
@@ -120,21 +120,21 @@ mod tests {
         let (disk, beside) = (DirectoryDisk::new(dir.path()), dir.path().join(REJOIN_DIR));
         let log = disk.path(DataFile::Log);
         fs::write(&log, "old").unwrap();
-        assert_eq!(begin(dir.path(), &disk).unwrap(), NewLife::default());
+        assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         // Asked, and not answered yet.
         fs::create_dir(&beside).unwrap();
         fs::write(beside.join(NODE_KEY_FILE), "new").unwrap();
-        assert_eq!(begin(dir.path(), &disk).unwrap(), NewLife::default());
+        assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         assert!(log.exists());
-        let joined = Joined { replica: 7, life: [1; 16], members: Vec::new() };
+        let joined = JoinedCluster { replica: 7, life: [1; 16], members: Vec::new() };
         fs::write(beside.join(MEMBER_FILE), serde_json::to_vec(&joined).unwrap()).unwrap();
         for _ in 0..2 {
-            assert_eq!(begin(dir.path(), &disk).unwrap(), NewLife { begins: true, is_sealed: false });
+            assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart { begins: true, is_sealed: false });
             assert!(!log.exists() && fs::read(dir.path().join(NODE_KEY_FILE)).unwrap() == b"new");
             fs::write(&log, "half made").unwrap();
         }
         has_begun(dir.path()).unwrap();
-        assert_eq!(begin(dir.path(), &disk).unwrap(), NewLife::default());
+        assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         assert!(log.exists());
     }
 }

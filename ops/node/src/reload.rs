@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
-use twin_transports::tls::{NodeCertificates, Reloaded, TlsError};
+use twin_transports::tls::{NodeCertificates, ReloadedCertificates, TlsError};
 
-use crate::audit::{Audit, Kind, Record};
+use crate::audit::{AuditLog, Kind, Record};
 
 /// Why the certificates in use stay.
 #[derive(Debug, thiserror::Error)]
@@ -22,9 +22,9 @@ pub enum ReloadError {
 /// as the REST would have answered.
 pub(crate) async fn reload(
     certificates: Arc<NodeCertificates>,
-    audit: &Audit,
+    audit: &AuditLog,
     who: &str,
-) -> Result<Reloaded, ReloadError> {
+) -> Result<ReloadedCertificates, ReloadError> {
     let mut record = Record::new(Kind::Changes, "certificates:reload");
     record.who = Some(who.to_owned());
     let begun = audit.write(record.clone()).await.map_err(|error| ReloadError::Unlogged(error.to_string()))?;

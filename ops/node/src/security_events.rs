@@ -4,26 +4,26 @@ use std::sync::Arc;
 
 use twin_cluster::security::{OnSecurityEvent, SecurityEvent};
 
-use crate::audit::{Audit, Event, Kind, Record, Watch};
+use crate::audit::{AuditLog, Kind, Record, SecurityEventKind, SecurityMonitor};
 
 /// Notes each. What many of them have in common is what they are gathered by.
-pub(crate) fn telling(watch: Watch, audit: Audit) -> OnSecurityEvent {
+pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEvent {
     Arc::new(move |event| match event {
         SecurityEvent::CredentialRefused { gateway, peer, how } => {
-            watch.seen(Event::CredentialRefused, peer.clone(), |record| {
+            watch.seen(SecurityEventKind::CredentialRefused, peer.clone(), |record| {
                 record.detail = Some(how);
                 record.from = Some(peer);
                 record.target = Some(gateway.to_string());
             });
         }
         SecurityEvent::CertificateDistrusted { peer, how } => {
-            watch.seen(Event::CertificateDistrusted, peer.clone(), |record| {
+            watch.seen(SecurityEventKind::CertificateDistrusted, peer.clone(), |record| {
                 record.detail = Some(format!("a gateway there trusts another CA than this node's; it said: {how}"));
                 record.from = Some(peer);
             });
         }
         SecurityEvent::CredentialConflict { gateway, peer, standing, denied } => {
-            watch.seen(Event::CredentialConflict, gateway.to_string(), |record| {
+            watch.seen(SecurityEventKind::CredentialConflict, gateway.to_string(), |record| {
                 let became = if denied { "the newer one was refused" } else { "the older session was closed" };
                 record.detail = Some(format!("another session was open from {standing}; {became}"));
                 record.from = Some(peer);
@@ -31,7 +31,7 @@ pub(crate) fn telling(watch: Watch, audit: Audit) -> OnSecurityEvent {
             });
         }
         SecurityEvent::DeviceRefused { gateway, twin, how } => {
-            watch.seen(Event::DeviceRefused, gateway.to_string(), |record| {
+            watch.seen(SecurityEventKind::DeviceRefused, gateway.to_string(), |record| {
                 record.detail = Some(format!("through gateway {gateway}: {how}"));
                 record.target = Some(twin.to_string());
             });
@@ -42,7 +42,7 @@ pub(crate) fn telling(watch: Watch, audit: Audit) -> OnSecurityEvent {
             audit.note(record);
         }
         SecurityEvent::NodeJoined { name, peer } => {
-            watch.seen(Event::NodeJoined, name.clone(), |record| {
+            watch.seen(SecurityEventKind::NodeJoined, name.clone(), |record| {
                 record.from = Some(peer);
                 record.target = Some(name);
             });
@@ -50,20 +50,20 @@ pub(crate) fn telling(watch: Watch, audit: Audit) -> OnSecurityEvent {
         SecurityEvent::NodeRefused { name, peer, how } => {
             // One without a name tries again and again, and would hide another's.
             let source = if name.is_empty() { format!("{peer}, unnamed") } else { peer.clone() };
-            watch.seen(Event::NodeRefused, source, |record| {
+            watch.seen(SecurityEventKind::NodeRefused, source, |record| {
                 record.detail = Some(how);
                 record.from = Some(peer);
                 record.target = Some(name).filter(|name| !name.is_empty());
             });
         }
         SecurityEvent::MessagesRefused { gateway, count, how } => {
-            watch.seen(Event::MessagesRefused, gateway.to_string(), |record| {
+            watch.seen(SecurityEventKind::MessagesRefused, gateway.to_string(), |record| {
                 record.detail = Some(format!("{count} in one batch, the first of them: {how}"));
                 record.target = Some(gateway.to_string());
             });
         }
         SecurityEvent::DeviceMessageRefused { gateway, device, how } => {
-            watch.seen(Event::MessagesRefused, device.clone(), |record| {
+            watch.seen(SecurityEventKind::MessagesRefused, device.clone(), |record| {
                 record.detail = Some(format!("through gateway {gateway}: {how}"));
                 record.target = Some(device);
             });

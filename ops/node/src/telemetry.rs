@@ -14,7 +14,7 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
-use twin_otlp::{Exporter, ExporterOptions, OtlpError};
+use twin_otlp::{ExporterOptions, OtlpError, SpanExporterHandle};
 
 use crate::log_queue::{LOG, LogLine};
 
@@ -67,14 +67,14 @@ pub enum TelemetryError {
 #[derive(Debug)]
 #[must_use = "spans that were not sent are lost without shutdown"]
 pub struct Telemetry {
-    exporter: Option<Exporter>,
+    exporter: Option<SpanExporterHandle>,
 }
 
 /// Sets up logs and traces of the process. To be called on a tokio runtime if traces are exported.
 pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     let filter = EnvFilter::try_new(&options.filter)
         .map_err(|cause| TelemetryError::Filter { filter: options.filter.clone(), cause: cause.to_string() })?;
-    let exporter = Exporter::start(ExporterOptions {
+    let exporter = SpanExporterHandle::start(ExporterOptions {
         service: "twind",
         endpoint: options.otlp_endpoint.as_deref(),
         sample_ratio: options.sample_ratio,

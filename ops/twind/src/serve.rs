@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
-use twin_node::GivenUp;
+use twin_node::NodeStopReason;
 use twin_node::{CertificateFiles, JoinOptions, Node, NodeOptions, PeerOptions, telemetry};
 use twin_small_file::read_small_text;
 
 use crate::cli::ServeArgs;
 use crate::open_files;
-use crate::supervisor::Supervisor;
+use crate::supervisor::SystemdNotifier;
 use twin_node::member::MEMBER_FILE;
 
 /// How long a graceful stop may take before the process gives up on it. Nothing that was acknowledged depends on the stop.
@@ -26,14 +26,14 @@ const ECHO: Duration = Duration::from_secs(2);
 const JOIN_TOKEN_BYTES_MAX: u64 = 16 * 1024;
 
 /// The signals and input that stop a node.
-struct Stop {
+struct StopSignals {
     terminate: Signal,
     interrupt: Signal,
     /// Says when stdin has ended, if that is to stop the node.
     stdin: Option<oneshot::Receiver<()>>,
 }
 
-impl Stop {
+impl StopSignals {
     fn listen(until_stdin_ends: bool) -> std::io::Result<Self> {
         let stdin = until_stdin_ends.then(|| {
             let (sender, ended) = oneshot::channel();
@@ -79,7 +79,7 @@ impl Stop {
 
 /// Runs the node. `files`: as many may be open.
 pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
-    let mut stop = Stop::listen(args.until_stdin_ends).context("cannot listen for signals")?;
+    let mut stop = StopSignals::listen(args.until_stdin_ends).context("cannot listen for signals")?;
     let peer = peer(&args)?;
     let telemetry = telemetry::start(&args.telemetry.into())?;
     open_files::tell_of_low_limit(files);
@@ -99,7 +99,7 @@ pub(crate) async fn run(args: ServeArgs, files: u64) -> anyhow::Result<()> {
     options.rest_certificate = args.tls_cert.zip(args.tls_key).map(|(chain, key)| CertificateFiles { chain, key });
     options.cluster.node_name = args.node_name;
     options.cluster.zone = args.zone;
-    let supervisor = Supervisor::from_environment();
+    let supervisor = SystemdNotifier::from_environment();
     let outcome = serve(options, &mut stop, &supervisor).await;
     telemetry.shutdown().await;
     outcome
@@ -123,9 +123,9 @@ fn peer(args: &ServeArgs) -> anyhow::Result<Option<PeerOptions>> {
 }
 
 /// Serves until it is stopped. A node whose disk was set back joins its cluster anew, and goes on.
-async fn serve(mut options: NodeOptions, stop: &mut Stop, supervisor: &Supervisor) -> anyhow::Result<()> {
+async fn serve(mut options: NodeOptions, stop: &mut StopSignals, supervisor: &SystemdNotifier) -> anyhow::Result<()> {
     let mut is_announced = false;
-    while let Some(SetBack { peers, is_sealed, http, quic, mqtt }) =
+    while let Some(RejoinNeeded { peers, is_sealed, http, quic, mqtt }) =
         serve_one_life(options.clone(), is_announced, stop, supervisor).await?
     {
         // The ports that the system chose are known by now.
@@ -141,7 +141,7 @@ async fn serve(mut options: NodeOptions, stop: &mut Stop, supervisor: &Superviso
 }
 
 /// A node that has to join anew, and where it was reached.
-struct SetBack {
+struct RejoinNeeded {
     /// The peer addresses of the other nodes.
     peers: Vec<String>,
     is_sealed: bool,
@@ -153,9 +153,9 @@ struct SetBack {
 async fn serve_one_life(
     options: NodeOptions,
     is_announced: bool,
-    stop: &mut Stop,
-    supervisor: &Supervisor,
-) -> anyhow::Result<Option<SetBack>> {
+    stop: &mut StopSignals,
+    supervisor: &SystemdNotifier,
+) -> anyhow::Result<Option<RejoinNeeded>> {
     // Listened for before the node is there: unheard, the signal would end the process.
     let hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
     let has_certificate = options.rest_certificate.is_some();
@@ -188,11 +188,11 @@ async fn serve_one_life(
         }
         failure = node.failed() => Err(anyhow!("the storage failed, so the node stops: {failure}")),
         why = node.given_up() => {
-            if let GivenUp::SetBack { peers } = why {
+            if let NodeStopReason::SetBack { peers } = why {
                 tracing::warn!("this disk lacks entries that the node has acknowledged, as it was set back: the node joins the cluster anew");
                 let (http, quic) = (node.http_url().rsplit('/').next().and_then(|addr| addr.parse().ok()), node.quic_addr());
                 let http = http.context("the REST has no address")?;
-                set_back = Some(SetBack { peers, is_sealed: node.is_sealed(), http, quic, mqtt: node.mqtt_addr() });
+                set_back = Some(RejoinNeeded { peers, is_sealed: node.is_sealed(), http, quic, mqtt: node.mqtt_addr() });
                 Ok(())
             } else {
                 Err(why.into())

@@ -20,12 +20,12 @@ const START_PING: Duration = Duration::from_secs(10);
 
 /// The supervisor, if there is one.
 #[derive(Debug)]
-pub(crate) struct Supervisor {
+pub(crate) struct SystemdNotifier {
     socket: Option<(UnixDatagram, SocketAddr)>,
     ping_every: Option<Duration>,
 }
 
-impl Supervisor {
+impl SystemdNotifier {
     /// As the environment says. One that cannot be reached is worth a warning, not a refusal to start.
     pub(crate) fn from_environment() -> Self {
         let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());

@@ -8,7 +8,7 @@ use twin_core::rules::{check_ops, check_section};
 use twin_core::section::SectionKind;
 use twin_core::value::{Members, Number, Value};
 
-use twin_table_file::{Decimal, cell};
+use twin_table_file::{DecimalSeparator, cell};
 
 use super::kinds::Kind;
 use super::recording_error::Wrong;
@@ -53,14 +53,14 @@ impl Columns {
                 return Err(Wrong::ColumnReserved { name: name.to_string() });
             }
         }
-        let kinds = vec![Kind::Numbers(Decimal::Point); names.len()];
+        let kinds = vec![Kind::Numbers(DecimalSeparator::Point); names.len()];
         Ok(Self { names, timestamp, kinds })
     }
 
     /// Does the first row say what its columns are measured in, such as `m/s`? It has no time and no number, and the row below it has a time.
     pub(super) fn are_units(&self, row: &StringRecord, below: &StringRecord) -> bool {
         let has_digit = |row: &StringRecord| self.time(row).contains(|c: char| c.is_ascii_digit());
-        let has_number = row.iter().any(|cell| Decimal::Point.number(cell).is_some());
+        let has_number = row.iter().any(|cell| DecimalSeparator::Point.number(cell).is_some());
         row.len() == self.len() && !has_digit(row) && !has_number && has_digit(below)
     }
 

@@ -1,7 +1,7 @@
 //! Kinds of a recording's columns: numbers, or texts.
 
 use csv::StringRecord;
-use twin_table_file::{Decimal, RowAt, Spelling, cell, is_of_accounts};
+use twin_table_file::{DecimalSeparator, NumberSpelling, RowPosition, cell, is_of_accounts};
 
 use super::columns::{Columns, is_id};
 use super::recording_error::Wrong;
@@ -12,7 +12,7 @@ pub(super) enum Kind {
     /// Reported as they stand.
     Texts,
     /// Written with this mark before their fractions.
-    Numbers(Decimal),
+    Numbers(DecimalSeparator),
 }
 
 /// From so many numbers to a word on, a column that begins with a word is one of numbers.
@@ -47,7 +47,7 @@ impl Evidence {
     }
 
     /// Takes a row that has a cell for each column.
-    pub(super) fn add(&mut self, row: &StringRecord, at: &RowAt) {
+    pub(super) fn add(&mut self, row: &StringRecord, at: &RowPosition) {
         for (column, text) in self.0.iter_mut().zip(row) {
             // Of a row that is being written the rest of a cell may be missing.
             if !at.is_torn || column.begins_with_text.is_none() {
@@ -60,7 +60,12 @@ impl Evidence {
     ///
     /// # Errors
     /// A number can be read in two ways, and nothing in the file says which.
-    pub(super) fn kinds(self, columns: &Columns, separator: u8, decimal: Option<Decimal>) -> Result<Vec<Kind>, Wrong> {
+    pub(super) fn kinds(
+        self,
+        columns: &Columns,
+        separator: u8,
+        decimal: Option<DecimalSeparator>,
+    ) -> Result<Vec<Kind>, Wrong> {
         // Where commas separate columns, a number with a point alone has it before its fraction.
         let is_fraction = |cell: &str| separator == b',' && !cell.contains(',');
         let has_comma = self.0.iter().any(|column| column.has_comma);
@@ -75,17 +80,17 @@ impl Evidence {
             }
             let found = match (column.has_point, column.has_comma, column.open) {
                 _ if decimal.is_some() => decimal,
-                (false, true, _) => Some(Decimal::Comma),
+                (false, true, _) => Some(DecimalSeparator::Comma),
                 (false, false, Some((line, cell))) if columns.is_reported(index) && !is_fraction(&cell) => {
                     match (has_point, has_comma) {
-                        (true, false) => Some(Decimal::Point),
-                        (false, true) => Some(Decimal::Comma),
+                        (true, false) => Some(DecimalSeparator::Point),
+                        (false, true) => Some(DecimalSeparator::Comma),
                         _ => return Err(Wrong::Open { line, column: columns.name(index), cell }),
                     }
                 }
                 _ => None,
             };
-            Ok(Kind::Numbers(found.unwrap_or(Decimal::Point)))
+            Ok(Kind::Numbers(found.unwrap_or(DecimalSeparator::Point)))
         };
         self.0.into_iter().enumerate().map(kind).collect()
     }
@@ -107,17 +112,17 @@ impl Column {
             self.begins_with_text.get_or_insert(true);
             return;
         }
-        let spelling = Spelling::of(text);
+        let spelling = NumberSpelling::of(text);
         self.begins_with_text.get_or_insert(spelling.is_none());
         *(if spelling.is_none() { &mut self.words } else { &mut self.numbers }) += 1;
         self.of_accounts += u64::from(spelling.is_some() && is_of_accounts(text));
         match spelling {
-            Some(Spelling::Only(Decimal::Point)) => self.has_point = true,
-            Some(Spelling::Only(Decimal::Comma)) => self.has_comma = true,
-            Some(Spelling::Open) => {
+            Some(NumberSpelling::Only(DecimalSeparator::Point)) => self.has_point = true,
+            Some(NumberSpelling::Only(DecimalSeparator::Comma)) => self.has_comma = true,
+            Some(NumberSpelling::Open) => {
                 self.open.get_or_insert_with(|| (line, text.to_owned()));
             }
-            Some(Spelling::Plain) | None => {}
+            Some(NumberSpelling::Plain) | None => {}
         }
     }
 }

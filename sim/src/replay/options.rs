@@ -6,7 +6,7 @@ use std::sync::Arc;
 use twin_core::clock::Clock;
 use twin_core::ids::SiteId;
 use twin_gateway::{Credentials, Lan, TraceBatch};
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 use super::rate::Rate;
 
@@ -28,7 +28,7 @@ pub struct ReplayOptions {
     /// Takes part in the gateway's LAN.
     pub lan: Option<Lan>,
     /// The mark before the fractions of their numbers, where a file leaves that open.
-    pub decimal: Option<Decimal>,
+    pub decimal: Option<DecimalSeparator>,
     /// The recordings.
     pub files: Vec<PathBuf>,
     /// Traces batches; see [`crate::traces`].

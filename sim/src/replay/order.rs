@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 /// Numbers that are looked at in a time: no form has more before its zone.
 const NUMBERS_MAX: usize = 8;
@@ -63,7 +63,7 @@ impl Steps {
 /// Reads a time as far as it takes to compare it with others of its file. Zones are passed over.
 fn moment(time: &str, is_day_first: bool) -> Option<Moment> {
     let time = time.trim().trim_start_matches('\'');
-    if let Some(number) = Decimal::Point.number(time).or_else(|| Decimal::Comma.number(time)) {
+    if let Some(number) = DecimalSeparator::Point.number(time).or_else(|| DecimalSeparator::Comma.number(time)) {
         return Some([0.0, 0.0, 0.0, 0.0, 0.0, number.parse().ok()?]);
     }
     let is_digit = |c: char| c.is_ascii_digit();

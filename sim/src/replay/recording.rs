@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use twin_core::ids::TwinId;
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 use super::recording_error::{RecordingError, Wrong};
 use super::rows::Rows;
@@ -32,7 +32,7 @@ pub struct Recording {
 impl Recording {
     /// Names the device after the file's stem and reads the file through, so that a wrong row is found before the first one is
     /// reported. `decimal`: the mark before the fractions of its numbers, where the file leaves that open.
-    pub fn check(path: &Path, decimal: Option<Decimal>) -> Result<Self, RecordingError> {
+    pub fn check(path: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, RecordingError> {
         let wrong = |wrong| RecordingError::new(path, wrong);
         let stem = path.file_stem().and_then(|stem| stem.to_str()).ok_or_else(|| wrong(Wrong::Stem))?;
         let device = TwinId::new(stem).map_err(|error| wrong(Wrong::Name(error)))?;
@@ -71,7 +71,7 @@ impl Recording {
     }
 
     /// Checks all files. Two with one stem would be one device with two stories, so they are refused.
-    pub fn check_all(paths: &[PathBuf], decimal: Option<Decimal>) -> Result<Vec<Self>, RecordingError> {
+    pub fn check_all(paths: &[PathBuf], decimal: Option<DecimalSeparator>) -> Result<Vec<Self>, RecordingError> {
         let mut recordings: Vec<Self> = Vec::with_capacity(paths.len());
         for path in paths {
             let recording = Self::check(path, decimal)?;

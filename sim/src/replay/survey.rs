@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use csv::StringRecord;
-use twin_table_file::{Backwards, Blocks, Decimal, RowAt, RowError, Rows, Start, Text};
+use twin_table_file::{
+    DecimalSeparator, ReverseRowReader, RowBlockIndex, RowError, RowPosition, TableRows, TableStart, TableText,
+};
 
 use super::columns::Columns;
 use super::kinds::Evidence;
@@ -14,19 +16,19 @@ use super::recording_error::Wrong;
 /// How a recording is written.
 #[derive(Clone, Debug)]
 pub(super) struct Form {
-    text: Text,
+    text: TableText,
     pub(super) columns: Columns,
     /// The first row below the header, and below a row of units; `None`: there is none.
-    start: Option<Start>,
+    start: Option<TableStart>,
     /// Of a recording whose newest row comes first.
-    blocks: Option<Arc<Blocks>>,
+    blocks: Option<Arc<RowBlockIndex>>,
 }
 
 impl Form {
     /// Looks through a file. `decimal`: the mark that its numbers have, where it is known.
-    pub(super) fn find(path: &Path, decimal: Option<Decimal>) -> Result<Self, Wrong> {
-        let text = Text::open(path)?;
-        let (header_at, header) = match Start::of_header(&text, Columns::is_header)? {
+    pub(super) fn find(path: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, Wrong> {
+        let text = TableText::open(path)?;
+        let (header_at, header) = match TableStart::of_header(&text, Columns::is_header)? {
             Some(found) => found,
             // Refused with what stands there.
             None => first_line(&text)?,
@@ -35,8 +37,9 @@ impl Form {
         let Some(start) = first_row(&text, header_at, &columns)? else {
             return Ok(Self { text, columns, start: None, blocks: None });
         };
-        let (mut evidence, mut order, mut blocks) = (Evidence::new(columns.len()), Order::default(), Blocks::default());
-        let (mut rows, mut row) = (Rows::open(&text, start).map_err(Wrong::Read)?, StringRecord::new());
+        let (mut evidence, mut order, mut blocks) =
+            (Evidence::new(columns.len()), Order::default(), RowBlockIndex::default());
+        let (mut rows, mut row) = (TableRows::open(&text, start).map_err(Wrong::Read)?, StringRecord::new());
         // Whoever reads the rows says what is wrong with one.
         while let Ok(Some(at)) = rows.next(&mut row) {
             blocks.add(&at);
@@ -59,21 +62,21 @@ impl Form {
     pub(super) fn rows(&self) -> Result<OldestFirst, Wrong> {
         let Some(start) = self.start else { return Ok(OldestFirst::None) };
         Ok(match &self.blocks {
-            None => OldestFirst::Forwards(Rows::open(&self.text, start).map_err(Wrong::Read)?),
-            Some(blocks) => OldestFirst::Backwards(Backwards::new(self.text.clone(), Arc::clone(blocks))),
+            None => OldestFirst::Forwards(TableRows::open(&self.text, start).map_err(Wrong::Read)?),
+            Some(blocks) => OldestFirst::Backwards(ReverseRowReader::new(self.text.clone(), Arc::clone(blocks))),
         })
     }
 }
 
-fn first_line(text: &Text) -> Result<(Start, StringRecord), Wrong> {
-    let (start, mut row) = (Start::of_first_row(text)?, StringRecord::new());
-    Rows::open(text, start).map_err(Wrong::Read)?.next(&mut row)?;
+fn first_line(text: &TableText) -> Result<(TableStart, StringRecord), Wrong> {
+    let (start, mut row) = (TableStart::of_first_row(text)?, StringRecord::new());
+    TableRows::open(text, start).map_err(Wrong::Read)?.next(&mut row)?;
     Ok((start, row))
 }
 
 /// The first row with data. What its columns are measured in may stand above it.
-fn first_row(text: &Text, header_at: Start, columns: &Columns) -> Result<Option<Start>, Wrong> {
-    let (mut rows, mut row) = (Rows::open(text, header_at).map_err(Wrong::Read)?, StringRecord::new());
+fn first_row(text: &TableText, header_at: TableStart, columns: &Columns) -> Result<Option<TableStart>, Wrong> {
+    let (mut rows, mut row) = (TableRows::open(text, header_at).map_err(Wrong::Read)?, StringRecord::new());
     rows.next(&mut row)?;
     let mut first = None;
     let mut above: Option<StringRecord> = None;
@@ -100,13 +103,13 @@ fn first_row(text: &Text, header_at: Start, columns: &Columns) -> Result<Option<
 #[derive(Debug)]
 pub(super) enum OldestFirst {
     None,
-    Forwards(Rows),
-    Backwards(Backwards),
+    Forwards(TableRows),
+    Backwards(ReverseRowReader),
 }
 
 impl OldestFirst {
     /// Reads the next row into `row`; `None`: there is none.
-    pub(super) fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowAt>, RowError> {
+    pub(super) fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowPosition>, RowError> {
         match self {
             Self::None => Ok(None),
             Self::Forwards(rows) => rows.next(row),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use twin_sim::replay::{Recording, Wrong};
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 use crate::recordings::{Folder, rows};
 
@@ -46,7 +46,7 @@ fn a_recording_is_the_same_however_it_is_saved() {
 #[test]
 fn numbers_with_thousands_are_read_where_something_says_how_they_are_written() {
     let folder = Folder::new();
-    let values = |text: &str, decimal: Option<Decimal>| -> Result<Vec<Value>, String> {
+    let values = |text: &str, decimal: Option<DecimalSeparator>| -> Result<Vec<Value>, String> {
         let recording = Recording::check(&folder.file("t.csv", text), decimal).map_err(|error| error.to_string())?;
         let rows = recording.rows_after(0).unwrap();
         Ok(rows.map(|row| serde_json::to_value(&row.unwrap().reported).unwrap()["v"].clone()).collect())
@@ -65,8 +65,8 @@ fn numbers_with_thousands_are_read_where_something_says_how_they_are_written() {
     for said in ["line 3", "\"v\"", "\"1.250\"", "--decimal point", "--decimal comma"] {
         assert!(refused.contains(said), "{refused}");
     }
-    assert_eq!(values(open, Some(Decimal::Point)), Ok(vec![json!(7), json!(1.25)]));
-    assert_eq!(values(open, Some(Decimal::Comma)), Ok(vec![json!(7), json!(1250)]));
+    assert_eq!(values(open, Some(DecimalSeparator::Point)), Ok(vec![json!(7), json!(1.25)]));
+    assert_eq!(values(open, Some(DecimalSeparator::Comma)), Ok(vec![json!(7), json!(1250)]));
     assert!(values("timestamp,v\n1,\"1,250\"\n", None).is_err());
 }
 

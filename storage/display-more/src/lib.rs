@@ -68,13 +68,13 @@ impl<T: Display> DisplayBTreeSetExt for BTreeSet<T> {
 }
 
 /// Writes what a function writes.
-struct By<F>(F);
+struct DisplayFn<F>(F);
 
-fn by<F: Fn(&mut Formatter<'_>) -> fmt::Result>(write: F) -> By<F> {
-    By(write)
+fn by<F: Fn(&mut Formatter<'_>) -> fmt::Result>(write: F) -> DisplayFn<F> {
+    DisplayFn(write)
 }
 
-impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for By<F> {
+impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for DisplayFn<F> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         (self.0)(f)
     }

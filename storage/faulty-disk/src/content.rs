@@ -7,12 +7,12 @@ pub(super) const PAGE_BYTES: usize = 4096;
 
 /// Bytes of a file, by page. What was never written is zero.
 #[derive(Clone, Default)]
-pub(super) struct Content {
+pub(super) struct FileContent {
     pages: BTreeMap<u64, Arc<[u8]>>,
     pub(super) len: u64,
 }
 
-impl Content {
+impl FileContent {
     pub(super) fn read(&self, offset: u64, out: &mut [u8]) {
         let mut done = 0;
         while done < out.len() {

@@ -1,10 +1,10 @@
 //! Selects the power cuts that a test makes.
 
-use crate::fate::{Chance, Fate};
+use crate::fate::{PowerCutEffect, SeededRng};
 
 /// The cuts of a test: a sample of a script's calls to the disk, each with one fate, or all of them with each.
 #[derive(Clone, Copy, Debug)]
-pub struct Cuts {
+pub struct PowerCuts {
     /// Decides what is in the sample. To be said with whatever fails.
     pub seed: u64,
     /// Between two calls that meet a cut.
@@ -12,7 +12,7 @@ pub struct Cuts {
     all_fates: bool,
 }
 
-impl Cuts {
+impl PowerCuts {
     /// Every `stride`th call; with `TWINMESH_POWER_CUTS=all` every call with every fate. `TWINMESH_SEED`, any number, is the seed.
     pub fn from_environment(stride: u64) -> Self {
         let seed = std::env::var("TWINMESH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
@@ -24,11 +24,15 @@ impl Cuts {
 
     /// The first call that meets a cut.
     pub fn first(self) -> u64 {
-        Chance(self.seed).below(self.stride)
+        SeededRng(self.seed).below(self.stride)
     }
 
     /// The fates to try, one after the other, for the writes that are unsynced at this call.
-    pub fn fates(self, call: u64) -> Vec<Fate> {
-        if self.all_fates { Fate::ALL.to_vec() } else { vec![Fate::ALL[Chance(self.seed ^ call).below(4) as usize]] }
+    pub fn fates(self, call: u64) -> Vec<PowerCutEffect> {
+        if self.all_fates {
+            PowerCutEffect::ALL.to_vec()
+        } else {
+            vec![PowerCutEffect::ALL[SeededRng(self.seed ^ call).below(4) as usize]]
+        }
     }
 }

@@ -9,19 +9,19 @@ use parking_lot::Mutex;
 use redb::StorageBackend;
 
 use crate::content::PAGE_BYTES;
-use crate::fate::{Chance, Fate};
-use crate::file::{FaultyFile, Unsynced};
+use crate::fate::{PowerCutEffect, SeededRng};
+use crate::file::{FaultyFile, UnsyncedOperation};
 
 /// Interval at which a held call checks whether it may continue.
 const HELD_LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
-struct Inner {
+struct FaultyDiskState {
     files: BTreeMap<String, FaultyFile>,
     /// Writes, syncs, changes of length and files put in place, since the disk was made or the power came back.
     calls: u64,
     /// The call at which the power goes, and what that does.
-    cut: Option<(u64, Fate, Chance)>,
+    cut: Option<(u64, PowerCutEffect, SeededRng)>,
     off: bool,
     /// Number of times that the power came back: files opened before that are no longer open.
     life: u64,
@@ -33,7 +33,7 @@ struct Inner {
 
 /// The disk. Clones are the same.
 #[derive(Clone, Default)]
-pub struct FaultyDisk(Arc<Mutex<Inner>>);
+pub struct FaultyDisk(Arc<Mutex<FaultyDiskState>>);
 
 impl std::fmt::Debug for FaultyDisk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -94,8 +94,8 @@ impl FaultyDisk {
     }
 
     /// The power goes at the call with this number, from 0; the call itself is not carried out, but a write may be torn.
-    pub fn cut_at(&self, call: u64, fate: Fate, seed: u64) {
-        self.0.lock().cut = Some((call, fate, Chance(seed)));
+    pub fn cut_at(&self, call: u64, fate: PowerCutEffect, seed: u64) {
+        self.0.lock().cut = Some((call, fate, SeededRng(seed)));
     }
 
     /// Did the power go?
@@ -108,7 +108,7 @@ impl FaultyDisk {
     pub fn power_on(&self) {
         let mut inner = self.0.lock();
         if !inner.off {
-            inner.cut = Some((0, Fate::AllKept, Chance(0)));
+            inner.cut = Some((0, PowerCutEffect::AllKept, SeededRng(0)));
             inner.go_off();
         }
         inner.off = false;
@@ -152,7 +152,7 @@ impl FaultyDisk {
         name: &str,
         life: u64,
         pages: impl FnOnce(&FaultyFile) -> u64,
-        unsynced: Option<Unsynced>,
+        unsynced: Option<UnsyncedOperation>,
         work: impl FnOnce(&mut FaultyFile),
     ) -> io::Result<()> {
         let slow = self.0.lock().slow;
@@ -189,7 +189,7 @@ impl FaultyDisk {
     }
 }
 
-impl Inner {
+impl FaultyDiskState {
     fn go_off(&mut self) {
         self.off = true;
         if let Some((_, fate, chance)) = &mut self.cut {
@@ -226,10 +226,10 @@ impl StorageBackend for OpenFile {
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
         if self.allocates {
             let pages = |file: &FaultyFile| file.now.missing(0, len as usize);
-            let change = Some(Unsynced::Allocated(len));
+            let change = Some(UnsyncedOperation::Allocated(len));
             return self.disk.call(&self.name, self.life, pages, change, |file| file.now.allocate(len));
         }
-        self.disk.call(&self.name, self.life, |_| 0, Some(Unsynced::Len(len)), |file| file.now.set_len(len))
+        self.disk.call(&self.name, self.life, |_| 0, Some(UnsyncedOperation::Len(len)), |file| file.now.set_len(len))
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
@@ -242,7 +242,7 @@ impl StorageBackend for OpenFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        let change = Unsynced::Write { offset, data: data.into() };
+        let change = UnsyncedOperation::Write { offset, data: data.into() };
         let pages = |file: &FaultyFile| file.now.missing(offset, data.len());
         self.disk.call(&self.name, self.life, pages, Some(change), |file| file.now.write(offset, data))
     }

@@ -2,7 +2,7 @@
 
 /// The effect of a power cut on writes that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum PowerCutEffect {
     /// None is there.
     AllLost,
     /// All are there.
@@ -13,16 +13,16 @@ pub enum Fate {
     LastTorn,
 }
 
-impl Fate {
+impl PowerCutEffect {
     /// All of them.
     pub const ALL: [Self; 4] = [Self::AllLost, Self::AllKept, Self::Mixed, Self::LastTorn];
 }
 
 /// Chance under a seed (SplitMix64).
 #[derive(Clone, Debug)]
-pub struct Chance(pub u64);
+pub struct SeededRng(pub u64);
 
-impl Chance {
+impl SeededRng {
     /// 64 bits.
     #[allow(clippy::should_implement_trait, reason = "it never ends")]
     pub fn next(&mut self) -> u64 {

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::content::Content;
-use crate::fate::{Chance, Fate};
+use crate::content::FileContent;
+use crate::fate::{PowerCutEffect, SeededRng};
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone)]
-pub(super) enum Unsynced {
+pub(super) enum UnsyncedOperation {
     Write {
         offset: u64,
         data: Arc<[u8]>,
@@ -19,8 +19,8 @@ pub(super) enum Unsynced {
     Allocated(u64),
 }
 
-impl Unsynced {
-    pub(super) fn put(&self, content: &mut Content) {
+impl UnsyncedOperation {
+    pub(super) fn put(&self, content: &mut FileContent) {
         match self {
             Self::Write { offset, data } => content.write(*offset, data),
             Self::Len(len) => content.set_len(*len),
@@ -29,7 +29,7 @@ impl Unsynced {
     }
 
     /// Some sectors of it: the first ones, or any.
-    pub(super) fn torn(&self, chance: &mut Chance) -> Vec<Self> {
+    pub(super) fn torn(&self, chance: &mut SeededRng) -> Vec<Self> {
         let Self::Write { offset, data } = self else { return Vec::new() };
         // Sectors are those of the disk, not of the write.
         let before = *offset as usize % SECTOR_BYTES;
@@ -52,21 +52,21 @@ impl Unsynced {
 pub(super) struct FaultyFile {
     /// In its place: a file that is not is gone after a power cut.
     pub(super) in_place: bool,
-    pub(super) durable: Content,
-    pub(super) now: Content,
-    pub(super) unsynced: Vec<Unsynced>,
+    pub(super) durable: FileContent,
+    pub(super) now: FileContent,
+    pub(super) unsynced: Vec<UnsyncedOperation>,
 }
 
 impl FaultyFile {
-    pub(super) fn cut(&mut self, fate: Fate, chance: &mut Chance) {
+    pub(super) fn cut(&mut self, fate: PowerCutEffect, chance: &mut SeededRng) {
         let unsynced = std::mem::take(&mut self.unsynced);
         let last = unsynced.len().saturating_sub(1);
         for (at, change) in unsynced.into_iter().enumerate() {
             let kept = match fate {
-                Fate::AllLost => Vec::new(),
-                Fate::LastTorn if at == last => change.torn(chance),
-                Fate::LastTorn | Fate::AllKept => vec![change],
-                Fate::Mixed => match chance.below(3) {
+                PowerCutEffect::AllLost => Vec::new(),
+                PowerCutEffect::LastTorn if at == last => change.torn(chance),
+                PowerCutEffect::LastTorn | PowerCutEffect::AllKept => vec![change],
+                PowerCutEffect::Mixed => match chance.below(3) {
                     0 => Vec::new(),
                     1 => vec![change],
                     _ => change.torn(chance),
@@ -77,7 +77,7 @@ impl FaultyFile {
             }
         }
         if !self.in_place {
-            self.durable = Content::default();
+            self.durable = FileContent::default();
         }
         self.now = self.durable.clone();
     }

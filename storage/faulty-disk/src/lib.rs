@@ -9,6 +9,6 @@ mod disk;
 mod fate;
 mod file;
 
-pub use cuts::Cuts;
+pub use cuts::PowerCuts;
 pub use disk::FaultyDisk;
-pub use fate::{Chance, Fate};
+pub use fate::{PowerCutEffect, SeededRng};

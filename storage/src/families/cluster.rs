@@ -66,7 +66,7 @@ impl EventKind {
 
 /// The subject of a row of this family, as its key encodes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum ClusterRowKind {
     /// The cluster.
     Cluster,
     /// The claim of a site of a further cell to this id.
@@ -255,52 +255,52 @@ pub fn is_of_one_life(key: &[u8]) -> bool {
 }
 
 /// Decodes a key into the subject of its row.
-pub fn decode(key: &[u8]) -> Result<About, KeyError> {
+pub fn decode(key: &[u8]) -> Result<ClusterRowKind, KeyError> {
     match key.split_first() {
-        Some((&OWN, [])) => Ok(About::Cluster),
-        Some((&OWN, twin)) => Ok(About::Claim(super::twin_id(FAMILY, twin)?)),
-        Some((&DEVICE_CERTIFICATE, device)) => Ok(About::DeviceCertificate(super::twin_id(FAMILY, device)?)),
+        Some((&OWN, [])) => Ok(ClusterRowKind::Cluster),
+        Some((&OWN, twin)) => Ok(ClusterRowKind::Claim(super::twin_id(FAMILY, twin)?)),
+        Some((&DEVICE_CERTIFICATE, device)) => Ok(ClusterRowKind::DeviceCertificate(super::twin_id(FAMILY, device)?)),
         Some((&AWS_CERTIFICATE, sha256)) if sha256.len() == 32 => {
             let mut copy = [0; 32];
             copy.copy_from_slice(sha256);
-            Ok(About::AwsCertificate(copy))
+            Ok(ClusterRowKind::AwsCertificate(copy))
         }
         Some((mark @ &(EVENT | ALARM), numbers)) if numbers.len() == 16 => {
             let number = |at: usize| numbers[at..at + 8].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
             let kind = if *mark == ALARM { EventKind::Alarm } else { EventKind::Event };
-            Ok(About::Event(kind, EventNo { term: number(0), n: number(8) }))
+            Ok(ClusterRowKind::Event(kind, EventNo { term: number(0), n: number(8) }))
         }
-        Some((&EVENTS_GONE, [])) => Ok(About::EventsGone),
+        Some((&EVENTS_GONE, [])) => Ok(ClusterRowKind::EventsGone),
         Some((&EVENTS_GONE, [AWS_SESSION, session @ ..])) if session.len() >= 32 => {
             let (sha256, client_id) = session.split_at(32);
             let mut copy = [0; 32];
             copy.copy_from_slice(sha256);
-            Ok(About::AwsSession(copy, super::text(FAMILY, client_id)?.to_owned()))
+            Ok(ClusterRowKind::AwsSession(copy, super::text(FAMILY, client_id)?.to_owned()))
         }
-        Some((&SITE_MOVE, site)) => Ok(About::SiteMove(super::site_id(FAMILY, site)?)),
-        Some((&SITE_MARK, site)) => Ok(About::SiteMark(super::site_id(FAMILY, site)?)),
+        Some((&SITE_MOVE, site)) => Ok(ClusterRowKind::SiteMove(super::site_id(FAMILY, site)?)),
+        Some((&SITE_MARK, site)) => Ok(ClusterRowKind::SiteMark(super::site_id(FAMILY, site)?)),
         Some((&SITE_PART, part)) if part.len() > 9 && part[part.len() - 9] == 0 => {
             let (site, number) = part.split_at(part.len() - 9);
             let number = number.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
-            Ok(About::SitePart(super::site_id(FAMILY, site)?, number))
+            Ok(ClusterRowKind::SitePart(super::site_id(FAMILY, site)?, number))
         }
         Some((&CHANGE, id)) => {
             let id = ChangeId::new(super::text(FAMILY, id)?);
-            id.map(About::Change).map_err(|why| KeyError::new(FAMILY, key, why))
+            id.map(ClusterRowKind::Change).map_err(|why| KeyError::new(FAMILY, key, why))
         }
         Some((&CHANGE_SITE, rest)) if rest.len() > 8 => {
             let (number, site) = numbered(rest);
             let site = SiteId::new(super::text(FAMILY, site)?).map_err(|why| KeyError::new(FAMILY, key, why))?;
-            Ok(About::ChangeSite(number, site))
+            Ok(ClusterRowKind::ChangeSite(number, site))
         }
         Some((&CHANGE_TWIN, rest)) if rest.len() > 8 => {
             let (number, names) = numbered(rest);
             let (site, twin) = super::two_names(FAMILY, names)?;
             let site = SiteId::new(site).map_err(|why| KeyError::new(FAMILY, key, why))?;
-            Ok(About::ChangeTwin(number, site, super::twin_id(FAMILY, twin.as_bytes())?))
+            Ok(ClusterRowKind::ChangeTwin(number, site, super::twin_id(FAMILY, twin.as_bytes())?))
         }
-        Some((&EVENTS_GONE, [HISTORY, twin @ ..])) => Ok(About::History(super::twin_id(FAMILY, twin)?)),
-        Some((&EVENTS_GONE, [WILL, device @ ..])) => Ok(About::Will(super::twin_id(FAMILY, device)?)),
+        Some((&EVENTS_GONE, [HISTORY, twin @ ..])) => Ok(ClusterRowKind::History(super::twin_id(FAMILY, twin)?)),
+        Some((&EVENTS_GONE, [WILL, device @ ..])) => Ok(ClusterRowKind::Will(super::twin_id(FAMILY, device)?)),
         _ => {
             let why = "it is neither 00 nor 04, nor 00 or 01 and a twin, nor 02 and a SHA-256, nor 03 or 05 and two numbers, nor 04, 00, a \
                        SHA-256 and a client id, nor 04, 01 or 18 and a twin, nor 06 to 08 and a site, nor 10 to 12 and what belongs to a change";

@@ -217,32 +217,35 @@ mod tests {
         assert_eq!(node::decode(&node::key(NodeId::new(9))), Ok(NodeId::new(9)));
         let slot = home_slot::HomeSlot::new(1023).expect("the last slot");
         assert_eq!(home_slot::decode(&home_slot::key(slot)), Ok(slot));
-        assert_eq!(cluster::decode(&cluster::key()), Ok(cluster::About::Cluster));
+        assert_eq!(cluster::decode(&cluster::key()), Ok(cluster::ClusterRowKind::Cluster));
         let lamp = TwinId::new("lamp-7").expect("a valid id");
-        assert_eq!(cluster::decode(&cluster::claim(&lamp)), Ok(cluster::About::Claim(lamp.clone())));
+        assert_eq!(cluster::decode(&cluster::claim(&lamp)), Ok(cluster::ClusterRowKind::Claim(lamp.clone())));
         let certificate = cluster::device_certificate(&lamp);
-        assert_eq!(cluster::decode(&certificate), Ok(cluster::About::DeviceCertificate(lamp)));
+        assert_eq!(cluster::decode(&certificate), Ok(cluster::ClusterRowKind::DeviceCertificate(lamp)));
         let client = cluster::decode(&cluster::aws_certificate(&[7; 32]));
-        assert_eq!(client, Ok(cluster::About::AwsCertificate([7; 32])));
-        assert_eq!(cluster::decode(&cluster::events_gone()), Ok(cluster::About::EventsGone));
+        assert_eq!(client, Ok(cluster::ClusterRowKind::AwsCertificate([7; 32])));
+        assert_eq!(cluster::decode(&cluster::events_gone()), Ok(cluster::ClusterRowKind::EventsGone));
         let session = cluster::decode(&cluster::aws_session(&[7; 32], "é"));
-        assert_eq!(session, Ok(cluster::About::AwsSession([7; 32], "é".to_owned())));
+        assert_eq!(session, Ok(cluster::ClusterRowKind::AwsSession([7; 32], "é".to_owned())));
         assert!(
             cluster::is_of_one_life(&cluster::aws_session(&[7; 32], "")),
             "earlier releases leave it out of backups"
         );
-        assert_eq!(cluster::decode(&cluster::site_move(&site)), Ok(cluster::About::SiteMove(site.clone())));
-        assert_eq!(cluster::decode(&cluster::site_mark(&site)), Ok(cluster::About::SiteMark(site.clone())));
-        assert_eq!(cluster::decode(&cluster::site_part(&site, 256)), Ok(cluster::About::SitePart(site.clone(), 256)));
+        assert_eq!(cluster::decode(&cluster::site_move(&site)), Ok(cluster::ClusterRowKind::SiteMove(site.clone())));
+        assert_eq!(cluster::decode(&cluster::site_mark(&site)), Ok(cluster::ClusterRowKind::SiteMark(site.clone())));
+        assert_eq!(
+            cluster::decode(&cluster::site_part(&site, 256)),
+            Ok(cluster::ClusterRowKind::SitePart(site.clone(), 256))
+        );
         let change = ChangeId::new("prices-1").expect("a valid id");
-        assert_eq!(cluster::decode(&cluster::change(&change)), Ok(cluster::About::Change(change)));
+        assert_eq!(cluster::decode(&cluster::change(&change)), Ok(cluster::ClusterRowKind::Change(change)));
         let share = cluster::decode(&cluster::change_site(7, &site));
-        assert_eq!(share, Ok(cluster::About::ChangeSite(7, site.clone())));
+        assert_eq!(share, Ok(cluster::ClusterRowKind::ChangeSite(7, site.clone())));
         let twin = TwinId::new("shelf-1*'(a)").expect("a valid id");
         let part = cluster::decode(&cluster::change_twin(7, &site, &twin));
-        assert_eq!(part, Ok(cluster::About::ChangeTwin(7, site, twin)));
+        assert_eq!(part, Ok(cluster::ClusterRowKind::ChangeTwin(7, site, twin)));
         let lamp = TwinId::new("lamp-7").expect("a valid id");
-        assert_eq!(cluster::decode(&cluster::will(&lamp)), Ok(cluster::About::Will(lamp.clone())));
+        assert_eq!(cluster::decode(&cluster::will(&lamp)), Ok(cluster::ClusterRowKind::Will(lamp.clone())));
         assert!(cluster::will(&lamp).starts_with(&cluster::wills()) && cluster::is_of_one_life(&cluster::will(&lamp)));
     }
 
@@ -254,7 +257,7 @@ mod tests {
             let keys = events.map(|no| cluster::event(kind, no));
             assert!(keys.is_sorted() && keys.iter().all(|key| key.starts_with(&cluster::events(kind))));
             let read = keys.each_ref().map(|key| cluster::decode(key));
-            assert_eq!(read, events.map(|no| Ok(cluster::About::Event(kind, no))));
+            assert_eq!(read, events.map(|no| Ok(cluster::ClusterRowKind::Event(kind, no))));
             let certificates = [
                 cluster::claim(&TwinId::new("z").expect("a valid id")),
                 cluster::device_certificate(&TwinId::new("z").expect("a valid id")),
@@ -271,7 +274,7 @@ mod tests {
     fn a_history_is_backed_up_under_a_key_that_the_release_before_passes_over() {
         let lamp = TwinId::new("lamp-7").expect("a valid id");
         let key = cluster::history(&lamp);
-        assert_eq!(cluster::decode(&key), Ok(cluster::About::History(lamp)));
+        assert_eq!(cluster::decode(&key), Ok(cluster::ClusterRowKind::History(lamp)));
         assert!(Family::Cluster.is_backed_up(&key) && key.starts_with(&cluster::histories()));
         assert!(key.starts_with(&cluster::events_gone()), "56b42b77 looks at the first byte alone");
     }

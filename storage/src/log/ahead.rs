@@ -13,11 +13,11 @@ use crate::consensus::Entry;
 
 /// The stretch that will be wanted next, if reading goes on as it began. At most one, as long as the one before.
 #[derive(Default)]
-pub(super) struct ReadAhead(Option<Stretch>);
+pub(super) struct ReadAhead(Option<PrefetchedEntries>);
 
-struct Stretch {
+struct PrefetchedEntries {
     range: Range<u64>,
-    /// [`super::group::View::taken_away`] when it was begun.
+    /// [`super::group::LogView::taken_away`] when it was begun.
     taken_away: u64,
     entries: JoinHandle<io::Result<Vec<Entry>>>,
 }
@@ -35,7 +35,7 @@ impl ReadAhead {
         if let Some(next) = next {
             let (group, range) = (Arc::clone(group), next.clone());
             let entries = tokio::task::spawn_blocking(move || group.read(range, u64::MAX));
-            self.0 = Some(Stretch { range: next, taken_away, entries });
+            self.0 = Some(PrefetchedEntries { range: next, taken_away, entries });
         }
         // Invariant: what was taken away is not read. So what was read before something was, is read again.
         match known {

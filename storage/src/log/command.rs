@@ -11,15 +11,15 @@ use super::group::GroupLog;
 use crate::consensus::{LogId, TypeConfig};
 
 /// Gets the result once a vote or truncation is durable.
-pub(crate) type Reply = oneshot::Sender<Result<(), io::Error>>;
+pub(crate) type DurableReply = oneshot::Sender<Result<(), io::Error>>;
 
-pub(crate) enum Command {
+pub(crate) enum LogCommand {
     /// Entries, encoded, with their indices. `seq` is the group's number for this append.
     Append { group: Arc<GroupLog>, entries: Vec<(u64, Vec<u8>)>, bytes: u64, seq: u64, flushed: IOFlushed<TypeConfig> },
     /// The group's vote, encoded.
-    Vote { group: Arc<GroupLog>, vote: Vec<u8>, reply: Reply },
+    Vote { group: Arc<GroupLog>, vote: Vec<u8>, reply: DurableReply },
     /// Removes all entries from this index on.
-    Truncate { group: Arc<GroupLog>, from: u64, reply: Reply },
+    Truncate { group: Arc<GroupLog>, from: u64, reply: DurableReply },
     /// Removes all entries up to the id.
     Purge { group: Arc<GroupLog>, upto: LogId },
     /// Forget the group: it has no vote and no entries any more.
@@ -30,7 +30,7 @@ pub(crate) enum Command {
     Abandon,
 }
 
-impl Command {
+impl LogCommand {
     /// Whether openraft waits for this to be durable.
     pub(super) fn forces_round(&self) -> bool {
         matches!(self, Self::Append { .. } | Self::Vote { .. } | Self::Truncate { .. } | Self::Drop { .. })

@@ -10,14 +10,14 @@ use parking_lot::{Mutex, RwLock};
 use redb::StorageBackend;
 use twin_core::numbers::CellId;
 
-use super::journal::Place;
+use super::journal::EntryLocation;
 use super::open::StoredGroup;
 use super::record;
-use crate::budgets::Budgets;
+use crate::budgets::StorageBudgets;
 use crate::consensus::{Entry, LogId, Vote};
 use crate::limits::LOG_TAIL_BYTES_MAX;
 use crate::log_budget::LogBudget;
-use crate::seal::Seal;
+use crate::seal::ValueCipher;
 use crate::stats::StorageStats;
 
 /// The journal's file, to read from; `None` once the storage is shut down.
@@ -26,28 +26,28 @@ pub(crate) type SharedFile = Arc<RwLock<Option<Arc<dyn StorageBackend>>>>;
 /// The in-memory part of a group's log. Shared by its store, its readers and the commands in flight.
 pub(crate) struct GroupLog {
     pub(crate) cell: CellId,
-    view: Mutex<View>,
+    view: Mutex<LogView>,
     /// The journal locations of the durable entries. Only the log thread changes it, behind the view.
-    places: Mutex<Places>,
+    places: Mutex<EntryLocations>,
     /// Number of the last append that is durable.
     flushed_seq: AtomicU64,
     /// Index after that of the group's durable checkpoint; 0 without one. Set by the checkpointer.
     checkpointed: Arc<AtomicU64>,
     file: SharedFile,
-    seal: Option<Arc<Seal>>,
+    seal: Option<Arc<ValueCipher>>,
     stats: Arc<StorageStats>,
     pub(super) budget: Arc<LogBudget>,
 }
 
 /// The journal locations of consecutive entries.
 #[derive(Default)]
-struct Places {
+struct EntryLocations {
     first: u64,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
 }
 
 /// The current state of the log as openraft sees it; the disk follows in rounds.
-pub(super) struct View {
+pub(super) struct LogView {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     /// The disk has another committed id.
@@ -77,11 +77,11 @@ impl GroupLog {
         stored: &StoredGroup,
         checkpointed: Arc<AtomicU64>,
         file: SharedFile,
-        seal: Option<Arc<Seal>>,
+        seal: Option<Arc<ValueCipher>>,
         stats: Arc<StorageStats>,
-        budgets: Arc<Budgets>,
+        budgets: Arc<StorageBudgets>,
     ) -> Self {
-        let view = View {
+        let view = LogView {
             vote: stored.roots.vote,
             committed: stored.roots.committed,
             committed_is_new: false,
@@ -93,7 +93,8 @@ impl GroupLog {
             last_seq: 0,
             taken_away: 0,
         };
-        let places = Mutex::new(Places { first: stored.roots.first, places: stored.places.iter().copied().collect() });
+        let places =
+            Mutex::new(EntryLocations { first: stored.roots.first, places: stored.places.iter().copied().collect() });
         let flushed_seq = AtomicU64::new(0);
         let budget = Arc::new(LogBudget::new(budgets, stored.bytes()));
         Self { cell, view: Mutex::new(view), places, flushed_seq, checkpointed, file, seal, stats, budget }
@@ -105,7 +106,7 @@ impl GroupLog {
 
     /// Runs `change` on the view. Whatever it sends to the log thread goes out under the lock, so the
     /// group's commands reach the FIFO in the order in which the view changed.
-    pub(super) fn with_view<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
+    pub(super) fn with_view<T>(&self, change: impl FnOnce(&mut LogView) -> T) -> T {
         change(&mut self.view.lock())
     }
 
@@ -193,13 +194,13 @@ impl GroupLog {
     }
 
     /// The entry's location on disk.
-    pub(super) fn place(&self, index: u64) -> Option<Place> {
+    pub(super) fn place(&self, index: u64) -> Option<EntryLocation> {
         let places = self.places.lock();
         places.places.get(index.checked_sub(places.first)? as usize).copied()
     }
 
     /// The entry is durable there. What it takes the place of, and what is no longer part of the log, is given back.
-    pub(super) fn written(&self, index: u64, place: Place) -> Vec<Place> {
+    pub(super) fn written(&self, index: u64, place: EntryLocation) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let next = places.first + places.places.len() as u64;
         if places.places.is_empty() || index > next {
@@ -221,7 +222,7 @@ impl GroupLog {
     }
 
     /// The entry was carried from one place to another, durably. Which of them is of no use any more is given back.
-    pub(super) fn carried(&self, index: u64, from: Place, to: Place) -> Place {
+    pub(super) fn carried(&self, index: u64, from: EntryLocation, to: EntryLocation) -> EntryLocation {
         let mut places = self.places.lock();
         let at = index.checked_sub(places.first).map(|at| at as usize);
         match at.and_then(|at| places.places.get_mut(at)) {
@@ -231,14 +232,14 @@ impl GroupLog {
     }
 
     /// The log ends before this index, durably. What was behind is given back.
-    pub(super) fn truncated(&self, from: u64) -> Vec<Place> {
+    pub(super) fn truncated(&self, from: u64) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let keep = (from.saturating_sub(places.first) as usize).min(places.places.len());
         places.places.split_off(keep).into()
     }
 
     /// The log is purged up to this index, durably. What was there is given back.
-    pub(super) fn purged(&self, upto: u64) -> Vec<Place> {
+    pub(super) fn purged(&self, upto: u64) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let gone = ((upto + 1).saturating_sub(places.first) as usize).min(places.places.len());
         places.first = places.first.max(upto + 1);
@@ -246,12 +247,12 @@ impl GroupLog {
     }
 
     /// Nothing is left of the group, durably. What was there is given back.
-    pub(super) fn dropped(&self) -> Vec<Place> {
+    pub(super) fn dropped(&self) -> Vec<EntryLocation> {
         std::mem::take(&mut self.places.lock().places).into()
     }
 
     /// The entries whose places these are.
-    pub(super) fn places_where(&self, is_wanted: impl Fn(&Place) -> bool) -> Vec<(u64, Place)> {
+    pub(super) fn places_where(&self, is_wanted: impl Fn(&EntryLocation) -> bool) -> Vec<(u64, EntryLocation)> {
         let places = self.places.lock();
         let numbered = (places.first..).zip(places.places.iter().copied());
         numbered.filter(|(_, place)| is_wanted(place)).collect()
@@ -262,7 +263,7 @@ fn hole(cell: CellId, index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the log of group {cell} has no entry {index}"))
 }
 
-impl View {
+impl LogView {
     /// openraft says what is committed.
     pub(super) fn commit(&mut self, committed: Option<LogId>) {
         self.committed_is_new |= self.committed != committed;

@@ -17,7 +17,7 @@ mod tables;
 
 pub use store::{LogReader, LogStore};
 
-pub(crate) use command::Command;
+pub(crate) use command::LogCommand;
 pub(crate) use group::{GroupLog, SharedFile};
 pub(crate) use journal::Journal;
 pub use open::recovered_entries;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use redb::Database;
 
-use super::journal::{Journal, Opened, Place, Roots};
+use super::journal::{EntryLocation, Journal, LogMetadata, OpenedJournal};
 use super::record;
 use super::tables;
 use crate::consensus::LogId;
@@ -13,18 +13,18 @@ use crate::disk::Disk;
 use crate::failure::DataFile;
 use crate::guard::guarded;
 use crate::limits::LOG_SLOT_BYTES;
-use crate::open_error::{Lost, OpenError};
-use crate::seal::Seal;
-use crate::space::Space;
+use crate::open_error::{FileLoss, OpenError};
+use crate::seal::ValueCipher;
+use crate::space::DiskSpace;
 
 /// A group's log as stored on disk.
 #[derive(Debug, Default)]
 pub(crate) struct StoredGroup {
-    pub(super) roots: Roots,
+    pub(super) roots: LogMetadata,
     /// Of the last entry; the purged one if there is none.
     pub(super) last: Option<LogId>,
     /// The locations of the entries, from the first on.
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<EntryLocation>,
 }
 
 impl StoredGroup {
@@ -51,16 +51,16 @@ pub(crate) struct OpenedLog {
 pub(crate) fn open_journal(
     database: &Database,
     disk: &dyn Disk,
-    space: &Arc<Space>,
+    space: &Arc<DiskSpace>,
     slot_bytes: u64,
 ) -> Result<OpenedLog, OpenError> {
     let damaged = |error: redb::Error| OpenError::of_redb(disk.path(DataFile::Log), error);
     let was_made = guarded(|| tables::has_journal(database)).map_err(damaged)?;
     let opened = Journal::open(disk, space, slot_bytes, was_made).map_err(|error| error.or_replaced(was_made))?;
-    let Opened { journal, groups: mut recovered, unfinished_bytes } = opened;
+    let OpenedJournal { journal, groups: mut recovered, unfinished_bytes } = opened;
     if journal.has_begun() && !was_made {
         let (lost, left) = (disk.path(DataFile::Log), disk.path(DataFile::Journal));
-        return Err(OpenError::Lost { lost, how: Lost::New, left });
+        return Err(OpenError::Lost { lost, how: FileLoss::New, left });
     }
     if !was_made {
         tables::journal_made(database).map_err(damaged)?;
@@ -71,7 +71,7 @@ pub(crate) fn open_journal(
             recovered.entry(group).or_insert((roots, Vec::new()));
         }
     }
-    let stored = |(group, (roots, places)): (u32, (Roots, Vec<Place>))| {
+    let stored = |(group, (roots, places)): (u32, (LogMetadata, Vec<EntryLocation>))| {
         let last = roots.purged;
         (group, StoredGroup { roots, last, places })
     };
@@ -82,8 +82,8 @@ pub(crate) fn open_journal(
 /// first entry and the one after the last. For the fuzz targets.
 #[doc(hidden)]
 pub fn recovered_entries(disk: &Arc<dyn Disk>) -> Result<Vec<(u32, u64, u64)>, OpenError> {
-    let space = Arc::new(Space::new(Arc::clone(disk), Arc::default(), 0));
-    let Opened { journal, groups, .. } = Journal::open(&**disk, &space, LOG_SLOT_BYTES, true)?;
+    let space = Arc::new(DiskSpace::new(Arc::clone(disk), Arc::default(), 0));
+    let OpenedJournal { journal, groups, .. } = Journal::open(&**disk, &space, LOG_SLOT_BYTES, true)?;
     let mut ranges = Vec::new();
     for (number, (roots, places)) in groups {
         for (index, place) in (roots.first..roots.next).zip(places) {
@@ -98,7 +98,7 @@ pub fn recovered_entries(disk: &Arc<dyn Disk>) -> Result<Vec<(u32, u64, u64)>, O
 pub(crate) fn read_last(
     journal: &Journal,
     disk: &dyn Disk,
-    seal: Option<&Seal>,
+    seal: Option<&ValueCipher>,
     stored: &mut BTreeMap<u32, StoredGroup>,
 ) -> Result<(), OpenError> {
     for (number, group) in stored {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::codec;
 use crate::consensus::Entry;
-use crate::seal::Seal;
+use crate::seal::ValueCipher;
 use crate::sharing;
 
 /// The group and index that a sealed record is bound to, as bytes.
@@ -18,7 +18,7 @@ fn place(group: u32, index: u64) -> [u8; 12] {
 }
 
 /// The record as it is written. `size_hint`: about as many bytes.
-pub(super) fn make(seal: Option<&Seal>, group: u32, entry: &Entry, size_hint: usize) -> io::Result<Vec<u8>> {
+pub(super) fn make(seal: Option<&ValueCipher>, group: u32, entry: &Entry, size_hint: usize) -> io::Result<Vec<u8>> {
     let record = codec::encode(entry, size_hint)?;
     Ok(match seal {
         None => record,
@@ -27,7 +27,7 @@ pub(super) fn make(seal: Option<&Seal>, group: u32, entry: &Entry, size_hint: us
 }
 
 /// The entry. Its rows are slices of one buffer: a caller that keeps some of them copies them.
-pub(super) fn read(seal: Option<&Seal>, group: u32, index: u64, record: Vec<u8>) -> io::Result<Entry> {
+pub(super) fn read(seal: Option<&ValueCipher>, group: u32, index: u64, record: Vec<u8>) -> io::Result<Entry> {
     let record: Bytes = match seal {
         None => record.into(),
         Some(seal) => {

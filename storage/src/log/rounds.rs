@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::command::Command;
+use super::command::LogCommand;
 use super::group::{GroupLog, SharedFile};
-use super::journal::{Frame, Journal, Kind, Place, Roots};
+use super::journal::{EntryLocation, Journal, JournalFrameBuilder, JournalItemKind, LogMetadata};
 use super::open::StoredGroup;
 use super::tables;
 use crate::codec;
@@ -30,7 +30,7 @@ pub(crate) struct LogThread {
     /// `log.redb`, whose lock is kept.
     origin: OpenDatabase,
     /// As of the last frame that was written.
-    roots: BTreeMap<u32, Roots>,
+    roots: BTreeMap<u32, LogMetadata>,
     groups: BTreeMap<u32, Arc<GroupLog>>,
     /// Purges that wait for a checkpoint.
     purges: BTreeMap<u32, (Arc<GroupLog>, LogId)>,
@@ -41,27 +41,27 @@ pub(crate) struct LogThread {
     /// Of entries in it.
     last_bytes: u64,
     /// The frame that is being made; empty between rounds.
-    frame: Frame,
+    frame: JournalFrameBuilder,
     /// The effects to apply, in order, once the round is durable; empty between rounds.
-    effects: Vec<Effect>,
+    effects: Vec<RoundEffect>,
     failure: FailureFlag,
     stats: Arc<StorageStats>,
 }
 
 /// A change to a group that takes effect once a round is durable.
-enum Effect {
+enum RoundEffect {
     /// An entry was written. Its location is known once its frame is written.
     Written {
         group: Arc<GroupLog>,
         index: u64,
-        place: Option<Place>,
+        place: Option<EntryLocation>,
     },
     /// An entry was moved from one location to another.
     Carried {
         group: Arc<GroupLog>,
         index: u64,
-        from: Place,
-        place: Option<Place>,
+        from: EntryLocation,
+        place: Option<EntryLocation>,
     },
     Truncated {
         group: Arc<GroupLog>,
@@ -77,14 +77,14 @@ enum Effect {
 }
 
 /// How a round ended.
-enum Next {
+enum RoundOutcome {
     Go,
     Stop,
     Abandon,
 }
 
 /// Starts the thread.
-pub(crate) fn spawn(thread: LogThread, receiver: Receiver<Command>) -> io::Result<JoinHandle<()>> {
+pub(crate) fn spawn(thread: LogThread, receiver: Receiver<LogCommand>) -> io::Result<JoinHandle<()>> {
     let failure = thread.failure.clone();
     std::thread::Builder::new().name("twin-log".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| thread.run(&receiver))).is_err() {
@@ -103,7 +103,7 @@ impl LogThread {
         (failure, stats): (FailureFlag, Arc<StorageStats>),
     ) -> Self {
         let roots = stored.iter().map(|(number, group)| (*number, group.roots.clone())).collect();
-        let (frame, effects, purges) = (Frame::new(), Vec::new(), BTreeMap::new());
+        let (frame, effects, purges) = (JournalFrameBuilder::new(), Vec::new(), BTreeMap::new());
         let expects_committed = false;
         Self {
             journal,
@@ -122,16 +122,16 @@ impl LogThread {
         }
     }
 
-    fn run(mut self, receiver: &Receiver<Command>) {
+    fn run(mut self, receiver: &Receiver<LogCommand>) {
         let mut batch = Vec::new();
         let last = loop {
             let next = self.gather(receiver, &mut batch);
-            if matches!(next, Next::Go | Next::Stop) {
+            if matches!(next, RoundOutcome::Go | RoundOutcome::Stop) {
                 self.stats.round_under_way.begin();
                 self.round(&mut batch);
                 self.stats.round_under_way.end();
             }
-            if matches!(next, Next::Stop | Next::Abandon) {
+            if matches!(next, RoundOutcome::Stop | RoundOutcome::Abandon) {
                 break next;
             }
         };
@@ -139,7 +139,7 @@ impl LogThread {
         for command in batch.drain(..).chain(receiver.try_iter()) {
             command.complete(Err(io::Error::other("the storage is shut down")));
         }
-        if matches!(last, Next::Stop) && self.failure.check().is_ok() {
+        if matches!(last, RoundOutcome::Stop) && self.failure.check().is_ok() {
             self.note_end();
         }
         // Closes the files, which frees their locks for the next start.
@@ -168,7 +168,7 @@ impl LogThread {
     }
 
     /// Waits until there is a round to make, and takes what belongs to it.
-    fn gather(&self, receiver: &Receiver<Command>, batch: &mut Vec<Command>) -> Next {
+    fn gather(&self, receiver: &Receiver<LogCommand>, batch: &mut Vec<LogCommand>) -> RoundOutcome {
         let mut forced = false;
         let mut bytes = 0;
         loop {
@@ -184,9 +184,9 @@ impl LogThread {
                 receiver.recv().map_err(|_| RecvTimeoutError::Disconnected)
             };
             match received {
-                Ok(Command::Stop) => return Next::Stop,
-                Ok(Command::Abandon) | Err(RecvTimeoutError::Disconnected) => return Next::Abandon,
-                Err(RecvTimeoutError::Timeout) => return Next::Go,
+                Ok(LogCommand::Stop) => return RoundOutcome::Stop,
+                Ok(LogCommand::Abandon) | Err(RecvTimeoutError::Disconnected) => return RoundOutcome::Abandon,
+                Err(RecvTimeoutError::Timeout) => return RoundOutcome::Go,
                 Ok(command) => {
                     if command.forces_round() && !forced {
                         forced = true;
@@ -195,7 +195,7 @@ impl LogThread {
                     bytes += command.bytes();
                     batch.push(command);
                     if bytes >= ROUND_BYTES_MAX || batch.len() >= RIDERS_MAX {
-                        return Next::Go;
+                        return RoundOutcome::Go;
                     }
                 }
             }
@@ -207,7 +207,7 @@ impl LogThread {
         self.purges.values().any(|(group, upto)| group.is_checkpointed(upto.index)) && self.failure.check().is_ok()
     }
 
-    fn round(&mut self, batch: &mut Vec<Command>) {
+    fn round(&mut self, batch: &mut Vec<LogCommand>) {
         let committed = self.committed();
         if batch.is_empty() && !self.can_purge() && committed.is_empty() {
             self.expects_committed = false;
@@ -235,38 +235,40 @@ impl LogThread {
     }
 
     /// Writes the batch, in its order, and makes it durable.
-    fn commit(&mut self, batch: &[Command], committed: &[(u32, LogId)]) -> io::Result<()> {
+    fn commit(&mut self, batch: &[LogCommand], committed: &[(u32, LogId)]) -> io::Result<()> {
         self.last_began = Stopwatch::start();
         let (mut appends, mut entry_count, mut entry_bytes) = (0, 0, 0);
         for (number, committed) in committed {
-            self.put(Kind::Committed, *number, 0, &codec::encode(&Some(committed), 0)?, None)?;
+            self.put(JournalItemKind::Committed, *number, 0, &codec::encode(&Some(committed), 0)?, None)?;
         }
         self.purge()?;
         for command in batch {
             match command {
-                Command::Append { group, entries, bytes, .. } => {
+                LogCommand::Append { group, entries, bytes, .. } => {
                     for (index, record) in entries {
-                        let effect = Effect::Written { group: Arc::clone(group), index: *index, place: None };
-                        self.put(Kind::Entry, group.number(), *index, record, Some(effect))?;
+                        let effect = RoundEffect::Written { group: Arc::clone(group), index: *index, place: None };
+                        self.put(JournalItemKind::Entry, group.number(), *index, record, Some(effect))?;
                     }
                     self.groups.entry(group.number()).or_insert_with(|| Arc::clone(group));
                     appends += 1;
                     entry_count += entries.len() as u64;
                     entry_bytes += bytes;
                 }
-                Command::Vote { group, vote, .. } => self.put(Kind::Vote, group.number(), 0, vote, None)?,
-                Command::Truncate { group, from, .. } => {
-                    let effect = Effect::Truncated { group: Arc::clone(group), from: *from };
-                    self.put(Kind::Truncated, group.number(), *from, &[], Some(effect))?;
+                LogCommand::Vote { group, vote, .. } => {
+                    self.put(JournalItemKind::Vote, group.number(), 0, vote, None)?;
                 }
-                Command::Purge { group, upto } => {
+                LogCommand::Truncate { group, from, .. } => {
+                    let effect = RoundEffect::Truncated { group: Arc::clone(group), from: *from };
+                    self.put(JournalItemKind::Truncated, group.number(), *from, &[], Some(effect))?;
+                }
+                LogCommand::Purge { group, upto } => {
                     let purge = self.purges.entry(group.number()).or_insert_with(|| (Arc::clone(group), *upto));
                     purge.1 = purge.1.max(*upto);
                     // Before what is appended behind a snapshot.
                     self.purge()?;
                 }
-                Command::Drop { group, .. } => self.forget(*group)?,
-                Command::Stop | Command::Abandon => {}
+                LogCommand::Drop { group, .. } => self.forget(*group)?,
+                LogCommand::Stop | LogCommand::Abandon => {}
             }
         }
         let commit = Stopwatch::start();
@@ -298,14 +300,21 @@ impl LogThread {
         self.write_frame()?;
         self.roots.remove(&number);
         self.purges.remove(&number);
-        let dropped = self.groups.remove(&number).map(|group| Effect::Dropped { group });
+        let dropped = self.groups.remove(&number).map(|group| RoundEffect::Dropped { group });
         let roots = codec::encode(&self.roots, 0)?;
-        self.put(Kind::Begin, 0, 0, &roots, dropped)?;
+        self.put(JournalItemKind::Begin, 0, 0, &roots, dropped)?;
         self.write_frame()
     }
 
     /// Puts an item into the frame. `effect` is what will be true.
-    fn put(&mut self, kind: Kind, group: u32, index: u64, payload: &[u8], effect: Option<Effect>) -> io::Result<()> {
+    fn put(
+        &mut self,
+        kind: JournalItemKind,
+        group: u32,
+        index: u64,
+        payload: &[u8],
+        effect: Option<RoundEffect>,
+    ) -> io::Result<()> {
         if self.frame.is_full(self.journal.frame_bytes()) {
             self.write_frame()?;
         }
@@ -321,11 +330,13 @@ impl LogThread {
         }
         let frame_at = self.journal.append(&mut self.frame, &self.roots)?;
         let mut unplaced = self.effects.iter_mut().filter_map(|effect| match effect {
-            Effect::Written { place: place @ None, .. } | Effect::Carried { place: place @ None, .. } => Some(place),
+            RoundEffect::Written { place: place @ None, .. } | RoundEffect::Carried { place: place @ None, .. } => {
+                Some(place)
+            }
             _ => None,
         });
         for item in self.frame.items() {
-            if item.kind == Kind::Entry {
+            if item.kind == JournalItemKind::Entry {
                 let place = item.place(frame_at);
                 self.journal.hold(&place);
                 // There is one for each entry of the frame, in their order.
@@ -334,7 +345,7 @@ impl LogThread {
                 }
             }
             // They are as it says.
-            if item.kind != Kind::Begin {
+            if item.kind != JournalItemKind::Begin {
                 let roots = self.roots.entry(item.group).or_default();
                 roots.apply(item.kind, item.index, self.frame.payload(item))?;
             }
@@ -352,7 +363,13 @@ impl LogThread {
         for number in ready {
             let Some((group, upto)) = self.purges.remove(&number) else { continue };
             let purged = codec::encode(&Some(upto), 0)?;
-            self.put(Kind::Purged, number, 0, &purged, Some(Effect::Purged { group, upto: upto.index }))?;
+            self.put(
+                JournalItemKind::Purged,
+                number,
+                0,
+                &purged,
+                Some(RoundEffect::Purged { group, upto: upto.index }),
+            )?;
         }
         Ok(())
     }
@@ -364,8 +381,8 @@ impl LogThread {
         for (number, group) in groups {
             for (index, from) in group.places_where(|place| self.journal.slot_of(place) == slot) {
                 let record = from.read(&*file)?;
-                let effect = Effect::Carried { group: Arc::clone(&group), index, from, place: None };
-                self.put(Kind::Entry, number, index, &record, Some(effect))?;
+                let effect = RoundEffect::Carried { group: Arc::clone(&group), index, from, place: None };
+                self.put(JournalItemKind::Entry, number, index, &record, Some(effect))?;
             }
         }
         self.write_frame()?;
@@ -378,12 +395,14 @@ impl LogThread {
     fn settle(&mut self) {
         for effect in self.effects.drain(..) {
             let (released, counted) = match effect {
-                Effect::Written { group, index, place: Some(place) } => (group.written(index, place), Some(group)),
-                Effect::Carried { group, index, from, place: Some(to) } => (vec![group.carried(index, from, to)], None),
-                Effect::Truncated { group, from } => (group.truncated(from), Some(group)),
-                Effect::Purged { group, upto } => (group.purged(upto), Some(group)),
-                Effect::Dropped { group } => (group.dropped(), Some(group)),
-                Effect::Written { .. } | Effect::Carried { .. } => continue,
+                RoundEffect::Written { group, index, place: Some(place) } => (group.written(index, place), Some(group)),
+                RoundEffect::Carried { group, index, from, place: Some(to) } => {
+                    (vec![group.carried(index, from, to)], None)
+                }
+                RoundEffect::Truncated { group, from } => (group.truncated(from), Some(group)),
+                RoundEffect::Purged { group, upto } => (group.purged(upto), Some(group)),
+                RoundEffect::Dropped { group } => (group.dropped(), Some(group)),
+                RoundEffect::Written { .. } | RoundEffect::Carried { .. } => continue,
             };
             for place in &released {
                 self.journal.release(place);

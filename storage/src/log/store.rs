@@ -14,7 +14,7 @@ use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::oneshot;
 
 use super::ahead::ReadAhead;
-use super::command::{Command, Reply};
+use super::command::{DurableReply, LogCommand};
 use super::group::GroupLog;
 use crate::codec;
 use crate::consensus::{Entry, LogId, TypeConfig, Vote};
@@ -26,7 +26,7 @@ use crate::log_budget::LogBudget;
 #[derive(Clone)]
 pub struct LogStore {
     group: Arc<GroupLog>,
-    sender: Sender<Command>,
+    sender: Sender<LogCommand>,
     failure: FailureFlag,
     /// Votes and truncations that are waited for.
     waited_for: Arc<AtomicUsize>,
@@ -63,7 +63,7 @@ fn size_hint(entry: &Entry) -> usize {
 }
 
 impl LogStore {
-    pub(crate) fn new(group: Arc<GroupLog>, sender: Sender<Command>, failure: FailureFlag) -> Self {
+    pub(crate) fn new(group: Arc<GroupLog>, sender: Sender<LogCommand>, failure: FailureFlag) -> Self {
         Self { group, sender, failure, waited_for: Arc::default() }
     }
 
@@ -78,26 +78,29 @@ impl LogStore {
     }
 
     /// Sends a command, made under the view's lock, and waits until it is durable.
-    async fn durably(&self, make: impl FnOnce(&mut super::group::View, Reply) -> Command) -> io::Result<()> {
+    async fn durably(
+        &self,
+        make: impl FnOnce(&mut super::group::LogView, DurableReply) -> LogCommand,
+    ) -> io::Result<()> {
         self.failure.check()?;
         let (reply, done) = oneshot::channel();
         self.group.with_view(|view| self.sender.send(make(view, reply)).map_err(closed))?;
-        let _waited_for = WaitedFor::enter(&self.waited_for);
+        let _waited_for = WaiterGuard::enter(&self.waited_for);
         done.await.map_err(closed)?
     }
 }
 
 /// A guard that counts one waiter.
-struct WaitedFor<'a>(&'a AtomicUsize);
+struct WaiterGuard<'a>(&'a AtomicUsize);
 
-impl<'a> WaitedFor<'a> {
+impl<'a> WaiterGuard<'a> {
     fn enter(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for WaitedFor<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -171,7 +174,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let encoded = codec::encode(vote, 0)?;
         self.durably(|view, reply| {
             view.vote = Some(*vote);
-            Command::Vote { group: Arc::clone(&self.group), vote: encoded, reply }
+            LogCommand::Vote { group: Arc::clone(&self.group), vote: encoded, reply }
         })
         .await
     }
@@ -219,7 +222,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 view.push(entry, bytes, seq);
             }
             view.shrink_tail(self.group.flushed_seq());
-            let command = Command::Append { group: Arc::clone(&self.group), entries: encoded, bytes, seq, flushed };
+            let command = LogCommand::Append { group: Arc::clone(&self.group), entries: encoded, bytes, seq, flushed };
             self.sender.send(command).map_err(closed)
         })
     }
@@ -228,7 +231,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.durably(|view, reply| {
             view.truncate_after(last);
             let from = last.map_or(0, |id| id.index + 1);
-            Command::Truncate { group: Arc::clone(&self.group), from, reply }
+            LogCommand::Truncate { group: Arc::clone(&self.group), from, reply }
         })
         .await
     }
@@ -236,7 +239,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
         self.group.with_view(|view| {
             view.purge(upto);
-            self.sender.send(Command::Purge { group: Arc::clone(&self.group), upto }).map_err(closed)
+            self.sender.send(LogCommand::Purge { group: Arc::clone(&self.group), upto }).map_err(closed)
         })
     }
 }

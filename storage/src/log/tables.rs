@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 
-use super::journal::Roots;
+use super::journal::LogMetadata;
 use crate::codec;
 use crate::consensus::{LogId, ReplicaId, Vote};
 
@@ -57,9 +57,9 @@ pub(crate) fn begin_behind(
 }
 
 /// Reads the starting points of a restored node's logs.
-pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, Roots>, redb::Error> {
+pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, LogMetadata>, redb::Error> {
     let read = database.begin_read()?;
-    let mut groups: BTreeMap<u32, Roots> = BTreeMap::new();
+    let mut groups: BTreeMap<u32, LogMetadata> = BTreeMap::new();
     for row in read.open_table(GROUPS)?.iter()? {
         let (key, value) = row?;
         let [a, b, c, d, kind] = *key.value();

@@ -12,7 +12,7 @@ pub const STATE_KEY_BYTES: usize = 32;
 /// Text that is no key. It is not shown: it may be one with a slip of the pen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("it holds no key: a key is {} hexadecimal digits, as `openssl rand -hex {STATE_KEY_BYTES}` prints", 2 * STATE_KEY_BYTES)]
-pub struct NoKey;
+pub struct InvalidStateKey;
 
 /// The key that an operator keeps. Never used itself: each file, each start and each backup has a key of its own, derived from it.
 /// Shown by nothing.
@@ -26,9 +26,9 @@ impl fmt::Debug for StateKey {
 }
 
 /// Length of a derived key that is handed out.
-struct Derived;
+struct DerivedKeyLength;
 
-impl KeyType for Derived {
+impl KeyType for DerivedKeyLength {
     fn len(&self) -> usize {
         STATE_KEY_BYTES
     }
@@ -36,18 +36,18 @@ impl KeyType for Derived {
 
 impl StateKey {
     /// From its hexadecimal digits; white space around them does no harm.
-    pub fn from_text(text: &str) -> Result<Self, NoKey> {
+    pub fn from_text(text: &str) -> Result<Self, InvalidStateKey> {
         let text = text.trim();
         let mut key = [0; STATE_KEY_BYTES];
         if text.len() != 2 * STATE_KEY_BYTES || !text.is_ascii() {
-            return Err(NoKey);
+            return Err(InvalidStateKey);
         }
         for (byte, digits) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let digits = std::str::from_utf8(digits).map_err(|_| NoKey)?;
+            let digits = std::str::from_utf8(digits).map_err(|_| InvalidStateKey)?;
             if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-                return Err(NoKey);
+                return Err(InvalidStateKey);
             }
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| NoKey)?;
+            *byte = u8::from_str_radix(digits, 16).map_err(|_| InvalidStateKey)?;
         }
         Ok(Self(key))
     }
@@ -56,7 +56,7 @@ impl StateKey {
     pub fn derived(&self, salt: &[u8], purpose: &str) -> [u8; STATE_KEY_BYTES] {
         let mut key = [0; STATE_KEY_BYTES];
         let (salt, info) = (Salt::new(HKDF_SHA256, salt), [purpose.as_bytes()]);
-        let filled = salt.extract(&self.0).expand(&info, Derived).and_then(|okm| okm.fill(&mut key));
+        let filled = salt.extract(&self.0).expand(&info, DerivedKeyLength).and_then(|okm| okm.fill(&mut key));
         debug_assert!(filled.is_ok(), "HKDF gives 32 bytes");
         key
     }
@@ -88,9 +88,9 @@ mod tests {
         for wrong in
             ["", "00", &text[1..], &format!("{text}0"), &text.replace('0', "x"), &text.replace("00", "+0"), "\u{e9}"]
         {
-            assert_eq!(StateKey::from_text(wrong).err(), Some(NoKey), "{wrong}");
+            assert_eq!(StateKey::from_text(wrong).err(), Some(InvalidStateKey), "{wrong}");
         }
-        assert!(!NoKey.to_string().contains("0011"));
+        assert!(!InvalidStateKey.to_string().contains("0011"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableErro
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::rand::SecureRandom;
 
-pub use key::{NoKey, STATE_KEY_BYTES, StateKey};
+pub use key::{InvalidStateKey, STATE_KEY_BYTES, StateKey};
 
 use crate::disk::Disk;
 use crate::failure::DataFile;
@@ -62,7 +62,7 @@ impl fmt::Debug for SealOptions {
 }
 
 /// Seals and opens the values of one file.
-pub(crate) struct Seal {
+pub(crate) struct ValueCipher {
     file: DataFile,
     key: StateKey,
     salts: BTreeMap<u32, Vec<u8>>,
@@ -78,7 +78,7 @@ pub(crate) struct Seal {
 /// A value that cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a sealed value of {0} is damaged, or is not of its place")]
-pub(crate) struct NotOpened(DataFile);
+pub(crate) struct DecryptError(DataFile);
 
 /// Part of what makes a new file: it says that its values are sealed, and under which key, before there are any.
 pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions>) -> Result<(), redb::Error> {
@@ -89,7 +89,7 @@ pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions
     Ok(())
 }
 
-impl Seal {
+impl ValueCipher {
     /// How the file's values are sealed; `None`: they are not.
     pub(crate) fn open(
         database: &Database,
@@ -143,8 +143,8 @@ impl Seal {
     }
 
     /// The value that was sealed for this place.
-    pub(crate) fn unseal(&self, place: &[&[u8]], sealed: &[u8]) -> Result<Vec<u8>, NotOpened> {
-        let not_opened = NotOpened(self.file);
+    pub(crate) fn unseal(&self, place: &[&[u8]], sealed: &[u8]) -> Result<Vec<u8>, DecryptError> {
+        let not_opened = DecryptError(self.file);
         let (head, rest) = sealed.split_at_checked(HEAD_BYTES).ok_or(not_opened)?;
         let (epoch, count) = head.split_at(4);
         let epoch = epoch.try_into().map(u32::from_be_bytes).map_err(|_| not_opened)?;
@@ -171,8 +171,8 @@ impl Seal {
     }
 }
 
-impl From<NotOpened> for redb::StorageError {
-    fn from(error: NotOpened) -> Self {
+impl From<DecryptError> for redb::StorageError {
+    fn from(error: DecryptError) -> Self {
         Self::Corrupted(error.to_string())
     }
 }

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use redb::{AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTableMetadata};
 
-use super::tables::{Covered, GROUPS, decode, put_row_key, rows};
+use super::tables::{CheckpointMetadata, GROUPS, decode, put_row_key, rows};
 use crate::failure::{DataFile, FailureFlag};
 use crate::families::{FAMILY_COUNT, Family};
 use crate::guard::guarded;
-use crate::seal::Seal;
+use crate::seal::ValueCipher;
 
-type Rows = ReadOnlyTable<&'static [u8], &'static [u8]>;
+type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
 /// A key, or a value, in its page.
-type Guard = AccessGuard<'static, &'static [u8]>;
+type PageGuard = AccessGuard<'static, &'static [u8]>;
 
 /// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that the tables are opened once a second, not once
 /// a read. It keeps the pages of its checkpoint alive, so the file carries at most one old generation for it, and longer only for a
@@ -25,23 +25,23 @@ type Guard = AccessGuard<'static, &'static [u8]>;
 /// **Invariant:** all that is read of the file while the node runs is read here, and the first thing in it that cannot be read, or
 /// contradicts itself, ends the storage. One page that is damaged may be a row that is gone, on top of which a twin would be made anew; and
 /// what redb holds in memory after an error serves nobody any more. (A value that does not open is no more than that: its page is whole.)
-pub(crate) struct Base {
-    families: [Rows; FAMILY_COUNT],
+pub(crate) struct CheckpointView {
+    families: [ReadOnlyRowTable; FAMILY_COUNT],
     groups: ReadOnlyTable<u32, &'static [u8]>,
-    seal: Option<Arc<Seal>>,
+    seal: Option<Arc<ValueCipher>>,
     failure: FailureFlag,
     /// Something of it could not be read.
     is_broken: AtomicBool,
 }
 
-impl Base {
+impl CheckpointView {
     pub(crate) fn open(
         database: &Database,
-        seal: Option<Arc<Seal>>,
+        seal: Option<Arc<ValueCipher>>,
         failure: FailureFlag,
     ) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
-        let opened: Result<Vec<Rows>, redb::TableError> =
+        let opened: Result<Vec<ReadOnlyRowTable>, redb::TableError> =
             Family::ALL.into_iter().map(|family| read.open_table(rows(family))).collect();
         let Ok(families) = opened?.try_into() else { unreachable!("as many tables as families") };
         Ok(Self { families, groups: read.open_table(GROUPS)?, seal, failure, is_broken: AtomicBool::new(false) })
@@ -95,9 +95,9 @@ impl Base {
     }
 
     /// Rows of a group from `from` on (with its group number), in key order, up to the end of the table.
-    pub(super) fn range(self: &Arc<Self>, family: Family, from: &[u8]) -> Result<BaseRange, redb::StorageError> {
+    pub(super) fn range(self: &Arc<Self>, family: Family, from: &[u8]) -> Result<CheckpointRange, redb::StorageError> {
         let range = self.read(|| self.families[family.at()].range(from..))?;
-        Ok(BaseRange { base: Arc::clone(self), range: Some(range) })
+        Ok(CheckpointRange { base: Arc::clone(self), range: Some(range) })
     }
 
     /// Rows of a family, of all groups.
@@ -106,26 +106,26 @@ impl Base {
     }
 
     /// The part of a group's log that the checkpoint covers.
-    pub(super) fn covered(&self, group: u32) -> Result<Covered, redb::Error> {
+    pub(super) fn covered(&self, group: u32) -> Result<CheckpointMetadata, redb::Error> {
         let row = self.read(|| Ok(self.groups.get(group)?.map(|row| row.value().to_owned())))?;
-        row.map_or_else(|| Ok(Covered::default()), |row| decode(&row))
+        row.map_or_else(|| Ok(CheckpointMetadata::default()), |row| decode(&row))
     }
 }
 
 /// Looks at what is in the page, as what leads out of it is found only then.
-fn touch(guard: &Guard) {
+fn touch(guard: &PageGuard) {
     let _ = guard.value();
 }
 
 /// Rows of a table, key (with its group) and value.
-pub(super) struct BaseRange {
-    base: Arc<Base>,
+pub(super) struct CheckpointRange {
+    base: Arc<CheckpointView>,
     /// Gone with the first error.
     range: Option<redb::Range<'static, &'static [u8], &'static [u8]>>,
 }
 
-impl Iterator for BaseRange {
-    type Item = Result<(Guard, Guard), redb::StorageError>;
+impl Iterator for CheckpointRange {
+    type Item = Result<(PageGuard, PageGuard), redb::StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let range = self.range.as_mut()?;

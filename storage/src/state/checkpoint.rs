@@ -16,23 +16,23 @@ use redb::WriteTransaction;
 use tokio::sync::oneshot;
 use twin_core::numbers::CellId;
 
-use super::base::Base;
+use super::base::CheckpointView;
 use super::dirty::DirtyRows;
 use super::group::{GroupState, GroupView, StateShared};
 use super::prefixes;
 use super::snapshot::SnapshotData;
-use super::tables::{Covered, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows};
+use super::tables::{CheckpointMetadata, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows};
 use crate::consensus::SnapshotMeta;
 use crate::failure::{DataFile, StorageFailure};
 use crate::families::Family;
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::PACE_ROWS;
 use crate::open::raise_format;
-use crate::seal::Seal;
+use crate::seal::ValueCipher;
 use crate::stopwatch::Stopwatch;
 
 /// A request to the checkpointer.
-pub(crate) enum Command {
+pub(crate) enum CheckpointCommand {
     /// A checkpoint before its time, because dirty rows pass their share of the budget.
     Early,
     /// A checkpoint now, and word of it.
@@ -58,22 +58,22 @@ pub(crate) enum Command {
 
 pub(crate) struct Checkpointer {
     pub(crate) database: OpenDatabase,
-    pub(crate) seal: Option<Arc<Seal>>,
+    pub(crate) seal: Option<Arc<ValueCipher>>,
     pub(crate) shared: Arc<StateShared>,
     pub(crate) interval: Duration,
 }
 
 /// A group's rows on their way to the file.
-struct Frozen {
+struct FrozenRows {
     group: Arc<GroupState>,
     /// The number under which the file holds them.
     prefix: u32,
     rows: Arc<DirtyRows>,
-    covered: Covered,
+    covered: CheckpointMetadata,
 }
 
 /// Starts the thread.
-pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<Command>) -> io::Result<JoinHandle<()>> {
+pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<CheckpointCommand>) -> io::Result<JoinHandle<()>> {
     let failure = checkpointer.shared.failure.clone();
     std::thread::Builder::new().name("twin-checkpoint".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| checkpointer.run(&receiver))).is_err() {
@@ -83,7 +83,7 @@ pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<Command>) -> 
 }
 
 impl Checkpointer {
-    fn run(self, receiver: &Receiver<Command>) {
+    fn run(self, receiver: &Receiver<CheckpointCommand>) {
         let mut took = Duration::ZERO;
         loop {
             // Here, as nothing else may be written that would look.
@@ -97,27 +97,27 @@ impl Checkpointer {
                 _ => self.shared.pace.hurry(),
             }
             match command {
-                Err(RecvTimeoutError::Timeout) | Ok(Command::Early) => drop(self.checkpoint()),
+                Err(RecvTimeoutError::Timeout) | Ok(CheckpointCommand::Early) => drop(self.checkpoint()),
                 // A receiver that is gone gave up waiting.
-                Ok(Command::Now { reply }) => drop(reply.send(self.checkpoint())),
-                Ok(Command::Install { group, meta, snapshot, reply }) => {
+                Ok(CheckpointCommand::Now { reply }) => drop(reply.send(self.checkpoint())),
+                Ok(CheckpointCommand::Install { group, meta, snapshot, reply }) => {
                     drop(reply.send(self.install(&group, &meta, *snapshot)));
                 }
-                Ok(Command::RaiseFormat { reply }) => {
+                Ok(CheckpointCommand::RaiseFormat { reply }) => {
                     let raised = guarded(|| raise_format(&self.database, DataFile::State));
                     let failed = |error| self.shared.failure.set_error(DataFile::State, &error);
                     drop(reply.send(raised.map_err(failed)));
                 }
-                Ok(Command::Drop { group, reply }) => drop(reply.send(self.drop_group(&group))),
-                Ok(Command::DroppedFromLog { group, reply }) => {
+                Ok(CheckpointCommand::Drop { group, reply }) => drop(reply.send(self.drop_group(&group))),
+                Ok(CheckpointCommand::DroppedFromLog { group, reply }) => {
                     let ended = guarded(|| prefixes::end_drop(&self.database, group.get()));
                     drop(reply.send(ended.map_err(|error| self.shared.failure.set_error(DataFile::State, &error))));
                 }
-                Ok(Command::Stop { reply }) => {
+                Ok(CheckpointCommand::Stop { reply }) => {
                     drop(reply.send(self.checkpoint()));
                     break;
                 }
-                Ok(Command::Abandon) | Err(RecvTimeoutError::Disconnected) => break,
+                Ok(CheckpointCommand::Abandon) | Err(RecvTimeoutError::Disconnected) => break,
             }
             self.delete_leftovers();
             took = watch.elapsed();
@@ -147,7 +147,7 @@ impl Checkpointer {
 
     /// Takes what each group changed. Each at an entry boundary of its own: groups know nothing of each
     /// other's order, and the transaction records how far each one is.
-    fn freeze(&self) -> Vec<Frozen> {
+    fn freeze(&self) -> Vec<FrozenRows> {
         let groups: Vec<_> = self.shared.groups.read().values().cloned().collect();
         let mut frozen = Vec::new();
         for group in groups {
@@ -160,7 +160,7 @@ impl Checkpointer {
             view.frozen = Some(Arc::clone(&rows));
             let (prefix, covered) = (view.prefix, view.covered.clone());
             drop(view);
-            frozen.push(Frozen { group, prefix, rows, covered });
+            frozen.push(FrozenRows { group, prefix, rows, covered });
         }
         // In the order of the tables.
         frozen.sort_unstable_by_key(|frozen| frozen.prefix);
@@ -168,7 +168,7 @@ impl Checkpointer {
     }
 
     /// Writes the frozen rows in key order, table by table, and opens the file anew.
-    fn write(&self, frozen: &[Frozen]) -> Result<Base, redb::Error> {
+    fn write(&self, frozen: &[FrozenRows]) -> Result<CheckpointView, redb::Error> {
         let mut write = self.database.begin_write()?;
         write.set_quick_repair(true);
         let mut key = Vec::new();
@@ -213,8 +213,8 @@ impl Checkpointer {
         self.open_base()
     }
 
-    pub(super) fn open_base(&self) -> Result<Base, redb::Error> {
-        Base::open(&self.database, self.seal.clone(), self.shared.failure.clone())
+    pub(super) fn open_base(&self) -> Result<CheckpointView, redb::Error> {
+        CheckpointView::open(&self.database, self.seal.clone(), self.shared.failure.clone())
     }
 
     fn sealed<'a>(&self, family: Family, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
@@ -223,7 +223,7 @@ impl Checkpointer {
 
     /// Invariant: the new base first, then `frozen` goes, under the group's lock. A reader in between
     /// finds each row in either.
-    fn publish(&self, frozen: Vec<Frozen>, base: Base) {
+    fn publish(&self, frozen: Vec<FrozenRows>, base: CheckpointView) {
         {
             let mut backup = self.shared.backup.lock();
             if let Some(backup) = &mut *backup {
@@ -233,7 +233,7 @@ impl Checkpointer {
             }
             *self.shared.base.write() = Arc::new(base);
         }
-        for Frozen { group, rows, covered, .. } in frozen {
+        for FrozenRows { group, rows, covered, .. } in frozen {
             group.view.write().frozen = None;
             self.shared.budgets.sub_dirty(rows.bytes());
             group.publish_durable(covered.applied);
@@ -295,7 +295,7 @@ pub(super) fn group_range(group: u32) -> Range<Vec<u8>> {
 }
 
 /// A row's value as it is written. `key` is that on disk.
-pub(crate) fn sealed<'a>(seal: Option<&Seal>, family: Family, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
+pub(crate) fn sealed<'a>(seal: Option<&ValueCipher>, family: Family, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
     match seal {
         None => Cow::Borrowed(value),
         Some(seal) => Cow::Owned(seal.seal(&[&[family.number()], key], value)),

@@ -26,14 +26,14 @@ pub(super) struct DirtyRows {
 
 /// The ownership of the buffers behind an entry's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Buffers {
+pub(super) enum BufferOwnership {
     /// Each row's own: they are shared.
     OfRows,
     /// All rows share the entry's buffer, as it was read back: rows that are kept are copied, so that none holds its whole entry.
     OfEntry,
 }
 
-impl Buffers {
+impl BufferOwnership {
     fn keep(self, bytes: &Bytes) -> Bytes {
         match self {
             Self::OfRows => bytes.clone(),
@@ -53,7 +53,7 @@ impl DirtyRows {
     }
 
     /// The row as changed; says by how much the cost rose, or fell.
-    pub(super) fn put(&mut self, row: &RowChange, buffers: Buffers) -> i64 {
+    pub(super) fn put(&mut self, row: &RowChange, buffers: BufferOwnership) -> i64 {
         let added = cost(&row.key, row.value.as_ref());
         let value = row.value.as_ref().map(|value| buffers.keep(value));
         // The key that is there stays: it is not touched if it need not be.

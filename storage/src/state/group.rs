@@ -11,42 +11,42 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use twin_core::numbers::CellId;
 
-use super::backup::Tracking;
-use super::base::Base;
-use super::checkpoint::Command;
-use super::dirty::{Buffers, DirtyRows};
-use super::prefixes::Prefixes;
-use super::tables::Covered;
-use crate::budgets::Budgets;
+use super::backup::BackupChangeTracker;
+use super::base::CheckpointView;
+use super::checkpoint::CheckpointCommand;
+use super::dirty::{BufferOwnership, DirtyRows};
+use super::prefixes::GroupKeyPrefixes;
+use super::tables::CheckpointMetadata;
+use crate::budgets::StorageBudgets;
 use crate::chain;
 use crate::consensus::{Entry, LogId, StoredMembership};
-use crate::entry::{Applied, Change};
+use crate::entry::{ApplyOutcome, EntryChange};
 use crate::failure::FailureFlag;
 use crate::limits::{DIRTY_EARLY_CHECKPOINT_DIVISOR, DIRTY_HURRY_DIVISOR};
-use crate::pace::Pace;
-use crate::space::Space;
+use crate::pace::CheckpointPacer;
+use crate::space::DiskSpace;
 use crate::stats::StorageStats;
 
 /// The state that all groups of a node share.
 pub(crate) struct StateShared {
     pub(crate) groups: RwLock<BTreeMap<CellId, Arc<GroupState>>>,
     /// The key prefixes under which the file holds rows. Only the checkpointer writes there, and a group that is made gets its number here.
-    pub(crate) prefixes: Mutex<Prefixes>,
+    pub(crate) prefixes: Mutex<GroupKeyPrefixes>,
     /// The change tracking of the backup under way, if there is one. This lock is taken before a group's and that of `base`.
-    pub(crate) backup: Mutex<Option<Tracking>>,
+    pub(crate) backup: Mutex<Option<BackupChangeTracker>>,
     /// The file as of the last checkpoint. Read it only under a group's lock, see [`GroupView`].
-    pub(crate) base: RwLock<Arc<Base>>,
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) base: RwLock<Arc<CheckpointView>>,
+    pub(crate) budgets: Arc<StorageBudgets>,
     pub(crate) stats: Arc<StorageStats>,
-    pub(crate) space: Arc<Space>,
+    pub(crate) space: Arc<DiskSpace>,
     /// Number of the journal's last frame that is durable. Set by the log thread.
     pub(crate) journal_durable: Arc<AtomicU64>,
     pub(crate) failure: FailureFlag,
-    pub(crate) sender: Mutex<Sender<Command>>,
+    pub(crate) sender: Mutex<Sender<CheckpointCommand>>,
     /// Whether the checkpointer was asked to come early and has not yet.
     pub(crate) asked_early: AtomicBool,
     /// The checkpointer's.
-    pub(crate) pace: Arc<Pace>,
+    pub(crate) pace: Arc<CheckpointPacer>,
 }
 
 /// The in-memory state of a group.
@@ -67,10 +67,10 @@ pub(crate) struct GroupState {
 pub(super) struct GroupView {
     pub(super) active: DirtyRows,
     pub(super) frozen: Option<Arc<DirtyRows>>,
-    /// The number under which the file holds the group's rows, see [`Prefixes`].
+    /// The number under which the file holds the group's rows, see [`GroupKeyPrefixes`].
     pub(super) prefix: u32,
     /// The part of the log that the active, frozen and base layers together cover.
-    pub(super) covered: Covered,
+    pub(super) covered: CheckpointMetadata,
     /// Whether anything was applied since the last freeze.
     pub(super) changed: bool,
 }
@@ -80,7 +80,7 @@ impl StateShared {
         self.groups.read().get(&cell).cloned()
     }
 
-    pub(crate) fn send(&self, command: Command) -> io::Result<()> {
+    pub(crate) fn send(&self, command: CheckpointCommand) -> io::Result<()> {
         self.sender.lock().send(command).map_err(|_| io::Error::other("the storage is shut down"))
     }
 
@@ -95,7 +95,7 @@ impl StateShared {
             && !self.asked_early.swap(true, Ordering::AcqRel)
         {
             // If the thread is gone, the storage is shut down and there is nothing left to ask for.
-            let _ = self.send(Command::Early);
+            let _ = self.send(CheckpointCommand::Early);
         }
         if dirty > self.budgets.dirty_bytes_max() / DIRTY_HURRY_DIVISOR || self.budgets.is_checkpoint_late() {
             self.pace.hurry();
@@ -104,7 +104,7 @@ impl StateShared {
 }
 
 impl GroupState {
-    pub(crate) fn new(cell: CellId, prefix: u32, covered: Covered, checkpointed: Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(cell: CellId, prefix: u32, covered: CheckpointMetadata, checkpointed: Arc<AtomicU64>) -> Self {
         checkpointed.store(covered.applied.map_or(0, |id| id.index + 1), Ordering::Release);
         let durable = watch::Sender::new(covered.applied);
         let view = RwLock::new(GroupView { prefix, covered, ..GroupView::default() });
@@ -122,7 +122,7 @@ impl GroupState {
     }
 
     /// Applies one committed entry. Makes no check but the chain's, and never reads.
-    pub(super) fn apply(&self, entry: &Entry, buffers: Buffers, shared: &StateShared) -> Applied {
+    pub(super) fn apply(&self, entry: &Entry, buffers: BufferOwnership, shared: &StateShared) -> ApplyOutcome {
         let mut grew = 0;
         let mut rows_applied = 0;
         let applied = {
@@ -131,27 +131,27 @@ impl GroupState {
             view.covered.applied = Some(entry.log_id);
             view.changed = true;
             match &entry.payload {
-                EntryPayload::Blank => Applied::Applied,
+                EntryPayload::Blank => ApplyOutcome::Applied,
                 EntryPayload::Membership(membership) => {
                     view.covered.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                    Applied::Applied
+                    ApplyOutcome::Applied
                 }
                 EntryPayload::Normal(data) => match chain::follow(view.covered.chain, *entry.log_id.leader_id, data) {
                     Ok(chain) => {
                         view.covered.chain = chain;
-                        if let Change::Batch(rows) = data.change() {
+                        if let EntryChange::Batch(rows) = data.change() {
                             grew = rows.iter().map(|row| view.active.put(row, buffers)).sum();
                             rows_applied = rows.len() as u64;
                         }
-                        Applied::Applied
+                        ApplyOutcome::Applied
                     }
-                    Err(misfit) => Applied::ChainRefused { expected: misfit.expected, got: data.chain() },
+                    Err(misfit) => ApplyOutcome::ChainRefused { expected: misfit.expected, got: data.chain() },
                 },
             }
         };
         shared.stats.applied.add(1);
         shared.stats.applied_rows.add(rows_applied);
-        if matches!(applied, Applied::ChainRefused { .. }) {
+        if matches!(applied, ApplyOutcome::ChainRefused { .. }) {
             shared.stats.chain_refused.add(1);
         }
         shared.grew(grew);

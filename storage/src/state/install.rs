@@ -16,7 +16,7 @@ use super::checkpoint::{Checkpointer, group_range, sealed};
 use super::group::GroupState;
 use super::prefixes;
 use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
-use super::tables::{Covered, GROUPS, encode, put_row_key, rows};
+use super::tables::{CheckpointMetadata, GROUPS, encode, put_row_key, rows};
 use crate::consensus::SnapshotMeta;
 use crate::failure::DataFile;
 use crate::families::Family;
@@ -74,7 +74,7 @@ impl Checkpointer {
     fn install_in_parts(
         &self,
         (group, before): (u32, u32),
-        covered: &Covered,
+        covered: &CheckpointMetadata,
         remaining: &mut Remaining,
     ) -> io::Result<u32> {
         let prefix =
@@ -102,7 +102,7 @@ impl Checkpointer {
         &self,
         write: &WriteTransaction,
         (group, prefix): (u32, u32),
-        covered: &Covered,
+        covered: &CheckpointMetadata,
         remaining: &mut Remaining,
     ) -> io::Result<()> {
         for family in Family::ALL {
@@ -157,7 +157,7 @@ impl Checkpointer {
     }
 }
 
-fn put_covered(write: &WriteTransaction, group: u32, covered: &Covered) -> io::Result<()> {
+fn put_covered(write: &WriteTransaction, group: u32, covered: &CheckpointMetadata) -> io::Result<()> {
     let covered = encode(covered).map_err(io::Error::other)?;
     let mut groups = write.open_table(GROUPS).map_err(io::Error::other)?;
     groups.insert(group, covered.as_slice()).map(drop).map_err(io::Error::other)

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::AccessGuard;
 
-use super::base::{Base, BaseRange};
+use super::base::{CheckpointRange, CheckpointView};
 use super::dirty::{DirtyRow, DirtyRows};
 use super::group::GroupView;
 use super::reader::{GroupReader, ReadError};
@@ -22,9 +22,9 @@ use crate::families::Family;
 use crate::limits::{JOINED_FAMILIES_MAX, JOINED_STEPS_PER_ROW, SCAN_BYTES_MAX, SCAN_ROWS_MAX};
 
 /// A key or a value: in its page of the file, or in memory.
-pub struct RowBytes(Place);
+pub struct RowBytes(RowBytesSource);
 
-enum Place {
+enum RowBytesSource {
     File { guard: AccessGuard<'static, &'static [u8]>, from: usize },
     Memory(Bytes),
 }
@@ -34,15 +34,15 @@ impl Deref for RowBytes {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Place::File { guard, from } => &guard.value()[*from..],
-            Place::Memory(bytes) => bytes,
+            RowBytesSource::File { guard, from } => &guard.value()[*from..],
+            RowBytesSource::Memory(bytes) => bytes,
         }
     }
 }
 
 impl From<Bytes> for RowBytes {
     fn from(bytes: Bytes) -> Self {
-        Self(Place::Memory(bytes))
+        Self(RowBytesSource::Memory(bytes))
     }
 }
 
@@ -136,7 +136,7 @@ impl GroupReader {
     }
 
     fn read_file(
-        (base, group): (&Arc<Base>, u32),
+        (base, group): (&Arc<CheckpointView>, u32),
         families: &[Family],
         prefix: &[u8],
         after: Option<&[u8]>,
@@ -168,7 +168,7 @@ impl GroupReader {
                     *place = Some(opened(base, *family, key.value(), value)?);
                 }
             }
-            rows.push(JoinedRows { key: RowBytes(Place::File { guard: key, from: GROUP_BYTES }), values });
+            rows.push(JoinedRows { key: RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES }), values });
             if rows.len() == limit || bytes >= SCAN_BYTES_MAX {
                 let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key));
                 return Ok(FilePage { rows, last });
@@ -181,18 +181,18 @@ impl GroupReader {
 /// The group's number before each key on disk.
 const GROUP_BYTES: usize = 4;
 
-type Value = AccessGuard<'static, &'static [u8]>;
+type FileValue = AccessGuard<'static, &'static [u8]>;
 
-fn opened(base: &Base, family: Family, key: &[u8], value: Value) -> Result<RowBytes, ReadError> {
+fn opened(base: &CheckpointView, family: Family, key: &[u8], value: FileValue) -> Result<RowBytes, ReadError> {
     if !base.is_sealed() {
-        return Ok(RowBytes(Place::File { guard: value, from: 0 }));
+        return Ok(RowBytes(RowBytesSource::File { guard: value, from: 0 }));
     }
     let opened = base.value(family, key, value.value())?.into_owned();
     Ok(Bytes::from(opened).into())
 }
 
 /// The value of this key on disk. Keys are asked for in order.
-fn value_at(range: &mut Peekable<BaseRange>, wanted: &[u8]) -> Result<Option<Value>, ReadError> {
+fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<FileValue>, ReadError> {
     while let Some(row) = range.next_if(|row| !matches!(row, Ok((key, _)) if key.value() > wanted)) {
         let (key, value) = row?;
         if key.value() == wanted {
@@ -203,7 +203,7 @@ fn value_at(range: &mut Peekable<BaseRange>, wanted: &[u8]) -> Result<Option<Val
 }
 
 /// Values that were not read with their page: the place of the row, and of the family.
-type OnlyInFile = Vec<(usize, usize)>;
+type UnreadValueIndexes = Vec<(usize, usize)>;
 
 /// Overlays the dirty rows, as they stand under the lock, on a page read from the file. For a row that is new in the first family, the file
 /// may have rows in the others.
@@ -213,7 +213,7 @@ fn overlay(
     (prefix, after): (&[u8], Option<&[u8]>),
     page: FilePage,
     limit: usize,
-) -> (JoinedPage, OnlyInFile) {
+) -> (JoinedPage, UnreadValueIndexes) {
     let layers: Vec<&DirtyRows> = std::iter::once(&view.active)
         .chain(view.frozen.as_deref())
         .filter(|layer| !layer.all_empty(families))

@@ -9,8 +9,8 @@ use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::oneshot;
 
-use super::checkpoint::Command;
-use super::dirty::Buffers;
+use super::checkpoint::CheckpointCommand;
+use super::dirty::BufferOwnership;
 use super::group::{GroupState, StateShared};
 use super::snapshot::{SnapshotData, meta_of};
 use crate::consensus::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
@@ -36,7 +36,7 @@ impl StateMachine {
 
     async fn checkpoint(&self) -> io::Result<()> {
         let (reply, done) = oneshot::channel();
-        self.shared.send(Command::Now { reply })?;
+        self.shared.send(CheckpointCommand::Now { reply })?;
         Ok(done.await.map_err(|_| io::Error::other("the storage is shut down"))??)
     }
 
@@ -74,7 +74,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             let (entry, responder) = next?;
             self.shared.failure.check()?;
             // An entry with a responder was proposed here, and its rows are the grains'. Others are read back from the log.
-            let buffers = if responder.is_some() { Buffers::OfRows } else { Buffers::OfEntry };
+            let buffers = if responder.is_some() { BufferOwnership::OfRows } else { BufferOwnership::OfEntry };
             let applied = self.group.apply(&entry, buffers, &self.shared);
             if let Some(responder) = responder {
                 responder.send(applied);
@@ -115,7 +115,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
         let (reply, done) = oneshot::channel();
         let group = Arc::clone(&self.group);
-        self.shared.send(Command::Install {
+        self.shared.send(CheckpointCommand::Install {
             group,
             meta: Box::new(meta.clone()),
             snapshot: Box::new(snapshot),

@@ -6,21 +6,21 @@ use bytes::Bytes;
 pub(super) type LayerRow = (Bytes, Option<Bytes>);
 
 /// The next rows of the merged layers, newest layer first. Deleted rows are skipped.
-pub(super) struct Merge<'a, E> {
-    layers: Vec<Layer<'a, E>>,
+pub(super) struct LayerMerge<'a, E> {
+    layers: Vec<LayerCursor<'a, E>>,
 }
 
-struct Layer<'a, E> {
+struct LayerCursor<'a, E> {
     rows: Box<dyn Iterator<Item = Result<LayerRow, E>> + 'a>,
     head: Option<LayerRow>,
 }
 
-impl<'a, E> Merge<'a, E> {
+impl<'a, E> LayerMerge<'a, E> {
     /// Each layer must be sorted by key and name no key twice.
     pub(super) fn new(newest_first: Vec<Box<dyn Iterator<Item = Result<LayerRow, E>> + 'a>>) -> Result<Self, E> {
         let layers = newest_first
             .into_iter()
-            .map(|mut rows| Ok(Layer { head: rows.next().transpose()?, rows }))
+            .map(|mut rows| Ok(LayerCursor { head: rows.next().transpose()?, rows }))
             .collect::<Result<_, E>>()?;
         Ok(Self { layers })
     }
@@ -40,7 +40,7 @@ impl<'a, E> Merge<'a, E> {
     }
 }
 
-impl<E> Iterator for Merge<'_, E> {
+impl<E> Iterator for LayerMerge<'_, E> {
     type Item = Result<(Bytes, Bytes), E>;
 
     fn next(&mut self) -> Option<Self::Item> {

@@ -21,11 +21,11 @@ mod tables;
 pub use backup::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, read_rows, write_rows};
 pub use joined::{JoinedPage, JoinedRows, RowBytes};
 pub use machine::{SnapshotBuilder, StateMachine};
-pub use reader::{GroupReader, ReadError, Scan, StateReader};
+pub use reader::{GroupReader, ReadError, ScanPage, StateReader};
 pub use snapshot::{SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver};
 
-pub(crate) use base::Base;
-pub(crate) use checkpoint::{Checkpointer, Command, sealed, spawn};
+pub(crate) use base::CheckpointView;
+pub(crate) use checkpoint::{CheckpointCommand, Checkpointer, sealed, spawn};
 pub(crate) use group::{GroupState, StateShared};
-pub(crate) use prefixes::{Prefixes, dropped_groups, end_drop};
-pub(crate) use tables::{Covered, journal_durable, load, make_tables, put_covered, put_row_key, rows};
+pub(crate) use prefixes::{GroupKeyPrefixes, dropped_groups, end_drop};
+pub(crate) use tables::{CheckpointMetadata, journal_durable, load, make_tables, put_covered, put_row_key, rows};

@@ -29,13 +29,13 @@ const FIRST_OTHER: u32 = 1 << 31;
 
 /// Numbers under which the groups' rows stand in the file.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Prefixes {
+pub(crate) struct GroupKeyPrefixes {
     /// Of groups whose rows are not under their own number.
     moved: BTreeMap<u32, u32>,
     leftovers: BTreeSet<u32>,
 }
 
-impl Prefixes {
+impl GroupKeyPrefixes {
     /// Reads which numbers are in use; files of earlier releases have no such tables.
     pub(crate) fn load(database: &Database) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_group_that_begins_anew_shares_no_number_with_what_is_left_of_it() {
-        let mut prefixes = Prefixes::default();
+        let mut prefixes = GroupKeyPrefixes::default();
         assert_eq!(prefixes.of(3), 3);
         prefixes.dropped(3);
         let second = prefixes.of(3);

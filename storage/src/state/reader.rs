@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use twin_core::numbers::CellId;
 
-use super::base::Base;
+use super::base::CheckpointView;
 use super::dirty::DirtyRows;
 use super::group::{GroupState, StateShared};
-use super::merge::{LayerRow, Merge};
+use super::merge::{LayerMerge, LayerRow};
 use super::tables::row_key;
 use crate::consensus::LogId;
 use crate::entry::ChainLink;
@@ -38,7 +38,7 @@ impl From<ReadError> for io::Error {
 
 /// A page of rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scan {
+pub struct ScanPage {
     /// Keys and values, in key order.
     pub rows: Vec<(Bytes, Bytes)>,
     /// Whether the page ended at a bound: go on after its last key.
@@ -90,7 +90,7 @@ impl StateReader {
         prefix: &[u8],
         after: Option<&[u8]>,
         limit: usize,
-    ) -> Result<Scan, ReadError> {
+    ) -> Result<ScanPage, ReadError> {
         self.group(cell)?.scan(family, prefix, after, limit)
     }
 
@@ -159,7 +159,13 @@ impl GroupReader {
 
     /// Rows whose keys begin with `prefix` and come after `after`, in key order, at most `limit` (and
     /// never more than [`SCAN_ROWS_MAX`] rows or about [`SCAN_BYTES_MAX`] bytes).
-    pub fn scan(&self, family: Family, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Scan, ReadError> {
+    pub fn scan(
+        &self,
+        family: Family,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<ScanPage, ReadError> {
         self.scan_within(family, prefix, after, (limit, SCAN_BYTES_MAX))
     }
 
@@ -170,16 +176,16 @@ impl GroupReader {
         prefix: &[u8],
         after: Option<&[u8]>,
         (limit, bytes_max): (usize, usize),
-    ) -> Result<Scan, ReadError> {
+    ) -> Result<ScanPage, ReadError> {
         let limit = limit.min(SCAN_ROWS_MAX);
         if limit == 0 {
-            return Ok(Scan { rows: Vec::new(), more: true });
+            return Ok(ScanPage { rows: Vec::new(), more: true });
         }
         let start = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
             _ => Bound::Included(prefix),
         };
-        let Layers { active, frozen, base, number } = self.layers(family, prefix, start, limit + 1);
+        let SnapshotLayers { active, frozen, base, number } = self.layers(family, prefix, start, limit + 1);
         let frozen_rows: Box<dyn Iterator<Item = Result<LayerRow, ReadError>>> = match &frozen {
             Some(frozen) => {
                 Box::new(frozen.range(family, start, prefix).map(|(key, value)| Ok((key.clone(), value.clone()))))
@@ -188,9 +194,9 @@ impl GroupReader {
         };
         let base_rows = base_rows(&base, family, number, prefix, start)?;
         let active_rows = Box::new(active.into_iter().map(Ok));
-        let mut scan = Scan::default();
+        let mut scan = ScanPage::default();
         let mut bytes = 0;
-        for row in Merge::new(vec![active_rows, frozen_rows, base_rows])? {
+        for row in LayerMerge::new(vec![active_rows, frozen_rows, base_rows])? {
             if scan.rows.len() == limit || bytes >= bytes_max.min(SCAN_BYTES_MAX) {
                 scan.more = true;
                 break;
@@ -204,7 +210,7 @@ impl GroupReader {
 
     /// The layers, as one snapshot. Of the active one, a copy of just what a scan of `live_max` rows can
     /// need: no row of the result lies behind that many live active rows.
-    fn layers(&self, family: Family, prefix: &[u8], start: Bound<&[u8]>, live_max: usize) -> Layers {
+    fn layers(&self, family: Family, prefix: &[u8], start: Bound<&[u8]>, live_max: usize) -> SnapshotLayers {
         let view = self.group.view.read();
         let mut active = Vec::new();
         let mut live = 0;
@@ -216,7 +222,7 @@ impl GroupReader {
             }
         }
         let (frozen, base) = (view.frozen.clone(), Arc::clone(&self.shared.base.read()));
-        Layers { active, frozen, base, number: view.prefix }
+        SnapshotLayers { active, frozen, base, number: view.prefix }
     }
 
     /// The last entry that is applied to what this reads.
@@ -231,16 +237,16 @@ impl GroupReader {
 }
 
 /// The layers that make up a consistent snapshot of a group.
-struct Layers {
+struct SnapshotLayers {
     active: Vec<LayerRow>,
     frozen: Option<Arc<DirtyRows>>,
-    base: Arc<Base>,
+    base: Arc<CheckpointView>,
     /// Under which `base` holds the group's rows.
     number: u32,
 }
 
 fn base_rows<'a>(
-    base: &'a Arc<Base>,
+    base: &'a Arc<CheckpointView>,
     family: Family,
     group: u32,
     prefix: &'a [u8],

@@ -1,6 +1,6 @@
 //! A group's rows as a stream of chunks, for replicas that are too far behind for the log.
 //!
-//! The stream is a header record (length-prefixed [`Covered`]), then each row as family (1 byte), key
+//! The stream is a header record (length-prefixed [`CheckpointMetadata`]), then each row as family (1 byte), key
 //! length (2), value length (4), key, value; families and keys in order; then a zero byte and the number
 //! of rows (8). All numbers are big-endian. The end is explicit so that a cut stream is never installed.
 
@@ -14,8 +14,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use twin_core::numbers::CellId;
 
-use super::base::{Base, BaseRange};
-use super::tables::{Covered, row_key};
+use super::base::{CheckpointRange, CheckpointView};
+use super::tables::{CheckpointMetadata, row_key};
 use crate::codec;
 use crate::consensus::SnapshotMeta;
 use crate::families::Family;
@@ -42,15 +42,15 @@ impl From<SnapshotError> for io::Error {
 }
 
 /// The rows of a snapshot: of our own last checkpoint, read when they are sent, or received, in a file.
-pub struct SnapshotData(Source);
+pub struct SnapshotData(SnapshotSource);
 
-enum Source {
+enum SnapshotSource {
     /// `prefix`: the number under which the file holds the rows.
     Base {
         cell: CellId,
         prefix: u32,
-        base: Option<Arc<Base>>,
-        covered: Covered,
+        base: Option<Arc<CheckpointView>>,
+        covered: CheckpointMetadata,
     },
     Received(File),
 }
@@ -58,31 +58,33 @@ enum Source {
 impl fmt::Debug for SnapshotData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Source::Base { cell, covered, .. } => write!(f, "SnapshotData of group {cell} at {:?}", covered.applied),
-            Source::Received(_) => f.write_str("SnapshotData that was received"),
+            SnapshotSource::Base { cell, covered, .. } => {
+                write!(f, "SnapshotData of group {cell} at {:?}", covered.applied)
+            }
+            SnapshotSource::Received(_) => f.write_str("SnapshotData that was received"),
         }
     }
 }
 
-pub(super) fn meta_of(covered: &Covered) -> SnapshotMeta {
+pub(super) fn meta_of(covered: &CheckpointMetadata) -> SnapshotMeta {
     SnapshotMeta { last_log_id: covered.applied, last_membership: covered.membership.clone() }
 }
 
 impl SnapshotData {
-    pub(super) fn of_base(cell: CellId, prefix: u32, base: Arc<Base>, covered: Covered) -> Self {
-        Self(Source::Base { cell, prefix, base: Some(base), covered })
+    pub(super) fn of_base(cell: CellId, prefix: u32, base: Arc<CheckpointView>, covered: CheckpointMetadata) -> Self {
+        Self(SnapshotSource::Base { cell, prefix, base: Some(base), covered })
     }
 
     pub(super) fn empty(cell: CellId) -> Self {
-        Self(Source::Base { cell, prefix: 0, base: None, covered: Covered::default() })
+        Self(SnapshotSource::Base { cell, prefix: 0, base: None, covered: CheckpointMetadata::default() })
     }
 
     /// The stream, in chunks of about 256 KiB. Reads the file as it goes: call it off the runtime's threads.
     pub fn into_chunks(self) -> SnapshotChunks {
         match self.0 {
-            Source::Base { prefix, base, covered, .. } => {
+            SnapshotSource::Base { prefix, base, covered, .. } => {
                 let families = if base.is_some() { Family::ALL.to_vec() } else { Vec::new() };
-                SnapshotChunks(Chunks::Base(Box::new(BaseChunks {
+                SnapshotChunks(SnapshotChunkSource::Base(Box::new(CheckpointChunks {
                     prefix,
                     base,
                     header: Some(covered),
@@ -92,13 +94,13 @@ impl SnapshotData {
                     done: false,
                 })))
             }
-            Source::Received(file) => SnapshotChunks(Chunks::Received(file)),
+            SnapshotSource::Received(file) => SnapshotChunks(SnapshotChunkSource::Received(file)),
         }
     }
 }
 
 /// Chunks of a snapshot's stream.
-pub struct SnapshotChunks(Chunks);
+pub struct SnapshotChunks(SnapshotChunkSource);
 
 impl fmt::Debug for SnapshotChunks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -106,17 +108,17 @@ impl fmt::Debug for SnapshotChunks {
     }
 }
 
-enum Chunks {
-    Base(Box<BaseChunks>),
+enum SnapshotChunkSource {
+    Base(Box<CheckpointChunks>),
     Received(File),
 }
 
-struct BaseChunks {
+struct CheckpointChunks {
     prefix: u32,
-    base: Option<Arc<Base>>,
-    header: Option<Covered>,
+    base: Option<Arc<CheckpointView>>,
+    header: Option<CheckpointMetadata>,
     families: std::vec::IntoIter<Family>,
-    rows: Option<(Family, BaseRange)>,
+    rows: Option<(Family, CheckpointRange)>,
     count: u64,
     done: bool,
 }
@@ -126,7 +128,7 @@ impl Iterator for SnapshotChunks {
 
     fn next(&mut self) -> Option<Self::Item> {
         match &mut self.0 {
-            Chunks::Received(file) => {
+            SnapshotChunkSource::Received(file) => {
                 let mut chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
                 match file.take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut chunk) {
                     Ok(0) => None,
@@ -134,8 +136,8 @@ impl Iterator for SnapshotChunks {
                     Err(error) => Some(Err(error)),
                 }
             }
-            Chunks::Base(base) if base.done => None,
-            Chunks::Base(base) => {
+            SnapshotChunkSource::Base(base) if base.done => None,
+            SnapshotChunkSource::Base(base) => {
                 let chunk = base.chunk();
                 base.done |= chunk.is_err();
                 Some(chunk)
@@ -144,7 +146,7 @@ impl Iterator for SnapshotChunks {
     }
 }
 
-impl BaseChunks {
+impl CheckpointChunks {
     fn chunk(&mut self) -> io::Result<Bytes> {
         let mut chunk = BytesMut::with_capacity(SNAPSHOT_CHUNK_BYTES + 4096);
         if let Some(covered) = self.header.take() {
@@ -219,7 +221,7 @@ impl SnapshotReceiver {
     /// All chunks are here. Whether they are whole is checked at install, before anything changes.
     pub fn finish(mut self) -> io::Result<SnapshotData> {
         self.0.seek(SeekFrom::Start(0))?;
-        Ok(SnapshotData(Source::Received(self.0)))
+        Ok(SnapshotData(SnapshotSource::Received(self.0)))
     }
 }
 
@@ -246,7 +248,7 @@ impl SnapshotParser {
         Ok(())
     }
 
-    pub(super) fn header(&mut self) -> io::Result<Covered> {
+    pub(super) fn header(&mut self) -> io::Result<CheckpointMetadata> {
         self.fill(4)?;
         let length = self.buffer.get_u32() as usize;
         if length > SNAPSHOT_CHUNK_BYTES {

@@ -14,7 +14,7 @@ use crate::families::Family;
 /// Group (four bytes, big-endian) and the family's key -> the owner's value.
 pub(crate) type RowTable = TableDefinition<'static, &'static [u8], &'static [u8]>;
 
-/// Group -> record of [`Covered`].
+/// Group -> record of [`CheckpointMetadata`].
 pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("groups");
 
 /// [`DURABLE`] -> number of the last frame of the journal that was durable when the checkpoint was written. Files of earlier releases have
@@ -29,7 +29,7 @@ pub(crate) const fn rows(family: Family) -> RowTable {
 
 /// The log position, membership and chain link that a group's checkpoint or snapshot covers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Covered {
+pub(crate) struct CheckpointMetadata {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
     /// Without it, a restarted replica could apply an entry that the others refuse.
@@ -51,7 +51,11 @@ pub(crate) fn put_row_key(whole: &mut Vec<u8>, group: u32, key: &[u8]) {
 }
 
 /// Writes what the file covers of a group.
-pub(crate) fn put_covered(write: &redb::WriteTransaction, group: u32, covered: &Covered) -> Result<(), redb::Error> {
+pub(crate) fn put_covered(
+    write: &redb::WriteTransaction,
+    group: u32,
+    covered: &CheckpointMetadata,
+) -> Result<(), redb::Error> {
     write.open_table(GROUPS)?.insert(group, encode(covered)?.as_slice())?;
     Ok(())
 }
@@ -82,7 +86,7 @@ pub(crate) fn make_tables(write: &redb::WriteTransaction) -> Result<(), redb::Er
 }
 
 /// Reads what the file covers of each group.
-pub(crate) fn load(database: &Database) -> Result<BTreeMap<u32, Covered>, redb::Error> {
+pub(crate) fn load(database: &Database) -> Result<BTreeMap<u32, CheckpointMetadata>, redb::Error> {
     let read = database.begin_read()?;
     let table = read.open_table(GROUPS)?;
     table
@@ -94,10 +98,10 @@ pub(crate) fn load(database: &Database) -> Result<BTreeMap<u32, Covered>, redb::
         .collect()
 }
 
-pub(crate) fn encode(covered: &Covered) -> Result<Vec<u8>, redb::Error> {
+pub(crate) fn encode(covered: &CheckpointMetadata) -> Result<Vec<u8>, redb::Error> {
     codec::encode(covered, 256).map_err(|error| redb::Error::Corrupted(error.to_string()))
 }
 
-pub(crate) fn decode(bytes: &[u8]) -> Result<Covered, redb::Error> {
+pub(crate) fn decode(bytes: &[u8]) -> Result<CheckpointMetadata, redb::Error> {
     codec::decode(bytes).map_err(|error| redb::Error::Corrupted(format!("a group's row of the state: {error}")))
 }

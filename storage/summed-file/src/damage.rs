@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use redb::StorageBackend;
 
 use crate::place::{GROUP_PAGES, PAGE_BYTES, page_within, sums_at};
-use crate::sums::Block;
+use crate::sums::ChecksumBlock;
 
 /// A file that does not begin as ours is looked through for pages of ours in its first groups: 64 MiB.
 const GROUPS_LOOKED_AT: u64 = 16;
@@ -17,7 +17,7 @@ const GROUPS_LOOKED_AT: u64 = 16;
 /// The data read differs from the data written. Carried in an [`io::Error`] of the kind `InvalidData`. Pages are numbered by their position
 /// in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum ChecksumMismatch {
     /// The damage is at the start of the file, which identifies its format.
     #[error("its first page is not as it was written")]
     Beginning,
@@ -45,16 +45,16 @@ pub enum Damage {
 }
 
 /// The first damage that was met: redb says it once, and to everybody else only that there was something.
-pub type FirstDamage = Arc<OnceLock<Damage>>;
+pub type FirstChecksumMismatch = Arc<OnceLock<ChecksumMismatch>>;
 
-impl Damage {
+impl ChecksumMismatch {
     /// Is this the cause of the error?
     pub fn is_in(error: &io::Error) -> bool {
         error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()).is_some()
     }
 
     /// Of a page that does not have its sum, by its place in the group.
-    pub(crate) fn of(file: &dyn StorageBackend, group: u64, at: usize, sums: &Block) -> Self {
+    pub(crate) fn of(file: &dyn StorageBackend, group: u64, at: usize, sums: &ChecksumBlock) -> Self {
         let (page, block) = (page_within(group, at) / PAGE_BYTES, sums_at(group) / PAGE_BYTES);
         // What cannot be read says nothing.
         let mut others = compare(file, group, sums).unwrap_or_default();
@@ -64,8 +64,8 @@ impl Damage {
     }
 }
 
-impl From<Damage> for io::Error {
-    fn from(damage: Damage) -> Self {
+impl From<ChecksumMismatch> for io::Error {
+    fn from(damage: ChecksumMismatch) -> Self {
         Self::new(io::ErrorKind::InvalidData, damage)
     }
 }
@@ -74,7 +74,7 @@ impl From<Damage> for io::Error {
 pub(crate) fn has_pages(file: &dyn StorageBackend) -> io::Result<bool> {
     let len = file.len()?;
     for group in (0..GROUPS_LOOKED_AT).take_while(|group| page_within(*group, 0) < len) {
-        if compare(file, group, &Block::read(file, group)?)?.iter().any(|(_, is_right)| *is_right) {
+        if compare(file, group, &ChecksumBlock::read(file, group)?)?.iter().any(|(_, is_right)| *is_right) {
             return Ok(true);
         }
     }
@@ -83,7 +83,7 @@ pub(crate) fn has_pages(file: &dyn StorageBackend) -> io::Result<bool> {
 
 /// Checks the pages of a group against their checksums, and says for each whether it matches. Pages of one repeated byte are left out: they
 /// were never written, or are lost.
-fn compare(file: &dyn StorageBackend, group: u64, sums: &Block) -> io::Result<Vec<(usize, bool)>> {
+fn compare(file: &dyn StorageBackend, group: u64, sums: &ChecksumBlock) -> io::Result<Vec<(usize, bool)>> {
     let len = file.len()?;
     let mut compared = Vec::new();
     let mut page = [0; PAGE_BYTES as usize];

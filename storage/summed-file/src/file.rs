@@ -7,26 +7,26 @@ use std::sync::Arc;
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 
-use crate::damage::{Damage, FirstDamage, has_pages};
+use crate::damage::{ChecksumMismatch, FirstChecksumMismatch, has_pages};
 use crate::place::{
     GROUP_PAGES, HEADER_AT, HEADER_BYTES_MAX, HEADER_SUM_BYTES, HEADER_SUMMED_BYTES, PAGE_BYTES, group_of, inner_len,
     outer_len, page_at, pieces,
 };
-use crate::sums::Sums;
+use crate::sums::ChecksumCache;
 
 /// The magic bytes at the start of a checksummed file, so that it is not mistaken for a plain redb file.
 const MAGIC: &[u8; 16] = b"redb+sums v1\r\n\x1a\n";
 
 /// Backend of a file with sums.
 #[derive(Debug)]
-pub struct SummedFile {
+pub struct ChecksummedFile {
     file: Box<dyn StorageBackend>,
-    sums: Sums,
-    damage: FirstDamage,
+    sums: ChecksumCache,
+    damage: FirstChecksumMismatch,
 }
 
-impl SummedFile {
-    /// Over a file that is empty, or was written so. Any other is an error of the kind `InvalidData`: a [`Damage`] if the rest of it is ours.
+impl ChecksummedFile {
+    /// Over a file that is empty, or was written so. Any other is an error of the kind `InvalidData`: a [`ChecksumMismatch`] if the rest of it is ours.
     pub fn new(file: Box<dyn StorageBackend>) -> io::Result<Self> {
         if file.len()? > 0 {
             let mut begin = [0; MAGIC.len()];
@@ -34,10 +34,10 @@ impl SummedFile {
             if &begin != MAGIC {
                 let foreign =
                     || io::Error::new(io::ErrorKind::InvalidData, "it does not begin as a file with sums does");
-                return Err(if has_pages(&*file)? { Damage::Beginning.into() } else { foreign() });
+                return Err(if has_pages(&*file)? { ChecksumMismatch::Beginning.into() } else { foreign() });
             }
         }
-        Ok(Self { file, sums: Sums::default(), damage: FirstDamage::default() })
+        Ok(Self { file, sums: ChecksumCache::default(), damage: FirstChecksumMismatch::default() })
     }
 
     /// A file that no node has open, for tools that read it by themselves.
@@ -47,12 +47,12 @@ impl SummedFile {
     }
 
     /// A shared cell that receives the first damage found.
-    pub fn damage(&self) -> FirstDamage {
+    pub fn damage(&self) -> FirstChecksumMismatch {
         Arc::clone(&self.damage)
     }
 
     /// The first damage, or that which was met before.
-    fn damaged(&self, damage: impl FnOnce() -> Damage) -> io::Error {
+    fn damaged(&self, damage: impl FnOnce() -> ChecksumMismatch) -> io::Error {
         (*self.damage.get_or_init(damage)).into()
     }
 
@@ -62,7 +62,7 @@ impl SummedFile {
         self.file.read(HEADER_AT, &mut header)?;
         let (sum, header) = header.split_at(HEADER_SUM_BYTES);
         if sum != header_sum(header) {
-            return Err(self.damaged(|| Damage::Beginning));
+            return Err(self.damaged(|| ChecksumMismatch::Beginning));
         }
         out.copy_from_slice(&header[..out.len()]);
         Ok(())
@@ -96,7 +96,7 @@ fn header_sum(header: &[u8]) -> [u8; HEADER_SUM_BYTES] {
     crc32fast::hash(&header[..HEADER_SUMMED_BYTES]).to_le_bytes()
 }
 
-impl StorageBackend for SummedFile {
+impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
         self.file.len().map(inner_len)
     }
@@ -115,7 +115,7 @@ impl StorageBackend for SummedFile {
             let sums = self.sums.of(&*self.file, group)?;
             for (at, bytes) in (at..).zip(piece.chunks_exact(PAGE_BYTES as usize)) {
                 if crc32fast::hash(bytes) != sums.get(at) {
-                    return Err(self.damaged(|| Damage::of(&*self.file, group, at, &sums)));
+                    return Err(self.damaged(|| ChecksumMismatch::of(&*self.file, group, at, &sums)));
                 }
             }
         }

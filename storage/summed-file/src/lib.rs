@@ -1,7 +1,7 @@
 //! A file of redb's with a sum of each page, looked at whenever the page is read from the disk.
 //!
 //! redb has sums of its own, but looks at them only when it repairs a file. So a bit that flips at rest is a row that is gone, or another
-//! value, without a word. [`SummedFile`] stands between redb and the file: what is not as it was written is an error, [`Damage`].
+//! value, without a word. [`ChecksummedFile`] stands between redb and the file: what is not as it was written is an error, [`ChecksumMismatch`].
 //!
 //! # Why a power cut is no damage
 //!
@@ -21,6 +21,6 @@ mod place;
 mod plain;
 mod sums;
 
-pub use damage::{Damage, FirstDamage};
-pub use file::SummedFile;
+pub use damage::{ChecksumMismatch, FirstChecksumMismatch};
+pub use file::ChecksummedFile;
 pub use plain::{copy_plain, is_plain};

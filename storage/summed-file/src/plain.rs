@@ -4,7 +4,7 @@ use std::io;
 
 use redb::StorageBackend;
 
-use crate::file::SummedFile;
+use crate::file::ChecksummedFile;
 use crate::place::PAGE_BYTES;
 
 /// The magic bytes at the start of a plain redb file.
@@ -26,7 +26,7 @@ pub fn is_plain(file: &dyn StorageBackend) -> io::Result<bool> {
 
 /// Writes all that is in one into an empty file, with sums, durably. Nobody may have either open.
 pub fn copy_plain(plain: &dyn StorageBackend, empty: Box<dyn StorageBackend>) -> io::Result<()> {
-    let summed = SummedFile::new(empty)?;
+    let summed = ChecksummedFile::new(empty)?;
     let len = plain.len()?;
     summed.set_len(len)?;
     let mut header = [0; HEADER_BYTES];

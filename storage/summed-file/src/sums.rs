@@ -12,13 +12,13 @@ use crate::place::{GROUP_PAGES, PAGE_BYTES, sums_at};
 
 /// Sums of a group.
 #[derive(Debug)]
-pub(crate) struct Block {
+pub(crate) struct ChecksumBlock {
     sums: Box<[AtomicU32]>,
     /// Since they were written last.
     changed: AtomicBool,
 }
 
-impl Block {
+impl ChecksumBlock {
     pub(crate) fn read(file: &dyn StorageBackend, group: u64) -> io::Result<Self> {
         let mut bytes = [0; PAGE_BYTES as usize];
         file.read(sums_at(group), &mut bytes)?;
@@ -47,16 +47,16 @@ impl Block {
 
 /// The checksum blocks loaded so far, by group.
 #[derive(Debug, Default)]
-pub(crate) struct Sums(RwLock<BTreeMap<u64, Arc<Block>>>);
+pub(crate) struct ChecksumCache(RwLock<BTreeMap<u64, Arc<ChecksumBlock>>>);
 
-impl Sums {
+impl ChecksumCache {
     /// The sums of a group, read when they are needed first.
-    pub(crate) fn of(&self, file: &dyn StorageBackend, group: u64) -> io::Result<Arc<Block>> {
+    pub(crate) fn of(&self, file: &dyn StorageBackend, group: u64) -> io::Result<Arc<ChecksumBlock>> {
         if let Some(block) = self.0.read().get(&group) {
             return Ok(Arc::clone(block));
         }
         // Without the lock. If another thread was quicker, its block is the newer one.
-        let read = Arc::new(Block::read(file, group)?);
+        let read = Arc::new(ChecksumBlock::read(file, group)?);
         Ok(Arc::clone(self.0.write().entry(group).or_insert(read)))
     }
 

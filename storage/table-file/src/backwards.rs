@@ -5,20 +5,20 @@ use std::sync::Arc;
 use csv::StringRecord;
 
 use crate::limits::{BLOCK_BYTES, BLOCK_ROWS};
-use crate::rows::{RowAt, RowError, RowProblem, Rows};
-use crate::start::Start;
-use crate::text::Text;
+use crate::rows::{RowError, RowPosition, RowProblem, TableRows};
+use crate::start::TableStart;
+use crate::text::TableText;
 
 /// Places in a table, a block of rows apart: so much is held in memory to read it from its end.
 #[derive(Clone, Debug, Default)]
-pub struct Blocks {
-    starts: Vec<Start>,
+pub struct RowBlockIndex {
+    starts: Vec<TableStart>,
     rows_in_last: usize,
 }
 
-impl Blocks {
+impl RowBlockIndex {
     /// Notes a row, each after the one before it.
-    pub fn add(&mut self, row: &RowAt) {
+    pub fn add(&mut self, row: &RowPosition) {
         let is_full = self.starts.last().is_none_or(|start| {
             self.rows_in_last >= BLOCK_ROWS || row.start.byte.saturating_sub(start.byte) >= BLOCK_BYTES
         });
@@ -30,20 +30,20 @@ impl Blocks {
     }
 }
 
-/// Reads the rows that were noted in [`Blocks`], from the last to the first.
+/// Reads the rows that were noted in [`RowBlockIndex`], from the last to the first.
 #[derive(Debug)]
-pub struct Backwards {
-    text: Text,
-    blocks: Arc<Blocks>,
+pub struct ReverseRowReader {
+    text: TableText,
+    blocks: Arc<RowBlockIndex>,
     /// Blocks that are not read yet.
     left: usize,
     /// The rows of a block that are still to come.
-    rows: Vec<(RowAt, StringRecord)>,
+    rows: Vec<(RowPosition, StringRecord)>,
 }
 
-impl Backwards {
+impl ReverseRowReader {
     /// Begins with the last row.
-    pub fn new(text: Text, blocks: Arc<Blocks>) -> Self {
+    pub fn new(text: TableText, blocks: Arc<RowBlockIndex>) -> Self {
         let left = blocks.starts.len();
         Self { text, blocks, left, rows: Vec::new() }
     }
@@ -52,7 +52,7 @@ impl Backwards {
     ///
     /// # Errors
     /// The row cannot be read, or the text has changed since its rows were noted.
-    pub fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowAt>, RowError> {
+    pub fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowPosition>, RowError> {
         if self.rows.is_empty() && self.left > 0 {
             self.left -= 1;
             self.read_block()?;
@@ -66,7 +66,7 @@ impl Backwards {
     fn read_block(&mut self) -> Result<(), RowError> {
         let start = self.blocks.starts[self.left];
         let failed = |problem| RowError { line: start.line, problem, is_torn: false };
-        let mut rows = Rows::open(&self.text, start).map_err(|error| failed(RowProblem::Read(error)))?;
+        let mut rows = TableRows::open(&self.text, start).map_err(|error| failed(RowProblem::Read(error)))?;
         let end = self.blocks.starts.get(self.left + 1).map(|next| next.byte);
         let mut row = StringRecord::new();
         loop {
@@ -76,7 +76,7 @@ impl Backwards {
                 (Some(at), Some(end)) if at.start.byte == end => return Ok(()),
                 // New rows are written above these, so the last line is whole, with a line end or without.
                 (Some(at), end) if end.is_none_or(|end| at.start.byte < end) => {
-                    self.rows.push((RowAt { is_torn: false, ..at }, row.clone()));
+                    self.rows.push((RowPosition { is_torn: false, ..at }, row.clone()));
                 }
                 (None, None) if is_whole => return Ok(()),
                 _ => return Err(failed(RowProblem::Changed)),
@@ -89,9 +89,9 @@ impl Backwards {
 mod tests {
     use super::*;
 
-    fn noted(text: &Text) -> (Arc<Blocks>, Vec<(u64, String)>) {
-        let (mut blocks, mut row, mut all) = (Blocks::default(), StringRecord::new(), Vec::new());
-        let mut rows = Rows::open(text, Start::of_first_row(text).unwrap()).unwrap();
+    fn noted(text: &TableText) -> (Arc<RowBlockIndex>, Vec<(u64, String)>) {
+        let (mut blocks, mut row, mut all) = (RowBlockIndex::default(), StringRecord::new(), Vec::new());
+        let mut rows = TableRows::open(text, TableStart::of_first_row(text).unwrap()).unwrap();
         while let Some(at) = rows.next(&mut row).unwrap() {
             blocks.add(&at);
             all.push((at.start.line, row[0].to_owned()));
@@ -103,10 +103,11 @@ mod tests {
     fn rows_come_from_the_last_to_the_first_with_their_lines() {
         for count in [0, 1, 2, BLOCK_ROWS, BLOCK_ROWS + 1, 3 * BLOCK_ROWS - 1] {
             let text: String = (0..count).flat_map(|n| [n.to_string(), ",\"a\r\nb\"\r\n\r\n".to_owned()]).collect();
-            let text = Text::of_bytes(text.as_bytes()).unwrap();
+            let text = TableText::of_bytes(text.as_bytes()).unwrap();
             let (blocks, mut all) = noted(&text);
             assert_eq!(all.len(), count);
-            let (mut backwards, mut row, mut found) = (Backwards::new(text, blocks), StringRecord::new(), Vec::new());
+            let (mut backwards, mut row, mut found) =
+                (ReverseRowReader::new(text, blocks), StringRecord::new(), Vec::new());
             while let Some(at) = backwards.next(&mut row).unwrap() {
                 found.push((at.start.line, row[0].to_owned()));
             }
@@ -120,10 +121,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("t.csv");
         std::fs::write(&path, "3,c\n2,b\n1,a\n").unwrap();
-        let text = Text::open(&path).unwrap();
+        let text = TableText::open(&path).unwrap();
         let (blocks, _) = noted(&text);
         std::fs::write(&path, "3,c\n").unwrap();
-        let error = Backwards::new(text, blocks).next(&mut StringRecord::new()).unwrap_err();
+        let error = ReverseRowReader::new(text, blocks).next(&mut StringRecord::new()).unwrap_err();
         assert!(matches!(error.problem, RowProblem::Changed), "{error}");
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 /// Decimal mark of a table's numbers. The other mark groups thousands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decimal {
+pub enum DecimalSeparator {
     /// `1,234.5`
     Point,
     /// `1.234,5`
@@ -13,29 +13,29 @@ pub enum Decimal {
 
 /// Numbers that a cell can be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spelling {
+pub enum NumberSpelling {
     /// A number that is the same under either decimal mark, such as `12` or `1 250`.
     Plain,
     /// A number under this decimal mark only: `12.5`, `1.234,5`.
-    Only(Decimal),
+    Only(DecimalSeparator),
     /// Two numbers: `1.250` is 1.25 or 1250.
     Open,
 }
 
-impl Spelling {
+impl NumberSpelling {
     /// `None`: the cell is no number.
     pub fn of(cell: &str) -> Option<Self> {
-        match (Decimal::Point.number(cell), Decimal::Comma.number(cell)) {
+        match (DecimalSeparator::Point.number(cell), DecimalSeparator::Comma.number(cell)) {
             (None, None) => None,
-            (Some(_), None) => Some(Self::Only(Decimal::Point)),
-            (None, Some(_)) => Some(Self::Only(Decimal::Comma)),
+            (Some(_), None) => Some(Self::Only(DecimalSeparator::Point)),
+            (None, Some(_)) => Some(Self::Only(DecimalSeparator::Comma)),
             (Some(with_point), Some(with_comma)) if with_point == with_comma => Some(Self::Plain),
             (Some(_), Some(_)) => Some(Self::Open),
         }
     }
 }
 
-impl Decimal {
+impl DecimalSeparator {
     /// The cell as a program writes a number: with a point, and without marks between thousands. `None`: it is none.
     pub fn number(self, cell: &str) -> Option<Cow<'_, str>> {
         let cell = cell.trim();
@@ -139,28 +139,28 @@ mod tests {
             ("(a)", None, None),
             ("-", None, None),
         ] {
-            assert_eq!(Decimal::Point.number(cell).as_deref(), with_point, "{cell:?}");
-            assert_eq!(Decimal::Comma.number(cell).as_deref(), with_comma, "{cell:?}");
+            assert_eq!(DecimalSeparator::Point.number(cell).as_deref(), with_point, "{cell:?}");
+            assert_eq!(DecimalSeparator::Comma.number(cell).as_deref(), with_comma, "{cell:?}");
         }
         for cell in [
             "", "-", ".", ",", "1.2.3", "12 34", "1,23,456", "inf", "NaN", "1e999", "e5", "about 5", "5 V", "1_000",
             "0x10",
         ] {
-            assert_eq!(Spelling::of(cell), None, "{cell:?}");
+            assert_eq!(NumberSpelling::of(cell), None, "{cell:?}");
         }
     }
 
     #[test]
     fn a_spelling_says_which_mark_it_can_have() {
         for (cell, spelling) in [
-            ("12", Spelling::Plain),
-            ("1 250", Spelling::Plain),
-            ("12.5", Spelling::Only(Decimal::Point)),
-            ("1.234,5", Spelling::Only(Decimal::Comma)),
-            ("1.250", Spelling::Open),
-            ("-12,345", Spelling::Open),
+            ("12", NumberSpelling::Plain),
+            ("1 250", NumberSpelling::Plain),
+            ("12.5", NumberSpelling::Only(DecimalSeparator::Point)),
+            ("1.234,5", NumberSpelling::Only(DecimalSeparator::Comma)),
+            ("1.250", NumberSpelling::Open),
+            ("-12,345", NumberSpelling::Open),
         ] {
-            assert_eq!(Spelling::of(cell), Some(spelling), "{cell}");
+            assert_eq!(NumberSpelling::of(cell), Some(spelling), "{cell}");
         }
     }
 }

@@ -33,7 +33,7 @@ impl Encoding {
             return Ok(Self::Other(utf_16));
         }
         let mark_bytes = if begin.starts_with(b"\xef\xbb\xbf") { 3 } else { 0 };
-        let mut counts = Counts::default();
+        let mut counts = NonAsciiCounts::default();
         while filled > 0 {
             let rest = counts.add(&buffer[..filled]);
             buffer.copy_within(filled - rest..filled, 0);
@@ -78,7 +78,7 @@ fn utf_16(begin: &[u8]) -> Option<&'static encoding_rs::Encoding> {
 
 /// Counts of a text's bytes beyond ASCII.
 #[derive(Default)]
-struct Counts {
+struct NonAsciiCounts {
     /// Characters of UTF-8.
     beyond_ascii: u64,
     /// Bytes that are none.
@@ -87,7 +87,7 @@ struct Counts {
     has_none: bool,
 }
 
-impl Counts {
+impl NonAsciiCounts {
     /// Counts a part; how many bytes at its end begin a character.
     fn add(&mut self, mut part: &[u8]) -> usize {
         loop {

@@ -1,7 +1,7 @@
 //! Tables as programs, spreadsheets and people save them: recordings, lists of devices.
 //!
-//! [`Text`] is a file in whatever encoding; [`Start`] finds where its table begins and what separates its columns; [`Rows`] reads the rows from
-//! there on and [`Backwards`] from the last to the first, both in bounded memory. What a cell means is for the reader to say: [`Decimal`] tells `1.250` from `1,250`, and [`cell`] knows what
+//! [`TableText`] is a file in whatever encoding; [`TableStart`] finds where its table begins and what separates its columns; [`TableRows`] reads the rows from
+//! there on and [`ReverseRowReader`] from the last to the first, both in bounded memory. What a cell means is for the reader to say: [`DecimalSeparator`] tells `1.250` from `1,250`, and [`cell`] knows what
 //! spreadsheets write in the place of values.
 
 mod backwards;
@@ -14,8 +14,8 @@ mod rows;
 mod start;
 mod text;
 
-pub use backwards::{Backwards, Blocks};
-pub use decimal::{Decimal, Spelling, is_of_accounts};
-pub use rows::{RowAt, RowError, RowProblem, Rows};
-pub use start::Start;
-pub use text::{Text, TextError};
+pub use backwards::{ReverseRowReader, RowBlockIndex};
+pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
+pub use rows::{RowError, RowPosition, RowProblem, TableRows};
+pub use start::TableStart;
+pub use text::{TableText, TextError};

@@ -6,23 +6,23 @@ use csv::{ReaderBuilder, StringRecord};
 
 use crate::bounded_read::{BoundedRead, RowTooLong};
 use crate::limits::READ_BYTES;
-use crate::start::Start;
-use crate::text::{Text, TextReader};
+use crate::start::TableStart;
+use crate::text::{TableText, TextReader};
 
 /// The rows of a table from some row on, in the text's order.
 #[derive(Debug)]
-pub struct Rows {
+pub struct TableRows {
     reader: csv::Reader<BoundedRead<TextReader>>,
-    start: Start,
+    start: TableStart,
     /// Lines before the first that the reader counts; known with the first row.
     lines_before: Option<u64>,
 }
 
 /// The position of a row in the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RowAt {
+pub struct RowPosition {
     /// To read from this row on.
-    pub start: Start,
+    pub start: TableStart,
     /// The row is the last one and has no line end: whoever writes the file may still be writing it.
     pub is_torn: bool,
 }
@@ -35,7 +35,7 @@ pub struct RowError {
     pub line: u64,
     /// The problem.
     pub problem: RowProblem,
-    /// See [`RowAt::is_torn`].
+    /// See [`RowPosition::is_torn`].
     pub is_torn: bool,
 }
 
@@ -59,9 +59,9 @@ pub enum RowProblem {
     Csv(String),
 }
 
-impl Rows {
+impl TableRows {
     /// Reads from here on.
-    pub fn open(text: &Text, start: Start) -> io::Result<Self> {
+    pub fn open(text: &TableText, start: TableStart) -> io::Result<Self> {
         let reader = ReaderBuilder::new()
             .has_headers(false)
             .flexible(true)
@@ -72,7 +72,7 @@ impl Rows {
     }
 
     /// Reads the next row into `row`; `None`: there is none.
-    pub fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowAt>, RowError> {
+    pub fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowPosition>, RowError> {
         let from = self.reader.position().byte();
         self.reader.get_mut().next_row();
         let read = self.reader.read_record(row);
@@ -82,8 +82,8 @@ impl Rows {
         let is_torn = !self.reader.get_ref().is_line_end(self.reader.position().byte());
         match read {
             Ok(true) => {
-                let start = Start { line, byte: self.start.byte + from, ..self.start };
-                Ok(Some(RowAt { start, is_torn }))
+                let start = TableStart { line, byte: self.start.byte + from, ..self.start };
+                Ok(Some(RowPosition { start, is_torn }))
             }
             Ok(false) => Ok(None),
             Err(error) => Err(RowError { line, problem: problem(error), is_torn }),
@@ -108,8 +108,8 @@ fn problem(error: csv::Error) -> RowProblem {
 mod tests {
     use super::*;
 
-    fn rows(text: &Text, start: Start) -> Vec<(Start, String)> {
-        let (mut rows, mut row, mut all) = (Rows::open(text, start).unwrap(), StringRecord::new(), Vec::new());
+    fn rows(text: &TableText, start: TableStart) -> Vec<(TableStart, String)> {
+        let (mut rows, mut row, mut all) = (TableRows::open(text, start).unwrap(), StringRecord::new(), Vec::new());
         while let Some(at) = rows.next(&mut row).unwrap() {
             all.push((at.start, row.iter().collect::<Vec<_>>().join("|")));
         }
@@ -120,13 +120,13 @@ mod tests {
     fn rows_have_their_lines_wherever_reading_begins() {
         for end in ["\n", "\r\n", "\r"] {
             let text = "title\n\na;b\n\n1;2\n\"3\n3\";4\n\n\n5;6\n".replace('\n', end);
-            let text = Text::of_bytes(text.as_bytes()).unwrap();
-            let (start, _) = Start::of_header(&text, |row| row.len() == 2).unwrap().unwrap();
+            let text = TableText::of_bytes(text.as_bytes()).unwrap();
+            let (start, _) = TableStart::of_header(&text, |row| row.len() == 2).unwrap().unwrap();
             let all = rows(&text, start);
             let found: Vec<(u64, &str)> = all.iter().map(|(at, row)| (at.line, row.as_str())).collect();
             assert_eq!(found, [(3, "a|b"), (5, "1|2"), (6, &*format!("3{end}3|4")), (10, "5|6")], "{end:?}");
             for (from, (start, _)) in all.iter().enumerate() {
-                let lines = |rows: &[(Start, String)]| rows.iter().map(|(at, _)| at.line).collect::<Vec<_>>();
+                let lines = |rows: &[(TableStart, String)]| rows.iter().map(|(at, _)| at.line).collect::<Vec<_>>();
                 assert_eq!(lines(&rows(&text, *start)), lines(&all[from..]), "{end:?} from {from}");
             }
         }

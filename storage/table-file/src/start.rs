@@ -6,14 +6,14 @@ use csv::{ReaderBuilder, StringRecord};
 
 use crate::limits::{HEAD_BYTES_MAX, HEAD_ROWS_MAX};
 use crate::rows::{RowError, RowProblem};
-use crate::text::Text;
+use crate::text::TableText;
 
 /// Separators of columns. Of several that would do the first is taken.
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
 /// The position at which rows begin in a text, and their column separator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Start {
+pub struct TableStart {
     /// The character between two columns.
     pub separator: u8,
     /// The line of the first row, from 1.
@@ -23,7 +23,7 @@ pub struct Start {
 }
 
 /// The beginning of a text, which has the names of the columns.
-struct Head {
+struct TableHead {
     bytes: Vec<u8>,
     /// Offset of the first line that is not Excel's `sep=;`.
     from: usize,
@@ -31,16 +31,16 @@ struct Head {
     separator: Option<u8>,
 }
 
-impl Start {
+impl TableStart {
     /// Finds the row that names the columns, below titles and comments, by what such a row looks like; `None`: there is none.
     ///
     /// # Errors
     /// The text cannot be read, or begins with a row without an end.
     pub fn of_header(
-        text: &Text,
+        text: &TableText,
         is_header: impl Fn(&StringRecord) -> bool,
     ) -> Result<Option<(Self, StringRecord)>, RowError> {
-        let head = Head::read(text)?;
+        let head = TableHead::read(text)?;
         let found = head.separators().into_iter().filter_map(|separator| head.find(separator, &is_header));
         // The highest row, with the separator that makes most columns of it.
         let best = found.reduce(|best, other| {
@@ -54,8 +54,8 @@ impl Start {
     ///
     /// # Errors
     /// As those of [`Self::of_header`].
-    pub fn of_first_row(text: &Text) -> Result<Self, RowError> {
-        let head = Head::read(text)?;
+    pub fn of_first_row(text: &TableText) -> Result<Self, RowError> {
+        let head = TableHead::read(text)?;
         let rest = &head.bytes[head.from..];
         let blank = rest.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
         let first = rest[blank..].split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default();
@@ -65,8 +65,8 @@ impl Start {
     }
 }
 
-impl Head {
-    fn read(text: &Text) -> Result<Self, RowError> {
+impl TableHead {
+    fn read(text: &TableText) -> Result<Self, RowError> {
         let mut bytes = Vec::new();
         let unread = |error| RowError { line: 1, problem: RowProblem::Read(error), is_torn: false };
         text.read_from(0).map_err(unread)?.take(HEAD_BYTES_MAX as u64).read_to_end(&mut bytes).map_err(unread)?;
@@ -83,7 +83,7 @@ impl Head {
         self.separator.map_or_else(|| SEPARATORS.to_vec(), |separator| vec![separator])
     }
 
-    fn find(&self, separator: u8, is_header: impl Fn(&StringRecord) -> bool) -> Option<(Start, StringRecord)> {
+    fn find(&self, separator: u8, is_header: impl Fn(&StringRecord) -> bool) -> Option<(TableStart, StringRecord)> {
         let mut reader = ReaderBuilder::new()
             .has_headers(false)
             .flexible(true)
@@ -103,13 +103,13 @@ impl Head {
     }
 
     /// The start of the row that the CSV reader begins here: it passes the line end before it, and blank lines, with the row.
-    fn start(&self, separator: u8, from: usize) -> Start {
+    fn start(&self, separator: u8, from: usize) -> TableStart {
         let blank = self.bytes[from..].iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
         let before = &self.bytes[..from + blank];
         // The two of `\r\n` are one end.
         let halves = before.windows(2).filter(|two| *two == b"\r\n").count();
         let ends = before.iter().filter(|byte| matches!(byte, b'\r' | b'\n')).count();
-        Start { separator, line: (ends - halves) as u64 + 1, byte: before.len() as u64 }
+        TableStart { separator, line: (ends - halves) as u64 + 1, byte: before.len() as u64 }
     }
 }
 
@@ -131,8 +131,8 @@ mod tests {
     use super::*;
 
     fn header(text: &str) -> Option<(char, u64, usize)> {
-        let text = Text::of_bytes(text.as_bytes()).unwrap();
-        let found = Start::of_header(&text, |row| row.iter().any(|cell| cell.trim() == "id")).unwrap();
+        let text = TableText::of_bytes(text.as_bytes()).unwrap();
+        let found = TableStart::of_header(&text, |row| row.iter().any(|cell| cell.trim() == "id")).unwrap();
         found.map(|(start, row)| (char::from(start.separator), start.line, row.len()))
     }
 
@@ -165,7 +165,7 @@ mod tests {
             ("sep=|\na,b|c\n", '|', 2),
             ("", ',', 1),
         ] {
-            let start = Start::of_first_row(&Text::of_bytes(text.as_bytes()).unwrap()).unwrap();
+            let start = TableStart::of_first_row(&TableText::of_bytes(text.as_bytes()).unwrap()).unwrap();
             assert_eq!((char::from(start.separator), start.line), (separator, line), "{text:?}");
         }
     }

@@ -11,10 +11,10 @@ use crate::limits::RECODED_BYTES_MAX;
 /// A text that can be read from any place on, again and again. A file in UTF-8 stays on the disk, and may grow; any other is decoded once and
 /// held in memory.
 #[derive(Clone, Debug)]
-pub struct Text(Kept);
+pub struct TableText(TextStorage);
 
 #[derive(Clone, Debug)]
-enum Kept {
+enum TextStorage {
     File { path: PathBuf, mark_bytes: u64 },
     Memory(Arc<[u8]>),
 }
@@ -33,11 +33,11 @@ pub enum TextError {
     TooLarge,
 }
 
-impl Text {
+impl TableText {
     /// Looks through a file to find out its encoding.
     pub fn open(path: &Path) -> Result<Self, TextError> {
         match Encoding::of(File::open(path)?)? {
-            Encoding::Utf8 { mark_bytes } => Ok(Self(Kept::File { path: path.to_owned(), mark_bytes })),
+            Encoding::Utf8 { mark_bytes } => Ok(Self(TextStorage::File { path: path.to_owned(), mark_bytes })),
             other => {
                 let mut bytes = Vec::new();
                 File::open(path)?.take(RECODED_BYTES_MAX + 1).read_to_end(&mut bytes)?;
@@ -54,25 +54,25 @@ impl Text {
     fn decode(bytes: &[u8], encoding: Encoding) -> Result<Self, TextError> {
         let encoding = match encoding {
             Encoding::Workbook => return Err(TextError::Workbook),
-            Encoding::Utf8 { mark_bytes } => return Ok(Self(Kept::Memory(bytes[mark_bytes as usize..].into()))),
+            Encoding::Utf8 { mark_bytes } => return Ok(Self(TextStorage::Memory(bytes[mark_bytes as usize..].into()))),
             Encoding::Other(encoding) => encoding,
         };
         if bytes.len() as u64 > RECODED_BYTES_MAX {
             return Err(TextError::TooLarge);
         }
         let (text, _) = encoding.decode_with_bom_removal(bytes);
-        Ok(Self(Kept::Memory(text.as_bytes().into())))
+        Ok(Self(TextStorage::Memory(text.as_bytes().into())))
     }
 
     /// Reads from this byte of the text on, in UTF-8.
     pub(crate) fn read_from(&self, byte: u64) -> io::Result<TextReader> {
         match &self.0 {
-            Kept::File { path, mark_bytes } => {
+            TextStorage::File { path, mark_bytes } => {
                 let mut file = File::open(path)?;
                 file.seek(SeekFrom::Start(mark_bytes + byte))?;
                 Ok(TextReader::File(file))
             }
-            Kept::Memory(text) => {
+            TextStorage::Memory(text) => {
                 let mut text = Cursor::new(Arc::clone(text));
                 text.set_position(byte);
                 Ok(TextReader::Memory(text))
@@ -81,7 +81,7 @@ impl Text {
     }
 }
 
-/// Reads a [`Text`].
+/// Reads a [`TableText`].
 #[derive(Debug)]
 pub(crate) enum TextReader {
     File(File),
@@ -116,7 +116,7 @@ mod tests {
         ] {
             let path = folder.path().join("t.csv");
             std::fs::write(&path, &bytes).unwrap();
-            for opened in [Text::open(&path).unwrap(), Text::of_bytes(&bytes).unwrap()] {
+            for opened in [TableText::open(&path).unwrap(), TableText::of_bytes(&bytes).unwrap()] {
                 for from in [0, 5] {
                     let mut read = String::new();
                     opened.read_from(from).unwrap().read_to_string(&mut read).unwrap();
@@ -124,6 +124,6 @@ mod tests {
                 }
             }
         }
-        assert!(matches!(Text::of_bytes(b"PK\x03\x04"), Err(TextError::Workbook)));
+        assert!(matches!(TableText::of_bytes(b"PK\x03\x04"), Err(TextError::Workbook)));
     }
 }

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use tempfile::TempDir;
-use twin_storage::{Family, Options, RowChange, Storage};
+use twin_storage::{Family, RowChange, Storage, StorageOptions};
 
-use crate::faulty_disk::Chance;
+use crate::faulty_disk::SeededRng;
 use crate::world::{CELL, append, apply, barrier, batch, bytes, crash_copy, options};
 
 const TWINS: u64 = 1500;
@@ -20,8 +20,8 @@ const FAMILIES: [Family; 3] = [Family::TwinHot, Family::TwinHead, Family::Home];
 type Rows = BTreeMap<(Family, Bytes), Bytes>;
 
 /// Small slots: the log is copied as often as the state. And no page is kept in memory: what is read comes from the disk.
-fn small(directory: &Path) -> Options {
-    Options { log_slot_bytes: 1 << 20, state_cache_bytes: 0, ..options(directory) }
+fn small(directory: &Path) -> StorageOptions {
+    StorageOptions { log_slot_bytes: 1 << 20, state_cache_bytes: 0, ..options(directory) }
 }
 
 /// A directory as a kill left it, with some checkpoints, and the rows of the last one.
@@ -30,7 +30,7 @@ async fn written() -> (TempDir, Rows) {
     let storage = Storage::open(small(directory.path())).expect("new");
     let mut group = storage.group(CELL);
     let mut rows = Rows::new();
-    let mut chance = Chance(5);
+    let mut chance = SeededRng(5);
     append(&mut group.log, vec![barrier(1, 0, 0)]).await;
     apply(&mut group.state_machine, vec![barrier(1, 0, 0)]).await;
     for n in 1..10 {
@@ -145,7 +145,7 @@ async fn a_flipped_bit_is_told_or_of_no_effect_wherever_it_is() {
     assert_eq!(rows.len() as u64, TWINS * FAMILIES.len() as u64);
     let whole = std::fs::read(directory.path().join("state.redb")).expect("there");
     let is_used = |at: &usize| whole[at / 4096 * 4096..].iter().take(4096).any(|byte| *byte != 0);
-    let mut chance = Chance(seed);
+    let mut chance = SeededRng(seed);
     let mut seen = Vec::new();
     while (seen.len() as u64) < flips {
         let at = chance.below(if seen.len() % 8 == 0 { 1024 } else { whole.len() as u64 }) as usize;

@@ -9,8 +9,8 @@ use twin_core::numbers::CellId;
 use twin_storage::consensus::{Membership, Peer, Vote, openraft};
 use twin_storage::families::cluster;
 use twin_storage::{
-    Backup, BackupChunk, BackupError, ChainLink, EntryData, Family, Group, OpenError, OpenedFiles, Options, Restorer,
-    RowChange, Storage, read_rows,
+    Backup, BackupChunk, BackupError, ChainLink, EntryData, Family, GroupStores, OpenError, OpenedFiles, Restorer,
+    RowChange, Storage, StorageOptions, read_rows,
 };
 
 use crate::world::{CELL, OTHER, append, apply, barrier, batch, bytes, fresh, log_id, open};
@@ -27,7 +27,7 @@ pub(crate) fn restore(backup: Backup, directory: &Path, between: impl FnMut()) -
 }
 
 fn restore_for(node: &str, mut backup: Backup, directory: &Path, mut between: impl FnMut()) -> usize {
-    let mut restorer = Restorer::create(Options::in_directory(directory)).expect("an empty directory");
+    let mut restorer = Restorer::create(StorageOptions::in_directory(directory)).expect("an empty directory");
     let (mut group, mut chunks) = (None, 0);
     while let Some(chunk) = backup.next_chunk().expect("the disk works") {
         match chunk {
@@ -68,7 +68,7 @@ fn rows_of(storage: &Storage, cell: CellId) -> Rows {
 
 /// A group whose every state is remembered.
 struct Written {
-    group: Group,
+    group: GroupStores,
     cell: CellId,
     now: Rows,
     /// The rows that each entry changed.
@@ -230,7 +230,7 @@ async fn a_replica_goes_on_where_the_backup_was() {
     let target = tempfile::tempdir().expect("a directory");
     tokio::task::block_in_place(|| restore(backup, target.path(), || ()));
     let restored = open(target.path());
-    let Group { mut log, mut state_machine, .. } = restored.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = restored.group(CELL);
     let last = Some(log_id(1, group.applied()));
     let state = log.get_log_state().await.expect("readable");
     assert_eq!((state.last_purged_log_id, state.last_log_id), (last, last));
@@ -254,13 +254,13 @@ async fn what_is_restored_is_of_one_node_from_the_beginning() {
     for (target, node) in [(&one, RESTORED), (&two, "another")] {
         let backup = storage.backups().begin().await.expect("none is under way");
         tokio::task::block_in_place(|| restore_for(node, backup, target.path(), || ()));
-        let files = OpenedFiles::open(Options::in_directory(target.path())).expect("whole");
+        let files = OpenedFiles::open(StorageOptions::in_directory(target.path())).expect("whole");
         assert_eq!(files.node(), Some(node));
     }
     for file in ["state.redb", "log.redb"] {
         let kept = std::fs::read(one.path().join(file)).expect("it is there");
         std::fs::copy(two.path().join(file), one.path().join(file)).expect("it is there");
-        let refused = OpenedFiles::open(Options::in_directory(one.path())).expect_err("of two nodes");
+        let refused = OpenedFiles::open(StorageOptions::in_directory(one.path())).expect_err("of two nodes");
         assert!(matches!(refused, OpenError::Strangers { .. }), "{file}: {refused}");
         std::fs::write(one.path().join(file), kept).expect("written");
     }

@@ -1,6 +1,6 @@
 //! The chain rule, through the state machine and across checkpoints.
 
-use twin_storage::{Family, Group};
+use twin_storage::{Family, GroupStores};
 
 use crate::world::{CELL, append, apply, barrier, batch, bytes, fresh, link, open, put};
 
@@ -11,7 +11,7 @@ fn value(storage: &twin_storage::Storage, key: &str) -> Option<bytes::Bytes> {
 #[tokio::test]
 async fn an_entry_behind_a_lost_one_changes_nothing() {
     let (_directory, storage) = fresh();
-    let Group { mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, .. } = storage.group(CELL);
     apply(
         &mut state_machine,
         vec![
@@ -37,7 +37,7 @@ async fn an_entry_behind_a_lost_one_changes_nothing() {
 #[tokio::test]
 async fn a_restarted_replica_refuses_what_the_others_refuse() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(3, 0, 0), batch(3, 1, 1, vec![put("a", "1")])];
     append(&mut log, entries.clone()).await;
     apply(&mut state_machine, entries).await;
@@ -45,7 +45,7 @@ async fn a_restarted_replica_refuses_what_the_others_refuse() {
 
     let storage = open(directory.path());
     assert_eq!(storage.reader().group(CELL).expect("on disk").chain(), link(3, 1));
-    let Group { mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, .. } = storage.group(CELL);
     apply(&mut state_machine, vec![batch(3, 2, 3, vec![put("a", "3")]), batch(3, 3, 2, vec![put("b", "2")])]).await;
     assert_eq!(value(&storage, "a"), Some(bytes("1")));
     assert_eq!(value(&storage, "b"), Some(bytes("2")));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use openraft::storage::RaftLogStorage;
 use twin_storage::consensus::openraft;
-use twin_storage::{Family, Group, Options, Pressure, Storage};
+use twin_storage::{Backpressure, Family, GroupStores, Storage, StorageOptions};
 
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{
@@ -16,7 +16,7 @@ use crate::world::{
 #[tokio::test]
 async fn a_checkpoint_gives_back_the_dirty_budget_and_tells_of_itself() {
     let (_directory, storage) = fresh();
-    let Group { mut state_machine, mut durable, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, mut durable, .. } = storage.group(CELL);
     assert_eq!(*durable.borrow_and_update(), None);
     apply(&mut state_machine, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1"), put("b", "2")])]).await;
     assert!(storage.budgets().dirty_bytes() > 0);
@@ -33,9 +33,9 @@ async fn a_checkpoint_gives_back_the_dirty_budget_and_tells_of_itself() {
 #[tokio::test]
 async fn dirty_rows_past_their_share_bring_the_checkpoint_early() {
     let directory = tempfile::tempdir().expect("a directory");
-    let options = Options { dirty_bytes_max: 40_000, ..options(directory.path()) };
+    let options = StorageOptions { dirty_bytes_max: 40_000, ..options(directory.path()) };
     let storage = Storage::open(options).expect("a fresh directory");
-    let Group { mut state_machine, mut durable, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, mut durable, .. } = storage.group(CELL);
     let value = "v".repeat(1000);
     let mut entries = vec![barrier(1, 0, 0)];
     entries.extend((1..30).map(|n| batch(1, n, n, vec![put(&format!("k{n}"), &value)])));
@@ -48,9 +48,9 @@ async fn dirty_rows_past_their_share_bring_the_checkpoint_early() {
 /// Calls to the disk until 200 rows, 800 kB in all, are in a checkpoint.
 async fn calls_of_a_checkpoint(interval: Duration, is_asked_for: bool) -> u64 {
     let disk = FaultyDisk::new();
-    let options = Options { checkpoint_interval: interval, ..Options::on_disk(Arc::new(disk.clone())) };
+    let options = StorageOptions { checkpoint_interval: interval, ..StorageOptions::on_disk(Arc::new(disk.clone())) };
     let storage = Storage::open(options).expect("a fresh disk");
-    let Group { mut state_machine, mut durable, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, mut durable, .. } = storage.group(CELL);
     let value = "v".repeat(4_000);
     let rows = (0..200).map(|n| put(&format!("k{n}"), &value)).collect();
     let before = disk.calls();
@@ -74,18 +74,18 @@ async fn a_checkpoint_takes_small_steps_unless_somebody_waits_for_it() {
 #[tokio::test]
 async fn a_full_budget_names_itself() {
     let directory = tempfile::tempdir().expect("a directory");
-    let options = Options { dirty_bytes_max: 1000, log_bytes_max: 600, ..options(directory.path()) };
+    let options = StorageOptions { dirty_bytes_max: 1000, log_bytes_max: 600, ..options(directory.path()) };
     let storage = Storage::open(options).expect("a fresh directory");
-    let Group { mut log, .. } = storage.group(CELL);
+    let GroupStores { mut log, .. } = storage.group(CELL);
     assert_eq!(storage.budgets().admit(500), Ok(()));
     append(&mut log, vec![batch(1, 0, 0, vec![put("a", &"v".repeat(500))])]).await;
-    assert!(matches!(storage.budgets().admit(100), Err(Pressure::Log { max_bytes: 600, .. })));
+    assert!(matches!(storage.budgets().admit(100), Err(Backpressure::Log { max_bytes: 600, .. })));
 }
 
 #[tokio::test]
 async fn the_log_is_never_purged_past_the_durable_checkpoint() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries: Vec<_> = std::iter::once(barrier(1, 0, 0))
         .chain((1..10).map(|n| batch(1, n, n, vec![put("a", &n.to_string())])))
         .collect();
@@ -114,7 +114,7 @@ async fn the_log_is_never_purged_past_the_durable_checkpoint() {
 #[tokio::test]
 async fn a_large_purge_is_spread_over_rounds_and_survives_a_restart_in_the_middle() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries: Vec<_> = (0..5000).map(|n| barrier(1, n, n)).collect();
     append(&mut log, entries.clone()).await;
     apply(&mut state_machine, entries).await;
@@ -135,7 +135,7 @@ async fn a_large_purge_is_spread_over_rounds_and_survives_a_restart_in_the_middl
 async fn groups_do_not_see_each_others_rows() {
     let (_directory, storage) = fresh();
     for (cell, value) in [(CELL, "one"), (OTHER, "two")] {
-        let Group { mut state_machine, .. } = storage.group(cell);
+        let GroupStores { mut state_machine, .. } = storage.group(cell);
         apply(&mut state_machine, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", value)])]).await;
     }
     let check = |reader: twin_storage::StateReader| {

@@ -2,10 +2,10 @@
 
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use twin_backup::limits::FRAME_BYTES_MAX;
-use twin_backup::{Frame, Manifest, Writer};
+use twin_backup::{BackupFrame, BackupManifest, BackupWriter};
 use twin_fuzz_corpus::Corpus;
 use twin_storage::consensus::openraft;
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, batch, fresh, log_id, options, put};
 
@@ -43,7 +43,7 @@ fn every_file_of_the_corpus_passes_its_target_within_its_memory() {
 /// A journal with small slots that went round them, as it lies on the disk.
 async fn journal(entries: u64) -> Vec<u8> {
     let directory = tempfile::tempdir().expect("a directory");
-    let small = Options { log_slot_bytes: fuzz::SLOT_BYTES, ..options(directory.path()) };
+    let small = StorageOptions { log_slot_bytes: fuzz::SLOT_BYTES, ..options(directory.path()) };
     let storage = Storage::open(small).expect("new");
     let mut group = storage.group(CELL);
     for n in 0..entries {
@@ -94,7 +94,7 @@ async fn the_corpus_is_written() {
 
 /// Builds a backup with one frame of each kind.
 fn backup(rows: Vec<u8>) -> Vec<u8> {
-    let manifest = Manifest {
+    let manifest = BackupManifest {
         node: "00".repeat(16),
         created_at: "2026-01-01T00:00:00.000Z".to_owned(),
         release: "0.1.0".to_owned(),
@@ -106,12 +106,12 @@ fn backup(rows: Vec<u8>) -> Vec<u8> {
         bytes_estimate: 60,
         sealed: None,
     };
-    let (mut writer, mut backup) = Writer::begin(&manifest, None);
+    let (mut writer, mut backup) = BackupWriter::begin(&manifest, None);
     for frame in [
-        Frame::File { name: "ca.pem".to_owned(), content: b"certificate".to_vec() },
-        Frame::Group(1),
-        Frame::Rows { count: 3, bytes: rows },
-        Frame::GroupEnd { group: 1, covered: vec![1, 2, 3] },
+        BackupFrame::File { name: "ca.pem".to_owned(), content: b"certificate".to_vec() },
+        BackupFrame::Group(1),
+        BackupFrame::Rows { count: 3, bytes: rows },
+        BackupFrame::GroupEnd { group: 1, covered: vec![1, 2, 3] },
     ] {
         backup.extend(writer.frame(&frame));
     }

@@ -6,7 +6,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 use twin_storage::consensus::{TypeConfig, openraft};
-use twin_storage::{DataFile, Family, OpenError, OpenedFiles, Options, RowChange, Storage, StorageFailure};
+use twin_storage::{DataFile, Family, OpenError, OpenedFiles, RowChange, Storage, StorageFailure, StorageOptions};
 
 use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, log_id, options};
 
@@ -22,8 +22,8 @@ fn rows(value: &str) -> Vec<RowChange> {
 }
 
 /// With a page cache that holds next to nothing, so that what is on the disk is what is read.
-fn uncached(directory: &Path) -> Options {
-    Options { state_cache_bytes: 0, ..options(directory) }
+fn uncached(directory: &Path) -> StorageOptions {
+    StorageOptions { state_cache_bytes: 0, ..options(directory) }
 }
 
 /// A checkpoint of rows that take a few hundred pages.
@@ -184,7 +184,7 @@ async fn a_checkpoint_over_damaged_pages_is_told_and_covers_nothing() {
 /// `log.redb` is read as a whole when it is opened, and not touched after that.
 #[tokio::test]
 async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and_at_the_start() {
-    let small = |directory: &Path| Options { log_slot_bytes: 16 * 1024, ..options(directory) };
+    let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("ours");
     append(&mut storage.group(CELL).log, vec![barrier(1, 0, 0)]).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use twin_storage::consensus::{LeaderId, TypeConfig, openraft, openraft::impls};
-use twin_storage::{BackupError, Family, Group, OpenError, Options, Pressure, Storage};
+use twin_storage::{Backpressure, BackupError, Family, GroupStores, OpenError, Storage, StorageOptions};
 
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, eventually, log_id, put};
@@ -14,14 +14,14 @@ use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, eventua
 /// Long enough to see that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
 
-fn options(disk: &FaultyDisk) -> Options {
+fn options(disk: &FaultyDisk) -> StorageOptions {
     // The least caches: reads go to the disk. Small slots: of what `large` makes one has room for one.
-    Options {
+    StorageOptions {
         log_slot_bytes: 64 * 1024,
         checkpoint_interval: Duration::from_millis(50),
         state_cache_bytes: 0,
         disk_reserve_bytes: 0,
-        ..Options::on_disk(Arc::new(disk.clone()))
+        ..StorageOptions::on_disk(Arc::new(disk.clone()))
     }
 }
 
@@ -30,9 +30,9 @@ fn large(index: u64) -> twin_storage::consensus::Entry {
     batch(1, index, index, vec![put(&format!("key-{index}"), &format!("{index}").repeat(50_000))])
 }
 
-async fn with_rows(disk: &FaultyDisk, options: Options) -> Storage {
+async fn with_rows(disk: &FaultyDisk, options: StorageOptions) -> Storage {
     let storage = Storage::open(options).expect("there is room yet");
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), large(1)];
     append(&mut log, entries.clone()).await;
     // The first round is followed by a slot to spare; this one comes after it.
@@ -49,7 +49,7 @@ async fn with_rows(disk: &FaultyDisk, options: Options) -> Storage {
 async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_go_on() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let budgets = storage.budgets();
     assert_eq!(budgets.admit(1), Ok(()));
     disk.leave_room(Some(0));
@@ -59,7 +59,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
     log.append([large(2), large(3)], IOFlushed::signal(sent)).await.expect("taken");
     eventually("the refusal", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("no room");
-    assert!(matches!(refused, Pressure::Disk { free_bytes: 0, .. }), "{refused}");
+    assert!(matches!(refused, Backpressure::Disk { free_bytes: 0, .. }), "{refused}");
     let text = refused.to_string();
     assert!(text.contains("/faulty") && text.contains("make room"), "{text}");
     assert!(refused.retry_after() >= Duration::from_secs(1), "people make room");
@@ -89,7 +89,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
 async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
-    let Group { mut log, mut state_machine, durable } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, durable } = storage.group(CELL);
     // The log may use what a purge left behind, the checkpoint needs more than there is.
     append(&mut log, vec![large(2), large(3), large(4)]).await;
     disk.leave_room(Some(64 * 1024));
@@ -114,8 +114,8 @@ async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
 async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() {
     const RESERVE: u64 = 4 * 1024 * 1024;
     let disk = FaultyDisk::new();
-    let storage = with_rows(&disk, Options { disk_reserve_bytes: RESERVE, ..options(&disk) }).await;
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let storage = with_rows(&disk, StorageOptions { disk_reserve_bytes: RESERVE, ..options(&disk) }).await;
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let budgets = storage.budgets();
     disk.leave_room(Some(RESERVE + 100_000));
     eventually("it is looked", || budgets.disk_free_bytes() == Some(RESERVE + 100_000 - (RESERVE + 100_000) % 4096))
@@ -125,7 +125,7 @@ async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() 
     disk.leave_room(Some(RESERVE - 4096));
     eventually("it is looked", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("the reserve");
-    assert!(matches!(refused, Pressure::Disk { reserve_bytes: RESERVE, .. }), "{refused}");
+    assert!(matches!(refused, Backpressure::Disk { reserve_bytes: RESERVE, .. }), "{refused}");
     // Admitted before: goes through, without a wait.
     append(&mut log, vec![large(2)]).await;
     apply(&mut state_machine, vec![large(2)]).await;
@@ -178,7 +178,7 @@ async fn a_life_begins_on_a_disk_without_a_free_byte() {
 
     for life in 2..10 {
         let storage = Storage::open(options(&disk)).expect("opened without a byte");
-        let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+        let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
         let last = log.get_log_state().await.expect("readable").last_log_id.expect("some").index;
         tokio::time::timeout(
             PATIENCE,
@@ -201,7 +201,7 @@ async fn a_life_begins_on_a_disk_without_a_free_byte() {
     // There is room: the log goes on, and keeps a spare slot again.
     disk.leave_room(None);
     let storage = Storage::open(options(&disk)).expect("whole");
-    let Group { mut log, .. } = storage.group(CELL);
+    let GroupStores { mut log, .. } = storage.group(CELL);
     let last = log.get_log_state().await.expect("readable").last_log_id.expect("some").index;
     for index in last + 1..last + 6 {
         let rows = vec![put("more", &"x".repeat(50_000))];
@@ -239,9 +239,9 @@ async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
     const LOG_MAX: u64 = 500_000;
     const ENTRY: u64 = 60_000;
     let disk = FaultyDisk::new();
-    let budget = Options { dirty_bytes_max: DIRTY_MAX, log_bytes_max: LOG_MAX, ..options(&disk) };
+    let budget = StorageOptions { dirty_bytes_max: DIRTY_MAX, log_bytes_max: LOG_MAX, ..options(&disk) };
     let storage = Storage::open(budget).expect("fresh");
-    let Group { mut log, mut state_machine, mut durable } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, mut durable } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
     disk.be_slow(Duration::from_micros(500));
@@ -252,7 +252,7 @@ async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
     while index <= 60 {
         assert!(until.elapsed().is_zero(), "stuck at {index}, {budgets:?}");
         if let Err(pressure) = budgets.admit(ENTRY) {
-            assert!(!matches!(pressure, Pressure::Disk { .. }), "slow is not full");
+            assert!(!matches!(pressure, Backpressure::Disk { .. }), "slow is not full");
             refused += 1;
             // As the cluster's log keeper does.
             let covered = *durable.borrow_and_update();

@@ -4,13 +4,13 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_core::numbers::CellId;
 use twin_storage::consensus::openraft::impls::Vote;
 use twin_storage::consensus::{LeaderId, openraft};
-use twin_storage::{Family, Group, SnapshotReceiver, Storage};
+use twin_storage::{Family, GroupStores, SnapshotReceiver, Storage};
 
 use crate::backups::restore;
 use crate::world::{CELL, OTHER, append, apply, barrier, batch, bytes, fresh, log_id, open, put};
 
 async fn fill(storage: &Storage, cell: CellId, rows: usize) {
-    let Group { mut log, mut state_machine, .. } = storage.group(cell);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(cell);
     let vote = Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true };
     log.save_vote(&vote).await.expect("durable");
     let rows = (0..rows).map(|n| put(&format!("twin-{n:05}"), "v")).collect();
@@ -36,7 +36,7 @@ async fn nothing_is_left_of_a_dropped_group_and_it_can_begin_anew() {
     assert!(storage.budgets().log_bytes() < log_bytes / 100, "its log is nobody's any more");
 
     // At once, while its old rows are on their way out.
-    let Group { mut log, mut state_machine, .. } = storage.group(OTHER);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(OTHER);
     assert_eq!(log.get_log_reader().await.read_vote().await.expect("readable"), None);
     assert_eq!(log.get_log_state().await.expect("readable").last_log_id, None);
     assert_eq!(state_machine.applied_state().await.expect("readable").0, None);

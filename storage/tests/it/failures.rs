@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use twin_storage::consensus::{LeaderId, TypeConfig, Vote, openraft};
 use twin_storage::redb::StorageBackend;
-use twin_storage::{DataFile, DirectoryDisk, Disk, Group, Options, Storage};
+use twin_storage::{DataFile, DirectoryDisk, Disk, GroupStores, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, crash_copy, log_id, open};
 
@@ -79,14 +79,15 @@ fn on_faulty(file: DataFile) -> (tempfile::TempDir, Storage, Arc<AtomicBool>) {
     let directory = tempfile::tempdir().expect("a directory");
     let fails = Arc::<AtomicBool>::default();
     let disk = FaultyDisk { real: DirectoryDisk::new(directory.path()), faulty: file, fails: Arc::clone(&fails) };
-    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::on_disk(Arc::new(disk)) };
+    let options =
+        StorageOptions { checkpoint_interval: Duration::from_secs(3600), ..StorageOptions::on_disk(Arc::new(disk)) };
     (directory, Storage::open(options).expect("it works yet"), fails)
 }
 
 #[tokio::test]
 async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
     let (directory, storage, fails) = on_faulty(DataFile::Journal);
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     // The first round is followed by a slot to spare; this one comes after it.
     log.save_vote(&Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true }).await.expect("durable");
@@ -129,7 +130,7 @@ async fn an_entry_that_leaves_a_hole_in_the_log_is_refused_and_changes_nothing()
 #[tokio::test]
 async fn after_a_failed_checkpoint_the_log_acks_nothing_either() {
     let (_directory, storage, fails) = on_faulty(DataFile::State);
-    let Group { mut log, mut state_machine, durable } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, durable } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
     fails.store(true, Ordering::Relaxed);

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-pub(crate) use twin_faulty_disk::{Chance, Cuts, Fate};
+pub(crate) use twin_faulty_disk::{PowerCutEffect, PowerCuts, SeededRng};
 use twin_storage::redb::StorageBackend;
 use twin_storage::{DataFile, Disk};
 

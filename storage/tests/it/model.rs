@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use proptest::prelude::*;
 use twin_core::numbers::CellId;
-use twin_storage::{Family, Group, GroupReader, RowChange};
+use twin_storage::{Family, GroupReader, GroupStores, RowChange};
 
 use crate::world::{CELL, append, apply, barrier, batch, crash_copy, fresh, open};
 
@@ -66,7 +66,7 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.block_on(async {
             let (directory, storage) = fresh();
-            let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+            let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
             append(&mut log, vec![barrier(1, 0, 0)]).await;
             apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
             let reader = storage.reader().group(CELL).expect("open");
@@ -159,7 +159,7 @@ fn joined(
 #[test]
 fn a_read_never_sees_half_an_entry() {
     let (_directory, storage) = fresh();
-    let Group { mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, .. } = storage.group(CELL);
     let reader = storage.reader().group(CELL).expect("open");
     // Groups behind the one that is read: they stretch the moment in which a checkpoint is published.
     let mut behind: Vec<_> = (2..400).map(|cell| storage.group(CellId::new(cell)).state_machine).collect();

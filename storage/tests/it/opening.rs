@@ -5,12 +5,12 @@ use std::path::Path;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use twin_storage::consensus::openraft;
 use twin_storage::redb::{Database, ReadableDatabase as _, TableDefinition};
-use twin_storage::{FORMAT_READ, FORMAT_VERSION, Lost, OpenError, OpenedFiles, Options, Storage};
+use twin_storage::{FORMAT_READ, FORMAT_VERSION, FileLoss, OpenError, OpenedFiles, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, batch, fresh, log_id, open, options, put, state_database};
 
 fn refused(directory: &Path) -> OpenError {
-    Storage::open(Options::in_directory(directory)).expect_err("refused")
+    Storage::open(StorageOptions::in_directory(directory)).expect_err("refused")
 }
 
 #[test]
@@ -196,7 +196,10 @@ async fn a_lost_log_file_is_noticed() {
     storage.shutdown().expect("clean");
     std::fs::remove_file(directory.path().join("log.redb")).expect("removed");
     let error = refused(directory.path());
-    assert!(matches!(&error, OpenError::Lost { lost, how: Lost::Gone, .. } if lost.ends_with("log.redb")), "{error}");
+    assert!(
+        matches!(&error, OpenError::Lost { lost, how: FileLoss::Gone, .. } if lost.ends_with("log.redb")),
+        "{error}"
+    );
     assert!(!directory.path().join("log.redb").exists(), "what is refused is left as it is");
     // There, without a byte.
     for _ in 0..2 {
@@ -217,7 +220,7 @@ async fn a_lost_log_file_is_noticed() {
     drop(database);
     std::fs::copy(other.path().join("log.redb"), directory.path().join("log.redb")).expect("copied");
     let error = refused(directory.path());
-    assert!(matches!(error, OpenError::Lost { how: Lost::New, .. }), "{error}");
+    assert!(matches!(error, OpenError::Lost { how: FileLoss::New, .. }), "{error}");
     // Both of the log's.
     std::fs::remove_file(directory.path().join("log.redb")).expect("there");
     std::fs::remove_file(directory.path().join("log.journal")).expect("removed");
@@ -313,9 +316,9 @@ async fn a_damaged_file_never_panics() {
             bytes[at] ^= 0xff;
             std::fs::write(damaged.path().join(file), &bytes).expect("written");
             // Opened or refused; what matters is that it is one of the two.
-            drop(Storage::open(Options::in_directory(damaged.path())));
+            drop(Storage::open(StorageOptions::in_directory(damaged.path())));
             std::fs::write(damaged.path().join(file), &whole[..at.max(1)]).expect("written");
-            drop(Storage::open(Options::in_directory(damaged.path())));
+            drop(Storage::open(StorageOptions::in_directory(damaged.path())));
         }
     }
 }
@@ -327,7 +330,7 @@ fn frames(journal: &[u8]) -> Vec<usize> {
 
 #[tokio::test]
 async fn what_was_durable_and_is_damaged_is_never_taken_for_the_end_of_the_log() {
-    let small = |directory: &Path| Options { log_slot_bytes: 16 * 1024, ..options(directory) };
+    let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("new");
     let mut group = storage.group(CELL);
@@ -423,7 +426,7 @@ fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
     let journal = directory.path().join("log.journal");
     std::fs::write(&journal, "").expect("written");
     let error = refused(directory.path());
-    assert!(matches!(error, OpenError::Lost { how: Lost::Empty, .. }), "{error}");
+    assert!(matches!(error, OpenError::Lost { how: FileLoss::Empty, .. }), "{error}");
     assert!(error.to_string().contains("log.journal is empty"), "{error}");
     #[cfg(unix)]
     for file in ["log.journal", "log.redb", "state.redb"] {
@@ -440,7 +443,7 @@ fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
 /// A write that a power cut left half done is dropped, and that is said; what lies there from an earlier round of the slot is not.
 #[tokio::test]
 async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
-    let small = |directory: &Path| Options { log_slot_bytes: 16 * 1024, ..options(directory) };
+    let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let unfinished = |directory: &Path| {
         OpenedFiles::open(small(directory)).expect("its end is torn at most").openings().log_unfinished_bytes
     };

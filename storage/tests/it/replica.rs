@@ -7,7 +7,7 @@ use openraft::network::RPCOption;
 use openraft::{Config, SnapshotPolicy};
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{Peer, Raft, ReplicaId, Snapshot, TypeConfig, Vote};
-use twin_storage::{Applied, ChainLink, EntryData, Family, Group, Storage};
+use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, GroupStores, Storage};
 
 use crate::world::{CELL, PATIENCE, bytes, crash_copy, eventually, fresh, open, put};
 
@@ -73,7 +73,7 @@ pub(crate) async fn start(
         ..Config::default()
     };
     let config = Arc::new(config.validate().expect("a sound config"));
-    let Group { log, state_machine, durable } = storage.group(CELL);
+    let GroupStores { log, state_machine, durable } = storage.group(CELL);
     let raft = Raft::new(1, config, Nobody, log, state_machine).await.expect("a sound storage");
     if !raft.is_initialized().await.expect("running") {
         raft.initialize(BTreeMap::from([(1, Peer::default())])).await.expect("the first start");
@@ -82,7 +82,7 @@ pub(crate) async fn start(
     (raft, durable)
 }
 
-pub(crate) async fn write(raft: &Raft, entry: EntryData) -> Applied {
+pub(crate) async fn write(raft: &Raft, entry: EntryData) -> ApplyOutcome {
     raft.client_write(entry).await.expect("the sole voter leads").data
 }
 
@@ -96,25 +96,25 @@ async fn what_a_sole_voter_acked_is_there_after_a_crash() {
     let (directory, storage) = fresh();
     let (raft, _) = start(&storage).await;
     let first = term(&raft);
-    assert_eq!(write(&raft, EntryData::barrier(ChainLink { term: first, n: 0 })).await, Applied::Applied);
+    assert_eq!(write(&raft, EntryData::barrier(ChainLink { term: first, n: 0 })).await, ApplyOutcome::Applied);
     for n in 1..=50 {
         let rows = vec![put("counter", &n.to_string()), put(&format!("k{n}"), "v")];
         let entry = EntryData::batch(ChainLink { term: first, n }, rows).expect("small");
-        assert_eq!(write(&raft, entry).await, Applied::Applied);
+        assert_eq!(write(&raft, entry).await, ApplyOutcome::Applied);
         if n == 25 {
             storage.checkpoint().await.expect("the disk works");
         }
     }
     let refused = write(&raft, EntryData::batch(ChainLink { term: first, n: 52 }, vec![]).expect("small")).await;
     let expected = ChainLink { term: first, n: 51 };
-    assert_eq!(refused, Applied::ChainRefused { expected, got: ChainLink { term: first, n: 52 } });
+    assert_eq!(refused, ApplyOutcome::ChainRefused { expected, got: ChainLink { term: first, n: 52 } });
 
     let copy = crash_copy(directory.path());
     let restarted = open(copy.path());
     let (raft_again, _) = start(&restarted).await;
     let second = term(&raft_again);
     assert!(second > first, "a restart is a new term: {second} after {first}");
-    assert_eq!(write(&raft_again, EntryData::barrier(ChainLink { term: second, n: 0 })).await, Applied::Applied);
+    assert_eq!(write(&raft_again, EntryData::barrier(ChainLink { term: second, n: 0 })).await, ApplyOutcome::Applied);
     let reader = restarted.reader();
     assert_eq!(reader.get(CELL, Family::TwinHot, b"counter").expect("readable"), Some(bytes("50")));
     assert_eq!(reader.scan(CELL, Family::TwinHot, b"k", None, 100).expect("readable").rows.len(), 50);
@@ -127,10 +127,10 @@ async fn a_snapshot_of_the_checkpoint_lets_the_log_go() {
     let (directory, storage) = fresh();
     let (raft, mut durable) = start(&storage).await;
     let term = term(&raft);
-    assert_eq!(write(&raft, EntryData::barrier(ChainLink { term, n: 0 })).await, Applied::Applied);
+    assert_eq!(write(&raft, EntryData::barrier(ChainLink { term, n: 0 })).await, ApplyOutcome::Applied);
     for n in 1..=100 {
         let entry = EntryData::batch(ChainLink { term, n }, vec![put("a", &"v".repeat(1000))]).expect("small");
-        assert_eq!(write(&raft, entry).await, Applied::Applied);
+        assert_eq!(write(&raft, entry).await, ApplyOutcome::Applied);
     }
     let full = storage.budgets().log_bytes();
     assert!(full > 100_000);

@@ -4,7 +4,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_storage::consensus::Entry;
 use twin_storage::consensus::openraft;
 use twin_storage::limits::LOG_PURGE_BYTES;
-use twin_storage::{Family, Group, OpenedFiles};
+use twin_storage::{Family, GroupStores, OpenedFiles};
 
 use crate::world::{CELL, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, log_id, open, options, put};
 
@@ -14,7 +14,7 @@ const STRETCH: u64 = 64;
 #[tokio::test]
 async fn a_crash_loses_nothing_that_was_acked() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let first = vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1")])];
     append(&mut log, first.clone()).await;
     apply(&mut state_machine, first.clone()).await;
@@ -28,7 +28,7 @@ async fn a_crash_loses_nothing_that_was_acked() {
     // No shutdown: the files as they are at this moment.
     let copy = crash_copy(directory.path());
     let storage = open(copy.path());
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     assert_eq!(state_machine.applied_state().await.expect("readable").0, Some(log_id(1, 1)), "the checkpoint's");
     assert_eq!(log.read_committed().await.expect("readable"), Some(log_id(1, 2)));
     let behind = log.get_log_reader().await.try_get_log_entries(2..3).await.expect("the log has the rest");
@@ -42,7 +42,7 @@ async fn a_crash_loses_nothing_that_was_acked() {
 #[tokio::test]
 async fn a_dropped_storage_can_be_opened_again_at_once() {
     let (directory, storage) = fresh();
-    let Group { mut log, .. } = storage.group(CELL);
+    let GroupStores { mut log, .. } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     let reader = storage.reader();
     drop(storage);
@@ -58,14 +58,14 @@ async fn a_dropped_storage_can_be_opened_again_at_once() {
 #[tokio::test]
 async fn a_clean_stop_leaves_nothing_to_apply_again() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1")])];
     append(&mut log, entries.clone()).await;
     apply(&mut state_machine, entries).await;
     log.save_committed(Some(log_id(1, 1))).await.expect("open");
     storage.shutdown().expect("the disk works");
     let storage = open(directory.path());
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     assert_eq!(state_machine.applied_state().await.expect("readable").0, Some(log_id(1, 1)));
     assert_eq!(log.read_committed().await.expect("readable"), Some(log_id(1, 1)));
 }
@@ -73,7 +73,7 @@ async fn a_clean_stop_leaves_nothing_to_apply_again() {
 #[tokio::test]
 async fn the_log_that_a_start_after_a_kill_walks_is_short() {
     let (directory, storage) = fresh();
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let value = "v".repeat(100_000);
     let (mut n, mut purges) = (1, 0);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
@@ -104,7 +104,7 @@ async fn the_log_that_a_start_after_a_kill_walks_is_short() {
 /// A log of `count` entries on the disk, read back by nobody yet.
 async fn written(count: u64) -> (tempfile::TempDir, Vec<Entry>) {
     let (directory, storage) = fresh();
-    let Group { mut log, .. } = storage.group(CELL);
+    let GroupStores { mut log, .. } = storage.group(CELL);
     let value = "v".repeat(300);
     let rows = |n: u64| vec![put(&format!("label-{n}"), &value), put("label-0", &n.to_string()), delete("gone")];
     let entries: Vec<_> =
@@ -118,7 +118,7 @@ async fn written(count: u64) -> (tempfile::TempDir, Vec<Entry>) {
 async fn what_is_read_ahead_at_a_start_is_the_log() {
     let (directory, entries) = written(5 * STRETCH + 7).await;
     let storage = open(directory.path());
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
     let end = entries.len() as u64;
     let mut read = Vec::new();
@@ -140,7 +140,7 @@ async fn what_is_read_ahead_at_a_start_is_the_log() {
 async fn what_was_read_ahead_of_a_truncation_is_not_the_log() {
     let (directory, entries) = written(3 * STRETCH).await;
     let storage = open(directory.path());
-    let Group { mut log, .. } = storage.group(CELL);
+    let GroupStores { mut log, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
     reader.try_get_log_entries(0..STRETCH).await.expect("readable");
     // Another leader's entry takes the place of the second stretch.

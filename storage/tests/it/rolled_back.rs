@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use tempfile::TempDir;
-use twin_storage::{OpenError, Options, Storage};
+use twin_storage::{OpenError, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, batch, crash_copy, log_id, open, options, put};
 
 /// Small slots: the log goes on in several.
-fn small(directory: &Path) -> Options {
-    Options { log_slot_bytes: 16 * 1024, ..options(directory) }
+fn small(directory: &Path) -> StorageOptions {
+    StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) }
 }
 
 fn journal(directory: &Path) -> std::path::PathBuf {

@@ -9,7 +9,7 @@ use twin_core::numbers::CellId;
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{LeaderId, openraft::impls};
 use twin_storage::consensus::{TypeConfig, Vote};
-use twin_storage::{Options, Storage};
+use twin_storage::{Storage, StorageOptions};
 
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{CELL, PATIENCE, append, barrier, batch, crash_copy, fresh, log_id, open, put};
@@ -17,8 +17,10 @@ use crate::world::{CELL, PATIENCE, append, barrier, batch, crash_copy, fresh, lo
 /// A storage on a disk that can be held, whose checkpoints happen only when asked for.
 fn holding() -> (FaultyDisk, Storage) {
     let disk = FaultyDisk::new();
-    let options =
-        Options { checkpoint_interval: Duration::from_secs(3600), ..Options::on_disk(Arc::new(disk.clone())) };
+    let options = StorageOptions {
+        checkpoint_interval: Duration::from_secs(3600),
+        ..StorageOptions::on_disk(Arc::new(disk.clone()))
+    };
     (disk, Storage::open(options).expect("a fresh disk"))
 }
 

@@ -8,7 +8,9 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 use ring::rand::SystemRandom;
 use twin_storage::consensus::openraft;
 use twin_storage::redb::{Database, ReadableDatabase, ReadableTable, Table, TableDefinition};
-use twin_storage::{Family, Group, OpenError, Options, SEAL_OVERHEAD_BYTES, SealOptions, StateKey, Storage};
+use twin_storage::{
+    Family, GroupStores, OpenError, SEAL_OVERHEAD_BYTES, SealOptions, StateKey, Storage, StorageOptions,
+};
 
 use crate::world::{CELL, append, apply, barrier, batch, crash_copy, eventually, put, state_database};
 
@@ -19,9 +21,9 @@ const SEAL: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("seal");
 
 type Rows<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
-fn sealed(directory: &Path, key: u8) -> Options {
+fn sealed(directory: &Path, key: u8) -> StorageOptions {
     let key = StateKey::from_text(&format!("{key:02x}").repeat(32)).expect("a key");
-    Options {
+    StorageOptions {
         seal: Some(SealOptions { key, is_wanted: true, random: Arc::new(SystemRandom::new()) }),
         ..crate::world::options(directory)
     }
@@ -33,7 +35,7 @@ fn open(directory: &Path) -> Storage {
 
 /// Writes the row under a number, and then that number of rows more.
 async fn write(storage: &Storage, first: u64, count: u64) {
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let value = |n: u64| format!("{VALUE} {n}");
     let mut entries = vec![barrier(first, first, first)];
     entries.extend((1..=count).map(|n| {
@@ -96,7 +98,7 @@ async fn without_the_key_or_with_another_it_is_refused_and_so_is_a_directory_tha
     let storage = open(directory.path());
     write(&storage, 1, 5).await;
     storage.shutdown().expect("the disk works");
-    let refused = |options: Options| Storage::open(options).expect_err("refused");
+    let refused = |options: StorageOptions| Storage::open(options).expect_err("refused");
     let missing = refused(crate::world::options(directory.path()));
     assert!(
         matches!(missing, OpenError::KeyMissing { .. }) && missing.to_string().contains("--state-key-file"),

@@ -3,7 +3,7 @@
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use twin_storage::consensus::openraft;
 use twin_storage::limits::INSTALL_PART_BYTES;
-use twin_storage::{Family, Group, RowChange, SnapshotReceiver};
+use twin_storage::{Family, GroupStores, RowChange, SnapshotReceiver};
 
 use crate::world::{
     CELL, OTHER, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, link, log_id, open, put,
@@ -12,16 +12,16 @@ use crate::world::{
 #[tokio::test]
 async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
     let (_source_directory, source) = fresh();
-    let Group { state_machine: mut from, .. } = source.group(CELL);
+    let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     let rows = (0..500).map(|n| put(&format!("twin-{n:04}"), &"v".repeat(1000))).collect();
     apply(&mut from, vec![barrier(2, 0, 0), batch(2, 1, 1, rows), batch(2, 2, 2, vec![delete("twin-0007")])]).await;
     let snapshot = from.try_create_snapshot_builder(true).await.expect("forced").build_snapshot().await.expect("read");
     assert_eq!(snapshot.meta.last_log_id, Some(log_id(2, 2)));
 
     let (directory, target) = fresh();
-    let Group { mut log, state_machine: mut to, mut durable } = target.group(CELL);
+    let GroupStores { mut log, state_machine: mut to, mut durable } = target.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
-    let Group { mut log, state_machine: mut neighbour, .. } = target.group(OTHER);
+    let GroupStores { mut log, state_machine: mut neighbour, .. } = target.group(OTHER);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("stale", "in the file")])]).await;
     apply(&mut neighbour, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("kept", "file")])]).await;
@@ -59,7 +59,7 @@ async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
 #[tokio::test]
 async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_others_have_checkpoints() {
     let (_source_directory, source) = fresh();
-    let Group { state_machine: mut from, .. } = source.group(CELL);
+    let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     let value = "v".repeat(16 * 1024);
     let count = INSTALL_PART_BYTES / value.len() + 10;
     let entry = |n: u64| batch(2, n, n, vec![put(&format!("twin-{n:04}"), &value)]);
@@ -83,10 +83,10 @@ async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_
         (joined, [has("mine"), has("twin-0001"), has(&format!("twin-{count:04}"))])
     };
     target.raise_format().await.expect("the disk works");
-    let Group { mut log, state_machine: mut to, .. } = target.group(CELL);
+    let GroupStores { mut log, state_machine: mut to, .. } = target.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("mine", "1"), head("mine")])]).await;
-    let Group { mut log, state_machine: mut neighbour, durable } = target.group(OTHER);
+    let GroupStores { mut log, state_machine: mut neighbour, durable } = target.group(OTHER);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut neighbour, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("kept", "1")])]).await;
 
@@ -109,13 +109,13 @@ async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_
 #[tokio::test]
 async fn a_cut_snapshot_changes_nothing() {
     let (_source_directory, source) = fresh();
-    let Group { state_machine: mut from, .. } = source.group(CELL);
+    let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     apply(&mut from, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1"), put("b", "2")])]).await;
     let snapshot = from.try_create_snapshot_builder(true).await.expect("forced").build_snapshot().await.expect("read");
     let whole: Vec<u8> = snapshot.snapshot.into_chunks().flat_map(|chunk| chunk.expect("read").to_vec()).collect();
 
     let (directory, target) = fresh();
-    let Group { state_machine: mut to, .. } = target.group(CELL);
+    let GroupStores { state_machine: mut to, .. } = target.group(CELL);
     apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("mine", "1")])]).await;
     for cut in 0..whole.len() {
         let mut receiver = SnapshotReceiver::create_in(directory.path()).expect("there is room");
@@ -130,7 +130,7 @@ async fn a_cut_snapshot_changes_nothing() {
 #[tokio::test]
 async fn without_force_a_snapshot_waits_for_news() {
     let (_directory, storage) = fresh();
-    let Group { mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut state_machine, .. } = storage.group(CELL);
     assert!(state_machine.try_create_snapshot_builder(false).await.is_none());
     apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
     assert!(state_machine.try_create_snapshot_builder(false).await.is_none(), "no checkpoint yet");

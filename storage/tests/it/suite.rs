@@ -5,7 +5,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 use twin_storage::consensus::TypeConfig;
 use twin_storage::consensus::openraft;
-use twin_storage::{Group, LogStore, StateMachine, Storage};
+use twin_storage::{GroupStores, LogStore, StateMachine, Storage};
 
 use crate::world::{CELL, fresh};
 
@@ -14,7 +14,7 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, (Storage, TempDir)> for Builder {
     async fn build(&self) -> Result<((Storage, TempDir), LogStore, StateMachine), StorageError<TypeConfig>> {
         let (directory, storage) = fresh();
-        let Group { log, state_machine, .. } = storage.group(CELL);
+        let GroupStores { log, state_machine, .. } = storage.group(CELL);
         Ok(((storage, directory), log, state_machine))
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use twin_storage::redb::StorageBackend as _;
 use twin_storage::{Family, OpenError, Storage};
-use twin_summed_file::SummedFile;
+use twin_summed_file::ChecksummedFile;
 
 use crate::world::{CELL, append, apply, barrier, batch, bytes, fresh, open, options, put};
 
@@ -13,7 +13,7 @@ const PAGE_BYTES: usize = 4096;
 /// Makes the state file what an earlier release would have written.
 fn take_sums_away(directory: &Path) {
     let path = directory.join("state.redb");
-    let file = SummedFile::at(&path).expect("ours");
+    let file = ChecksummedFile::at(&path).expect("ours");
     let mut plain = vec![0; file.len().expect("readable") as usize];
     file.read(0, &mut plain[..320]).expect("its header");
     for (at, page) in plain.chunks_mut(PAGE_BYTES).enumerate().skip(1) {
@@ -27,7 +27,7 @@ fn take_sums_away(directory: &Path) {
 }
 
 fn has_sums(directory: &Path) -> bool {
-    SummedFile::at(&directory.join("state.redb")).is_ok()
+    ChecksummedFile::at(&directory.join("state.redb")).is_ok()
 }
 
 #[tokio::test]

@@ -13,8 +13,8 @@ use twin_storage::consensus::TypeConfig;
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{Entry, EntryPayload, LogId};
 use twin_storage::redb::{Database, DatabaseError};
-use twin_storage::{ChainLink, EntryData, Family, LogStore, Options, RowChange, StateMachine, Storage};
-use twin_summed_file::SummedFile;
+use twin_storage::{ChainLink, EntryData, Family, LogStore, RowChange, StateMachine, Storage, StorageOptions};
+use twin_summed_file::ChecksummedFile;
 
 pub(crate) const CELL: CellId = CellId::new(1);
 pub(crate) const OTHER: CellId = CellId::new(2);
@@ -26,8 +26,8 @@ pub(crate) fn open(directory: &Path) -> Storage {
     Storage::open(options(directory)).expect("the directory is ours")
 }
 
-pub(crate) fn options(directory: &Path) -> Options {
-    Options { checkpoint_interval: Duration::from_secs(3600), ..Options::in_directory(directory) }
+pub(crate) fn options(directory: &Path) -> StorageOptions {
+    StorageOptions { checkpoint_interval: Duration::from_secs(3600), ..StorageOptions::in_directory(directory) }
 }
 
 pub(crate) fn fresh() -> (TempDir, Storage) {
@@ -47,7 +47,7 @@ pub(crate) fn crash_copy(directory: &Path) -> TempDir {
 
 /// The state file, by itself.
 pub(crate) fn state_database(directory: &Path) -> Result<Database, DatabaseError> {
-    let file = SummedFile::at(&directory.join("state.redb")).expect("ours");
+    let file = ChecksummedFile::at(&directory.join("state.redb")).expect("ours");
     Database::builder().create_with_backend(file)
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use redb::StorageBackend;
 
 /// Tracks the free space on a file's disk. Called from the thread that writes.
-pub trait Room: Debug + Send + Sync + 'static {
+pub trait FreeSpace: Debug + Send + Sync + 'static {
     /// A write is about to be tried.
     fn writes(&self, offset: u64, bytes: u64) {
         let _ = (offset, bytes);
@@ -31,12 +31,12 @@ pub trait Room: Debug + Send + Sync + 'static {
 
 /// Backend of a file.
 #[derive(Debug)]
-pub struct WaitingFile<R> {
+pub struct SpaceWaitingFile<R> {
     inner: Box<dyn StorageBackend>,
     room: R,
 }
 
-impl<R: Room> WaitingFile<R> {
+impl<R: FreeSpace> SpaceWaitingFile<R> {
     /// A new length, if there is room for it now.
     pub fn set_len_if_it_fits(&self, len: u64) -> io::Result<bool> {
         match self.inner.set_len(len) {
@@ -51,7 +51,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-impl<R: Room> WaitingFile<R> {
+impl<R: FreeSpace> SpaceWaitingFile<R> {
     /// In front of this file.
     pub fn new(inner: Box<dyn StorageBackend>, room: R) -> Self {
         Self { inner, room }
@@ -80,7 +80,7 @@ impl<R: Room> WaitingFile<R> {
     }
 }
 
-impl<R: Room> StorageBackend for WaitingFile<R> {
+impl<R: FreeSpace> StorageBackend for SpaceWaitingFile<R> {
     fn len(&self) -> Result<u64, io::Error> {
         self.inner.len()
     }
@@ -136,7 +136,7 @@ mod tests {
         patient: bool,
     }
 
-    impl Room for Third {
+    impl FreeSpace for Third {
         fn wait(&self) -> bool {
             if self.looks.fetch_add(1, Ordering::Relaxed) == 2 {
                 self.disk.leave_room(None);
@@ -151,14 +151,14 @@ mod tests {
         }
     }
 
-    fn file(patient: bool) -> (WaitingFile<Third>, Arc<AtomicU32>, Arc<AtomicU64>) {
+    fn file(patient: bool) -> (SpaceWaitingFile<Third>, Arc<AtomicU32>, Arc<AtomicU64>) {
         let disk = FaultyDisk::new();
         let (inner, _) = disk.open("file").unwrap();
         inner.set_len(1 << 20).unwrap();
         disk.leave_room(Some(0));
         let (looks, written) = (Arc::<AtomicU32>::default(), Arc::<AtomicU64>::default());
         let room = Third { disk, looks: Arc::clone(&looks), written: Arc::clone(&written), patient };
-        (WaitingFile::new(inner, room), looks, written)
+        (SpaceWaitingFile::new(inner, room), looks, written)
     }
 
     #[test]

@@ -6,12 +6,12 @@ use parking_lot::{Condvar, Mutex};
 
 /// May writes wait? Not while their file is opened or closed: the caller gets the error at once. So there is none at first.
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct WriteWaitSwitch {
     patient: Mutex<bool>,
     impatience: Condvar,
 }
 
-impl Patience {
+impl WriteWaitSwitch {
     /// From here on writes wait, until [`Self::give_up`].
     pub fn be_patient(&self) {
         *self.patient.lock() = true;
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn without_patience_nobody_waits_and_whoever_waits_is_woken_when_it_ends() {
-        let patience = Patience::default();
+        let patience = WriteWaitSwitch::default();
         assert!(!patience.wait(Duration::from_secs(60), || panic!("nobody waits")));
         patience.be_patient();
         assert!(patience.wait(Duration::from_millis(1), || {}));

@@ -15,7 +15,7 @@ use crate::limits::{ASK_PAUSE_MAX, CONTEST_PAUSE_MAX, CONTEST_PAUSE_MIN, CONTEST
 
 /// The state of this gateway's competition with other gateways for one device.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Contest {
+pub(crate) struct DeviceContention {
     /// The latest attachment of another gateway that the node named.
     newest: AttachmentNo,
     /// When the device was heard here.
@@ -32,7 +32,7 @@ fn doubled(pause: Duration, most: Duration) -> Duration {
     (2 * pause).clamp(CONTEST_PAUSE_MIN, most)
 }
 
-impl Contest {
+impl DeviceContention {
     /// The device was heard here.
     pub(crate) fn heard(&mut self, now: Duration) {
         self.heard_at = Some(now);
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_device_that_was_heard_is_taken_over_at_once_and_another_asked_for_ever_more_seldom() {
-        let mut contest = Contest::default();
+        let mut contest = DeviceContention::default();
         let (mut now, mut pauses) = (at(100), Vec::new());
         for _ in 0..12 {
             assert_eq!(contest.names(n(3), now), n(3));
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn two_gateways_that_both_hear_a_device_pass_it_on_ever_more_seldom() {
-        let mut gateways = [Contest::default(), Contest::default()];
+        let mut gateways = [DeviceContention::default(), DeviceContention::default()];
         let (mut now, mut taken) = (Duration::ZERO, 0);
         while now < at(24 * 3600) {
             // Each takes it as soon as it may.
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_device_that_roams_back_after_a_while_finds_no_long_pause() {
-        let mut contest = Contest::default();
+        let mut contest = DeviceContention::default();
         for hour in 1..20 {
             let lost_at = at(hour * 3600);
             assert_eq!(contest.lost(lost_at), lost_at + CONTEST_PAUSE_MIN);
@@ -152,7 +152,7 @@ mod tests {
 
     #[test]
     fn a_device_that_left_is_not_claimed_back_for_having_been_heard_before() {
-        let mut contest = Contest::default();
+        let mut contest = DeviceContention::default();
         contest.heard(at(9));
         contest.learn(n(2));
         let until = contest.lost(at(10));
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn who_is_overtaken_while_asking_yields() {
-        let mut contest = Contest::default();
+        let mut contest = DeviceContention::default();
         contest.heard(at(10));
         assert_eq!(contest.refused(n(0), n(1), at(10)), Duration::ZERO, "now it knows the number: at once");
         assert_eq!(contest.refused(n(1), n(2), at(10)), at(10) + CONTEST_PAUSE_MIN);

@@ -17,11 +17,11 @@ use twin_core::rules::{check_name, check_ops, check_path, check_payload};
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
 
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::error::ReportError;
 use crate::limits::SOURCE_BYTES_MAX;
 use crate::outbox::body::{Body, encode_body};
-use crate::outbox::dictionary::{Dictionary, PathsNeeded};
+use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
 use crate::outbox::format::Class;
 use crate::patch::encode_patch;
 
@@ -60,7 +60,11 @@ impl Report {
         self
     }
 
-    pub(crate) fn draft(self, dictionary: &RwLock<Dictionary>, drafts: &mut Drafts) -> Result<(), ReportError> {
+    pub(crate) fn draft(
+        self,
+        dictionary: &RwLock<PathDictionary>,
+        drafts: &mut MessageDrafts,
+    ) -> Result<(), ReportError> {
         let source = checked(self.source)?;
         let known = encode_patch(&self.patch, &dictionary.read(), &mut drafts.bodies);
         let paths = match known {
@@ -75,8 +79,8 @@ impl Report {
 /// The general way: paths that are new, and patches that break a rule.
 fn encode_checked(
     patch: Value,
-    dictionary: &RwLock<Dictionary>,
-    drafts: &mut Drafts,
+    dictionary: &RwLock<PathDictionary>,
+    drafts: &mut MessageDrafts,
 ) -> Result<PathsNeeded, ReportError> {
     // What does not fit by itself fits no section; what only the sum makes too large is the node's to refuse.
     let size_bytes = compact_len(&patch);

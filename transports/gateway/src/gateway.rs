@@ -17,7 +17,7 @@ use twin_transports::entropy::{Entropy, SystemEntropy};
 use twin_transports::frames::health::{Health, HealthError};
 
 use crate::core::attaching::TwinLink;
-use crate::core::{Core, Rules};
+use crate::core::{CoreSettings, GatewayCore};
 use crate::error::{OpenError, ReportError};
 use crate::health::GatewayHealth;
 use crate::lan::Neighbourhood;
@@ -29,7 +29,7 @@ use crate::outbox::dead_letters::DeadLetter;
 use crate::outbox::disk::{DirectoryDisk, OutboxDisk};
 use crate::outbox::{file, writer};
 use crate::session::connect::Connector;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 use crate::status::Status;
 
 pub use desired::DesiredChanges;
@@ -37,22 +37,22 @@ pub use desired::DesiredChanges;
 /// A gateway. Cheap to clone; all clones are the same one.
 #[derive(Clone)]
 pub struct Gateway {
-    shared: Arc<Shared>,
-    running: Arc<Running>,
+    shared: Arc<GatewayShared>,
+    running: Arc<GatewayTasks>,
 }
 
-struct Running {
+struct GatewayTasks {
     wait_at_cap: bool,
     drain_timeout: Duration,
     session: Mutex<Option<tokio::task::JoinHandle<()>>>,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
-    shared: Arc<Shared>,
+    shared: Arc<GatewayShared>,
 }
 
 /// The options that do not concern the connection to the node.
-struct Local {
+struct LocalOptions {
     disk: Arc<dyn OutboxDisk>,
-    rules: Rules,
+    rules: CoreSettings,
     wait_at_cap: bool,
     drain_timeout: Duration,
     trace_batch: Option<TraceBatch>,
@@ -61,7 +61,7 @@ struct Local {
     entropy: Arc<dyn Entropy>,
 }
 
-impl Drop for Running {
+impl Drop for GatewayTasks {
     fn drop(&mut self) {
         // The last handle is gone: stop sending, write what is queued. Nobody waits for it here.
         self.shared.stop.cancel();
@@ -97,9 +97,9 @@ impl Gateway {
         })?;
         let neighbourhood = |lan| Neighbourhood::open(lan, options.credentials.name.clone()).map(Arc::new);
         let lan = options.lan.as_ref().map(neighbourhood).transpose()?;
-        let gateway = Self::begin(Local {
+        let gateway = Self::begin(LocalOptions {
             disk: options.disk.clone().unwrap_or_else(|| Arc::new(DirectoryDisk::new(&options.state_dir))),
-            rules: Rules {
+            rules: CoreSettings {
                 cap_bytes: options.outbox_bytes_max,
                 coalesce: options.coalesce,
                 send_before_durable: options.send_before_durable,
@@ -121,9 +121,9 @@ impl Gateway {
     /// Opens the outbox in this folder and connects to nobody: for tools of the gateway's owner while it does not run. What is replayed
     /// here goes when it runs again.
     pub fn open_outbox(state_dir: impl Into<PathBuf>) -> Result<Self, OpenError> {
-        Self::begin(Local {
+        Self::begin(LocalOptions {
             disk: Arc::new(DirectoryDisk::new(state_dir)),
-            rules: Rules {
+            rules: CoreSettings {
                 // What the application's options allowed to be there is there.
                 cap_bytes: 1 << 50,
                 coalesce: false,
@@ -140,13 +140,14 @@ impl Gateway {
         })
     }
 
-    fn begin(local: Local) -> Result<Self, OpenError> {
-        let Local { disk, rules, wait_at_cap, drain_timeout, trace_batch, lan, clock, entropy } = local;
+    fn begin(local: LocalOptions) -> Result<Self, OpenError> {
+        let LocalOptions { disk, rules, wait_at_cap, drain_timeout, trace_batch, lan, clock, entropy } = local;
         let opened = file::open(&*disk, &*entropy)?;
         // From here on a write that finds no room waits for it.
         opened.space.be_patient();
         let seed = u64::from_be_bytes(twin_transports::entropy::random_array(&*entropy)?);
-        let shared = Arc::new(Shared::new(Core::new(opened, rules, seed), clock, entropy, trace_batch, lan));
+        let shared =
+            Arc::new(GatewayShared::new(GatewayCore::new(opened, rules, seed), clock, entropy, trace_batch, lan));
         let writer = {
             let shared = Arc::clone(&shared);
             std::thread::Builder::new()
@@ -154,7 +155,7 @@ impl Gateway {
                 .spawn(move || writer::run(&shared))
                 .map_err(OpenError::Thread)?
         };
-        let running = Arc::new(Running {
+        let running = Arc::new(GatewayTasks {
             wait_at_cap,
             drain_timeout,
             session: Mutex::new(None),
@@ -219,7 +220,7 @@ impl Gateway {
     }
 
     /// The state shared by all parts of the gateway.
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<GatewayShared> {
         &self.shared
     }
 

@@ -45,25 +45,26 @@ impl From<(u16, Value)> for MethodAnswer {
     }
 }
 
-pub(crate) type Handler = Arc<dyn Fn(MethodCall) -> Pin<Box<dyn Future<Output = MethodAnswer> + Send>> + Send + Sync>;
+pub(crate) type MethodHandler =
+    Arc<dyn Fn(MethodCall) -> Pin<Box<dyn Future<Output = MethodAnswer> + Send>> + Send + Sync>;
 
 /// Handlers by name.
-pub(crate) struct Methods {
-    handlers: RwLock<HashMap<String, Handler>>,
+pub(crate) struct MethodHandlers {
+    handlers: RwLock<HashMap<String, MethodHandler>>,
     /// Bounds those that run.
     pub(crate) running: Arc<Semaphore>,
 }
 
-impl Methods {
+impl MethodHandlers {
     pub(crate) fn new() -> Self {
         Self { handlers: RwLock::default(), running: Arc::new(Semaphore::new(METHODS_RUNNING_MAX)) }
     }
 
-    pub(crate) fn set(&self, name: &str, handler: Handler) {
+    pub(crate) fn set(&self, name: &str, handler: MethodHandler) {
         self.handlers.write().insert(name.to_owned(), handler);
     }
 
-    pub(crate) fn get(&self, name: &str) -> Option<Handler> {
+    pub(crate) fn get(&self, name: &str) -> Option<MethodHandler> {
         self.handlers.read().get(name).cloned()
     }
 }

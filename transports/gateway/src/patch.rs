@@ -6,14 +6,14 @@ use twin_core::value::{Members, Number, Value};
 use twin_transports::codec::pack;
 
 use crate::outbox::body::{remove, report_head, set_head};
-use crate::outbox::dictionary::{Dictionary, PathsNeeded};
+use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
 
 /// A byte of a value's MessagePack stands for at most so many of its JSON, commas included: a control character in a string,
 /// which takes six.
 const JSON_BYTES_PER_BYTE: usize = 6;
 
 /// Appends the report's body; `None`: nothing was appended, the general way must be gone.
-pub(crate) fn encode_patch(patch: &Value, dictionary: &Dictionary, out: &mut Vec<u8>) -> Option<PathsNeeded> {
+pub(crate) fn encode_patch(patch: &Value, dictionary: &PathDictionary, out: &mut Vec<u8>) -> Option<PathsNeeded> {
     let Value::Object(members) = patch else { return None };
     let ops = leaves(members);
     if ops > OPS_MAX {
@@ -21,8 +21,8 @@ pub(crate) fn encode_patch(patch: &Value, dictionary: &Dictionary, out: &mut Vec
     }
     let begin = out.len();
     report_head(out, ops);
-    let mut walk = Walk { dictionary, out, needed: 0, json_bytes: 2 };
-    let encoded = walk.members(members, Dictionary::root(), 1);
+    let mut walk = PatchEncoder { dictionary, out, needed: 0, json_bytes: 2 };
+    let encoded = walk.members(members, PathDictionary::root(), 1);
     let (needed, json_bytes) = (walk.needed, walk.json_bytes);
     let size_bytes = json_bytes + JSON_BYTES_PER_BYTE * (out.len() - begin);
     if encoded.is_none() || size_bytes > REPORTED_BYTES_MAX {
@@ -40,15 +40,15 @@ fn leaves(members: &Members) -> usize {
     members.values().map(below).sum()
 }
 
-struct Walk<'a> {
-    dictionary: &'a Dictionary,
+struct PatchEncoder<'a> {
+    dictionary: &'a PathDictionary,
     out: &'a mut Vec<u8>,
     needed: PathsNeeded,
     /// Upper bound on the JSON size of the keys.
     json_bytes: usize,
 }
 
-impl Walk<'_> {
+impl PatchEncoder<'_> {
     /// Members that stand `depth` deep, below a node of the dictionary. Says whether any of them sets something: an object
     /// that sets nothing must still be made, which is not the everyday.
     fn members(&mut self, members: &Members, node: u32, depth: usize) -> Option<bool> {
@@ -144,7 +144,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
         fn it_encodes_what_the_general_way_encodes_and_refuses_what_that_refuses(patch in value()) {
-            let mut dictionary = Dictionary::load([]);
+            let mut dictionary = PathDictionary::load([]);
             for path in ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a"] {
                 dictionary.intern(&Path::from_pointer(path).unwrap());
             }
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_report_of_known_paths_needs_no_other_way() {
-        let mut dictionary = Dictionary::load([]);
+        let mut dictionary = PathDictionary::load([]);
         dictionary.intern(&Path::from_keys(["a"]));
         dictionary.intern(&Path::from_keys(["b", "c"]));
         let patch = twin_core::json::parse(br#"{"a":[1,null,"x"],"b":{"c":1.5}}"#, "x").unwrap();

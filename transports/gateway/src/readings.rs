@@ -20,11 +20,11 @@ use crate::error::GetError;
 use crate::limits::{EAGER_BATCHES, READINGS_MAX, RETRY_AFTER_MAX, WORTHWHILE_MESSAGES};
 
 /// The result for each requested twin, in request order.
-pub(crate) type Viewed = Vec<Result<TwinView, Refusal>>;
+pub(crate) type ReadResults = Vec<Result<TwinView, Refusal>>;
 
 /// How the gateway stands with the node, as far as readings go.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Link {
+enum ReadLinkState {
     /// No session, and none in sight.
     #[default]
     Away,
@@ -36,18 +36,18 @@ enum Link {
 
 /// A pending read request of the application.
 #[derive(Debug)]
-struct Ask {
+struct PendingRead {
     twins: Vec<TwinId>,
     results: Vec<Option<Result<TwinView, Refusal>>>,
     /// So many of them are still to come.
     left: usize,
     deadline: Duration,
-    reply: oneshot::Sender<Viewed>,
+    reply: oneshot::Sender<ReadResults>,
 }
 
 /// Twins of a call that lie side by side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Run {
+struct TwinRange {
     ask: u64,
     first: usize,
     count: usize,
@@ -55,27 +55,27 @@ struct Run {
 
 /// A frame that was sent.
 #[derive(Debug)]
-struct Sent {
-    runs: Vec<Run>,
+struct SentReadFrame {
+    runs: Vec<TwinRange>,
     /// Twins of it that are answered.
     answered: usize,
 }
 
 /// A frame to be sent.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingReadFrame {
     pub(crate) request: u64,
     pub(crate) twins: Vec<TwinId>,
 }
 
 /// A call that is answered; carried out without the lock.
 #[derive(Debug)]
-pub(crate) struct Answered {
-    reply: oneshot::Sender<Viewed>,
-    results: Viewed,
+pub(crate) struct CompletedRead {
+    reply: oneshot::Sender<ReadResults>,
+    results: ReadResults,
 }
 
-impl Answered {
+impl CompletedRead {
     pub(crate) fn tell(self) {
         // The caller may have given up.
         drop(self.reply.send(self.results));
@@ -84,30 +84,30 @@ impl Answered {
 
 /// All readings under way.
 #[derive(Debug, Default)]
-pub(crate) struct Readings {
-    link: Link,
-    asks: HashMap<u64, Ask, RandomState>,
+pub(crate) struct PendingReads {
+    link: ReadLinkState,
+    asks: HashMap<u64, PendingRead, RandomState>,
     next_ask: u64,
     /// Twins of all asks.
     twins: usize,
     /// To be sent, oldest first.
-    waiting: VecDeque<Run>,
+    waiting: VecDeque<TwinRange>,
     /// Twins of those.
     waiting_twins: usize,
     /// To be sent at a time, for the node said so.
-    later: BTreeMap<Duration, Vec<Run>>,
-    sent: HashMap<u64, Sent, RandomState>,
+    later: BTreeMap<Duration, Vec<TwinRange>>,
+    sent: HashMap<u64, SentReadFrame, RandomState>,
     next_request: u64,
 }
 
-impl Readings {
+impl PendingReads {
     /// Takes a call. Where there is no session, and none is about to be, it is refused at once.
     pub(crate) fn ask(
         &mut self,
         twins: Vec<TwinId>,
         deadline: Duration,
-    ) -> Result<oneshot::Receiver<Viewed>, GetError> {
-        if self.link == Link::Away {
+    ) -> Result<oneshot::Receiver<ReadResults>, GetError> {
+        if self.link == ReadLinkState::Away {
             return Err(GetError::NotConnected);
         }
         if self.twins + twins.len() > READINGS_MAX {
@@ -123,14 +123,14 @@ impl Readings {
         self.twins += count;
         let mut results = Vec::new();
         results.resize_with(count, || None);
-        self.asks.insert(ask, Ask { twins, results, left: count, deadline, reply });
-        self.wait(Run { ask, first: 0, count });
+        self.asks.insert(ask, PendingRead { twins, results, left: count, deadline, reply });
+        self.wait(TwinRange { ask, first: 0, count });
         Ok(receiver)
     }
 
     /// Is a session open, or about to be?
     pub(crate) fn is_linked(&self) -> bool {
-        self.link != Link::Away
+        self.link != ReadLinkState::Away
     }
 
     /// Drops the requests whose callers gave up, to make room.
@@ -150,32 +150,32 @@ impl Readings {
         });
     }
 
-    fn wait(&mut self, run: Run) {
+    fn wait(&mut self, run: TwinRange) {
         self.waiting_twins += run.count;
         self.waiting.push_back(run);
     }
 
     /// A session opened.
     pub(crate) fn connected(&mut self) {
-        self.link = Link::Open;
+        self.link = ReadLinkState::Open;
     }
 
     /// The session is about to end, and another one to open.
     pub(crate) fn replacing(&mut self) {
-        self.link = Link::Replacing;
+        self.link = ReadLinkState::Replacing;
     }
 
     /// There will be no session for now.
     pub(crate) fn away(&mut self) {
-        self.link = Link::Away;
+        self.link = ReadLinkState::Away;
     }
 
     /// The session is over: what it did not answer is asked again in the next one, before anything newer.
     pub(crate) fn disconnected(&mut self) {
-        if self.link == Link::Open {
-            self.link = Link::Away;
+        if self.link == ReadLinkState::Open {
+            self.link = ReadLinkState::Away;
         }
-        let mut sent: Vec<(u64, Sent)> = self.sent.drain().collect();
+        let mut sent: Vec<(u64, SentReadFrame)> = self.sent.drain().collect();
         sent.sort_unstable_by_key(|(request, _)| *request);
         for (_, sent) in sent.into_iter().rev() {
             for run in rest(sent).into_iter().rev() {
@@ -186,7 +186,7 @@ impl Readings {
     }
 
     /// The next frame, if there is one to send now; else when to look again, if that is known.
-    pub(crate) fn take(&mut self, now: Duration) -> Result<Outgoing, Option<Duration>> {
+    pub(crate) fn take(&mut self, now: Duration) -> Result<OutgoingReadFrame, Option<Duration>> {
         while let Some(entry) = self.later.first_entry()
             && *entry.key() <= now
         {
@@ -212,7 +212,7 @@ impl Readings {
             };
             let room = READ_TWINS_MAX - twins.len();
             if run.count > room {
-                let rest = Run { first: run.first + room, count: run.count - room, ..run };
+                let rest = TwinRange { first: run.first + room, count: run.count - room, ..run };
                 self.waiting_twins += rest.count;
                 self.waiting.push_front(rest);
                 run.count = room;
@@ -224,12 +224,12 @@ impl Readings {
             return self.take(now);
         }
         self.next_request += 1;
-        self.sent.insert(self.next_request, Sent { runs, answered: 0 });
-        Ok(Outgoing { request: self.next_request, twins })
+        self.sent.insert(self.next_request, SentReadFrame { runs, answered: 0 });
+        Ok(OutgoingReadFrame { request: self.next_request, twins })
     }
 
     /// An answer, or a part of one. Says which calls are answered now, and whether the request is.
-    pub(crate) fn answered(&mut self, views: Views, now: Duration) -> (Vec<Answered>, bool) {
+    pub(crate) fn answered(&mut self, views: Views, now: Duration) -> (Vec<CompletedRead>, bool) {
         let Views { request, first, results } = views;
         let Some(mut sent) = self.sent.remove(&request) else { return (Vec::new(), false) };
         if first as usize != sent.answered {
@@ -248,9 +248,9 @@ impl Readings {
         for run in &sent.runs {
             let (first, last) = (from.max(at), to.min(at + run.count));
             if first < last {
-                self.fill(Run { first: run.first + first - at, count: last - first, ..*run }, &mut results, now);
+                self.fill(TwinRange { first: run.first + first - at, count: last - first, ..*run }, &mut results, now);
                 if self.asks.get(&run.ask).is_some_and(|ask| ask.left == 0) {
-                    done.extend(self.remove(run.ask).map(Ask::answer));
+                    done.extend(self.remove(run.ask).map(PendingRead::answer));
                 }
             }
             at += run.count;
@@ -263,13 +263,18 @@ impl Readings {
         (done, complete)
     }
 
-    fn remove(&mut self, ask: u64) -> Option<Ask> {
+    fn remove(&mut self, ask: u64) -> Option<PendingRead> {
         let ask = self.asks.remove(&ask)?;
         self.twins -= ask.twins.len();
         Some(ask)
     }
 
-    fn fill(&mut self, run: Run, results: &mut impl Iterator<Item = Result<bytes::Bytes, Refusal>>, now: Duration) {
+    fn fill(
+        &mut self,
+        run: TwinRange,
+        results: &mut impl Iterator<Item = Result<bytes::Bytes, Refusal>>,
+        now: Duration,
+    ) {
         let Some(ask) = self.asks.get_mut(&run.ask) else {
             // Given up; its answers are passed.
             results.by_ref().take(run.count).for_each(drop);
@@ -281,7 +286,7 @@ impl Readings {
                 && let Some(pause) = refusal.retry_after()
                 && now + pause.min(RETRY_AFTER_MAX) < ask.deadline
             {
-                again.push((now + pause.min(RETRY_AFTER_MAX), Run { ask: run.ask, first: place, count: 1 }));
+                again.push((now + pause.min(RETRY_AFTER_MAX), TwinRange { ask: run.ask, first: place, count: 1 }));
                 continue;
             }
             ask.left -= usize::from(ask.results[place].is_none());
@@ -292,25 +297,25 @@ impl Readings {
         }
     }
 
-    fn later(&mut self, time: Duration, runs: Vec<Run>) {
+    fn later(&mut self, time: Duration, runs: Vec<TwinRange>) {
         self.later.entry(time).or_default().extend(runs);
     }
 }
 
-impl Ask {
+impl PendingRead {
     /// All of it is there.
-    fn answer(self) -> Answered {
-        Answered { reply: self.reply, results: self.results.into_iter().flatten().collect() }
+    fn answer(self) -> CompletedRead {
+        CompletedRead { reply: self.reply, results: self.results.into_iter().flatten().collect() }
     }
 }
 
 /// The unanswered part of a frame that was sent.
-fn rest(sent: Sent) -> Vec<Run> {
+fn rest(sent: SentReadFrame) -> Vec<TwinRange> {
     let mut passed = sent.answered;
-    let unanswered = |run: Run| {
+    let unanswered = |run: TwinRange| {
         let answered = passed.min(run.count);
         passed -= answered;
-        Run { first: run.first + answered, count: run.count - answered, ..run }
+        TwinRange { first: run.first + answered, count: run.count - answered, ..run }
     };
     sent.runs.into_iter().map(unanswered).filter(|run| run.count > 0).collect()
 }

@@ -6,14 +6,14 @@ use twin_core::numbers::{Seq, Stay};
 use twin_core::refusal::Refusal;
 
 use crate::core::TwinIndex;
-use crate::core::append::Stamped;
+use crate::core::append::MessageStamp;
 use crate::outbox::format::Class;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// A message in the outbox. Costs nothing unless it is asked.
 #[derive(Clone)]
 pub struct Receipt {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<GatewayShared>,
     pub(crate) twin: TwinIndex,
     pub(crate) class: Class,
     pub(crate) stay: Stay,
@@ -67,8 +67,8 @@ impl Receipt {
 /// Many messages in the outbox, as one.
 #[derive(Clone)]
 pub struct Receipts {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) stamped: Vec<Stamped>,
+    pub(crate) shared: Arc<GatewayShared>,
+    pub(crate) stamped: Vec<MessageStamp>,
 }
 
 impl Receipts {
@@ -111,7 +111,7 @@ impl IntoIterator for Receipts {
 
     /// Yields a receipt for each message, in the order of the reports.
     fn into_iter(self) -> Self::IntoIter {
-        let receipt = |stamped: Stamped| Receipt {
+        let receipt = |stamped: MessageStamp| Receipt {
             shared: Arc::clone(&self.shared),
             twin: stamped.twin,
             class: stamped.class,

@@ -9,27 +9,27 @@ use tokio_util::sync::CancellationToken;
 use twin_core::clock::Clock;
 use twin_transports::entropy::Entropy;
 
-use crate::core::Core;
-use crate::core::twin::Told;
+use crate::core::GatewayCore;
+use crate::core::twin::AckReceiver;
 use crate::lan::Neighbourhood;
-use crate::method::Methods;
+use crate::method::MethodHandlers;
 use crate::options::TraceBatch;
-use crate::outbox::dictionary::Dictionary;
+use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::Class;
-use crate::readings::Readings;
+use crate::readings::PendingReads;
 use crate::receipt::NotAcked;
 
 /// Shared by the handle, the session and the writer.
-pub(crate) struct Shared {
-    pub(crate) core: Mutex<Core>,
+pub(crate) struct GatewayShared {
+    pub(crate) core: Mutex<GatewayCore>,
     /// Readings under way, apart from the rest: they are many, and touch none of it.
-    pub(crate) readings: Mutex<Readings>,
+    pub(crate) readings: Mutex<PendingReads>,
     /// The outbox's paths by number: the state's, for those who encode and send without its lock.
-    pub(crate) dictionary: Arc<RwLock<Dictionary>>,
+    pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) trace_batch: Option<TraceBatch>,
-    pub(crate) methods: Methods,
+    pub(crate) methods: MethodHandlers,
     /// The other gateways of the LAN, where it takes part.
     pub(crate) lan: Option<Arc<Neighbourhood>>,
     /// Wakes the writer.
@@ -55,7 +55,7 @@ pub(crate) struct Shared {
 /// Whom to wake. Collected under the lock, carried out after it.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "a set of independent parties")]
-pub(crate) struct Wakes {
+pub(crate) struct PendingWakeups {
     pub(crate) writer: bool,
     pub(crate) state: bool,
     pub(crate) event: bool,
@@ -65,7 +65,7 @@ pub(crate) struct Wakes {
     pub(crate) room: bool,
 }
 
-impl Wakes {
+impl PendingWakeups {
     /// The task that sends this class.
     pub(crate) fn of(&mut self, class: Class) {
         match class {
@@ -76,9 +76,9 @@ impl Wakes {
     }
 }
 
-impl Shared {
+impl GatewayShared {
     pub(crate) fn new(
-        core: Core,
+        core: GatewayCore,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         trace_batch: Option<TraceBatch>,
@@ -91,7 +91,7 @@ impl Shared {
             clock,
             entropy,
             trace_batch,
-            methods: Methods::new(),
+            methods: MethodHandlers::new(),
             lan,
             writer_wake: Condvar::new(),
             state_wake: Notify::new(),
@@ -108,7 +108,7 @@ impl Shared {
     /// Asks again whenever there may be room, until there is an answer.
     pub(crate) async fn until<T, E>(
         &self,
-        mut ask: impl FnMut(&mut Core, Duration) -> Option<Result<T, E>>,
+        mut ask: impl FnMut(&mut GatewayCore, Duration) -> Option<Result<T, E>>,
     ) -> Result<T, E> {
         // There is room almost always.
         if let Some(answer) = self.with(&mut ask) {
@@ -126,7 +126,7 @@ impl Shared {
     }
 
     /// Gives an input to the state, at the present monotonic time.
-    pub(crate) fn with<R>(&self, step: impl FnOnce(&mut Core, Duration) -> R) -> R {
+    pub(crate) fn with<R>(&self, step: impl FnOnce(&mut GatewayCore, Duration) -> R) -> R {
         let now = self.clock.monotonic();
         let mut core = self.core.lock();
         let result = step(&mut core, now);
@@ -143,14 +143,14 @@ impl Shared {
     }
 
     /// Waits for the outcome of a message, or for shutdown.
-    pub(crate) async fn told(&self, told: Told) -> Result<(), NotAcked> {
+    pub(crate) async fn told(&self, told: AckReceiver) -> Result<(), NotAcked> {
         tokio::select! {
             fate = told => fate.unwrap_or(Err(NotAcked::ShutDown)),
             () = self.stop.cancelled() => Err(NotAcked::ShutDown),
         }
     }
 
-    fn wake(&self, wakes: Wakes) {
+    fn wake(&self, wakes: PendingWakeups) {
         if wakes.writer {
             self.writer_wake.notify_one();
         }

@@ -2,23 +2,23 @@
 //!
 //! A stay is opened without asking anyone and stamps messages at once; only sending waits until the node has attached it. The
 //! protocol's rules, and where they are kept here:
-//! - a stay attaches once: a conflict about a stay that was attached before means that it is superseded ([`Stays::refused`]), and so is
+//! - a stay attaches once: a conflict about a stay that was attached before means that it is superseded ([`DeviceStays::refused`]), and so is
 //!   one of an earlier boot: what it holds may be weeks old;
-//! - when a device of another gateway is asked for is up to [`Contest`];
+//! - when a device of another gateway is asked for is up to [`DeviceContention`];
 //! - numbers rise by one within a stay, and a stay is never opened twice: its boot is durable before it stamps
-//!   ([`Stays::stamp`]).
+//!   ([`DeviceStays::stamp`]).
 
 use std::time::Duration;
 
 use twin_core::numbers::{AttachmentNo, Boot, Seq, Stay};
 use twin_core::refusal::Refusal;
 
-use crate::contest::Contest;
+use crate::contest::DeviceContention;
 use crate::limits::{REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY};
 
 /// How a device stands with the node, in this session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Link {
+pub(crate) enum AttachState {
     /// Nothing asked yet.
     #[default]
     Idle,
@@ -57,7 +57,7 @@ pub(crate) enum StayOutcome {
 
 /// Stays of one device on this gateway.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stays {
+pub(crate) struct DeviceStays {
     /// The stay that stamps new messages, and the number of the next.
     current: Option<(Stay, Seq)>,
     /// The number of its next alarm.
@@ -73,13 +73,13 @@ pub(crate) struct Stays {
     /// The last stay of ours that was attached.
     attached: Option<(Stay, AttachmentNo)>,
     /// The device's attachment state in this session.
-    link: Link,
+    link: AttachState,
     /// The node forgot the attachment since the last message that it took.
     forgotten: bool,
-    contest: Contest,
+    contest: DeviceContention,
 }
 
-impl Stays {
+impl DeviceStays {
     /// As the file remembers it. Earlier releases wrote down the numbers of others, too: by those the device would be taken from them.
     pub(crate) fn load(saw: AttachmentNo, attached: Option<(Stay, AttachmentNo)>) -> Self {
         let ours = attached.map_or(AttachmentNo::default(), |(_, number)| number);
@@ -119,7 +119,7 @@ impl Stays {
     /// another gateway attached the device, and in a new session before that attaches anything.
     pub(crate) fn is_marked(&self, stay: Stay) -> bool {
         let was_attached = self.attached.is_some_and(|(attached, _)| attached == stay);
-        self.link == Link::Attached(stay) || (was_attached && !self.forgotten)
+        self.link == AttachState::Attached(stay) || (was_attached && !self.forgotten)
     }
 
     /// The node refused an alarm of the stay, as it does not know it (any more): the stay has to be attached again.
@@ -133,8 +133,8 @@ impl Stays {
     pub(crate) fn heard(&mut self, now: Duration) {
         self.contest.heard(now);
         match &mut self.link {
-            Link::Conflict { until } => *until = (*until).min(self.contest.yields_until()),
-            Link::Refused { until } => *until = now,
+            AttachState::Conflict { until } => *until = (*until).min(self.contest.yields_until()),
+            AttachState::Refused { until } => *until = now,
             _ => {}
         }
     }
@@ -142,7 +142,7 @@ impl Stays {
     /// The application says that it serves the device. That is no hearing, as it may say so of all devices at its start; where it knows
     /// of another gateway it means that.
     pub(crate) fn claimed(&mut self, now: Duration) {
-        if matches!(self.link, Link::Conflict { .. } | Link::Refused { .. }) {
+        if matches!(self.link, AttachState::Conflict { .. } | AttachState::Refused { .. }) {
             self.heard(now);
         }
     }
@@ -150,7 +150,7 @@ impl Stays {
     /// The latest attachment is another gateway's. Gives the stay that has lost the device by it, if one had it.
     pub(crate) fn roamed(&mut self, last: AttachmentNo) -> Option<Stay> {
         match self.link {
-            Link::Attached(stay) if last > self.saw => {
+            AttachState::Attached(stay) if last > self.saw => {
                 self.contest.learn(last);
                 Some(stay)
             }
@@ -162,7 +162,7 @@ impl Stays {
     pub(crate) fn lost(&mut self, stay: Stay, is_drained: bool, now: Duration) {
         let until = self.contest.lost(now);
         if is_drained {
-            self.link = Link::Conflict { until };
+            self.link = AttachState::Conflict { until };
         }
         if self.current.is_some_and(|(current, _)| current == stay) {
             self.current = None;
@@ -176,8 +176,8 @@ impl Stays {
 
     /// Asks for the attached stay once more, to hear what is new.
     pub(crate) fn renew(&mut self) {
-        if matches!(self.link, Link::Attached(_)) {
-            self.link = Link::Idle;
+        if matches!(self.link, AttachState::Attached(_)) {
+            self.link = AttachState::Idle;
         }
     }
 
@@ -214,19 +214,21 @@ impl Stays {
         self.attached
     }
 
-    pub(crate) fn link(&self) -> Link {
+    pub(crate) fn link(&self) -> AttachState {
         self.link
     }
 
     /// When this stay is to be attached; `None`: it is, or is about to be.
     pub(crate) fn attach_at(&self, stay: Stay) -> Option<Duration> {
         match self.link {
-            Link::Attaching(_) => None,
-            Link::Attached(attached) if attached == stay => None,
+            AttachState::Attaching(_) => None,
+            AttachState::Attached(attached) if attached == stay => None,
             // What an older stay holds is in nobody's way.
-            Link::Idle | Link::Attached(_) if self.current() != Some(stay) => Some(Duration::ZERO),
-            Link::Idle | Link::Attached(_) => Some(self.contest.yields_until()),
-            Link::Waiting { until, .. } | Link::Conflict { until } | Link::Refused { until } => Some(until),
+            AttachState::Idle | AttachState::Attached(_) if self.current() != Some(stay) => Some(Duration::ZERO),
+            AttachState::Idle | AttachState::Attached(_) => Some(self.contest.yields_until()),
+            AttachState::Waiting { until, .. } | AttachState::Conflict { until } | AttachState::Refused { until } => {
+                Some(until)
+            }
         }
     }
 
@@ -237,7 +239,7 @@ impl Stays {
 
     /// The attach of this stay goes out. Gives the attachment number to ask with.
     pub(crate) fn attaching(&mut self, stay: Stay, now: Duration) -> AttachmentNo {
-        self.link = Link::Attaching(stay);
+        self.link = AttachState::Attaching(stay);
         self.named = if stay.boot == self.boot { self.contest.names(self.saw, now) } else { self.saw };
         self.named
     }
@@ -246,7 +248,7 @@ impl Stays {
     pub(crate) fn attach_accepted(&mut self, stay: Stay, number: AttachmentNo) {
         self.saw = number;
         self.attached = Some((stay, number));
-        self.link = Link::Attached(stay);
+        self.link = AttachState::Attached(stay);
         self.contest.won();
     }
 
@@ -263,7 +265,7 @@ impl Stays {
                 self.contest.learn(*last);
                 return self.abandon(stay, Refusal::Superseded);
             }
-            self.link = Link::Conflict { until: self.contest.refused(self.named, *last, now) };
+            self.link = AttachState::Conflict { until: self.contest.refused(self.named, *last, now) };
             return StayOutcome::Wait;
         }
         self.refused(stay, refusal, now)
@@ -275,14 +277,14 @@ impl Stays {
             Refusal::NotAttached if self.forgotten => self.wait_until(now + REATTACH_AFTER, false),
             Refusal::NotAttached => {
                 self.forgotten = true;
-                self.link = Link::Idle;
+                self.link = AttachState::Idle;
                 StayOutcome::Wait
             }
             // It was there a moment ago, and is deleted: it is made again by an attach where enrolment is open, and elsewhere the
             // answer to the attach says that it is not registered.
-            Refusal::NotFound { .. } if self.link == Link::Attached(stay) && !self.forgotten => {
+            Refusal::NotFound { .. } if self.link == AttachState::Attached(stay) && !self.forgotten => {
                 self.forgotten = true;
-                self.link = Link::Idle;
+                self.link = AttachState::Idle;
                 StayOutcome::Wait
             }
             Refusal::NotFound { .. } => self.wait_until(now + UNREGISTERED_RETRY, true),
@@ -293,9 +295,9 @@ impl Stays {
                 let outcome = self.abandon(stay, refusal.clone());
                 match refusal {
                     Refusal::Superseded if stay.boot == self.boot => {
-                        self.link = Link::Conflict { until: self.contest.lost(now) };
+                        self.link = AttachState::Conflict { until: self.contest.lost(now) };
                     }
-                    Refusal::OtherSite { .. } => self.link = Link::Refused { until: now + RETRY_AFTER_MAX },
+                    Refusal::OtherSite { .. } => self.link = AttachState::Refused { until: now + RETRY_AFTER_MAX },
                     _ => {}
                 }
                 outcome
@@ -304,7 +306,7 @@ impl Stays {
     }
 
     fn wait_until(&mut self, until: Duration, unregistered: bool) -> StayOutcome {
-        self.link = Link::Waiting { until, unregistered };
+        self.link = AttachState::Waiting { until, unregistered };
         StayOutcome::Wait
     }
 
@@ -312,14 +314,14 @@ impl Stays {
         if self.current.is_some_and(|(current, _)| current == stay) {
             self.current = None;
         }
-        self.link = Link::Idle;
+        self.link = AttachState::Idle;
         StayOutcome::Abandon(stay, refusal)
     }
 
     /// The session is over. What waits goes on waiting: a reconnect is no hearing of the device.
     pub(crate) fn disconnected(&mut self) {
-        if matches!(self.link, Link::Attaching(_) | Link::Attached(_)) {
-            self.link = Link::Idle;
+        if matches!(self.link, AttachState::Attaching(_) | AttachState::Attached(_)) {
+            self.link = AttachState::Idle;
         }
     }
 }
@@ -342,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_device_of_another_site_is_asked_for_again_in_a_while_and_as_soon_as_it_says_something() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attaching(first, NOW);
         let refusal = Refusal::OtherSite { site: twin_core::ids::SiteId::default_site() };
@@ -355,7 +357,7 @@ mod tests {
 
     #[test]
     fn numbers_rise_by_one_within_a_stay_and_start_at_one_in_the_next() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         assert_eq!(stays.stamp(BOOT), (stay(1), Seq::new(1)));
         assert_eq!(stays.stamp(BOOT), (stay(1), Seq::new(2)));
         stays.retire();
@@ -364,7 +366,7 @@ mod tests {
 
     #[test]
     fn a_device_of_another_gateway_is_asked_for_under_its_number_only_when_it_is_heard() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         assert_eq!(stays.attaching(first, NOW), AttachmentNo::new(0));
         assert_eq!(stays.attach_refused(first, &conflict(7), NOW), StayOutcome::Wait);
@@ -383,8 +385,10 @@ mod tests {
     #[test]
     fn a_stay_of_an_earlier_boot_gives_way_to_another_gateway() {
         // As an earlier release wrote it down, which had seen the other's number.
-        let mut stays =
-            Stays::load(AttachmentNo::new(7), Some((Stay { boot: Boot::new(1), counter: 1 }, AttachmentNo::new(3))));
+        let mut stays = DeviceStays::load(
+            AttachmentNo::new(7),
+            Some((Stay { boot: Boot::new(1), counter: 1 }, AttachmentNo::new(3))),
+        );
         let older = Stay { boot: Boot::new(1), counter: 2 };
         let current = stays.open(BOOT);
         stays.heard(NOW);
@@ -396,7 +400,7 @@ mod tests {
 
     #[test]
     fn who_loses_a_device_opens_another_stay_that_waits() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(3));
         assert_eq!(stays.roamed(AttachmentNo::new(2)), None, "old news");
@@ -411,7 +415,7 @@ mod tests {
 
     #[test]
     fn a_conflict_about_a_stay_that_was_attached_abandons_it() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(3));
         stays.disconnected();
@@ -423,7 +427,7 @@ mod tests {
 
     #[test]
     fn an_attached_stay_is_asked_for_again_only_in_a_new_session() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));
         assert!(!stays.wants_attach(first, NOW));
@@ -433,7 +437,7 @@ mod tests {
 
     #[test]
     fn an_older_stay_gives_way_to_the_next_one() {
-        let mut stays = Stays::load(AttachmentNo::new(5), None);
+        let mut stays = DeviceStays::load(AttachmentNo::new(5), None);
         let older = Stay { boot: Boot::new(1), counter: 1 };
         stays.attach_accepted(older, AttachmentNo::new(5));
         let current = stays.open(BOOT);
@@ -442,7 +446,7 @@ mod tests {
 
     #[test]
     fn an_unregistered_device_waits_and_loses_nothing() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         let outcome = stays.attach_refused(first, &Refusal::NotFound { twin: "d".into() }, NOW);
         assert_eq!(outcome, StayOutcome::Wait);
@@ -453,7 +457,7 @@ mod tests {
 
     #[test]
     fn a_forgotten_attachment_is_renewed_at_once_but_then_with_a_pause() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));
         stays.refused(first, &Refusal::NotAttached, NOW);
@@ -466,7 +470,7 @@ mod tests {
 
     #[test]
     fn another_sites_device_is_given_up_for_good() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         let refusal = Refusal::OtherSite { site: twin_core::ids::SiteId::default_site() };
         assert_eq!(stays.attach_refused(first, &refusal, NOW), StayOutcome::Abandon(first, refusal));
@@ -474,7 +478,7 @@ mod tests {
 
     #[test]
     fn a_twin_that_was_deleted_is_attached_again_at_once_and_then_waited_for() {
-        let mut stays = Stays::default();
+        let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));
         let gone = Refusal::NotFound { twin: "label".into() };

@@ -13,20 +13,20 @@ use twin_core::section::SectionKind;
 use twin_core::value::Value;
 use twin_transports::codec::pack;
 
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::draft::{invalid, too_large};
 use crate::error::ReportError;
 use crate::outbox::body::{inline_path, remove, report_head, set_head};
-use crate::outbox::dictionary::{Dictionary, INLINE, PathsNeeded, json_bytes};
+use crate::outbox::dictionary::{INLINE, PathDictionary, PathsNeeded, json_bytes};
 use crate::outbox::format::Class;
 use crate::patch::leaf;
 
 /// A property of `reported`, prepared by [`crate::Gateway::property`]. Cheap to clone; good for that gateway only.
 #[derive(Clone, Debug)]
-pub struct Property(Arc<Prepared>);
+pub struct Property(Arc<PreparedProperty>);
 
 #[derive(Debug)]
-struct Prepared {
+struct PreparedProperty {
     /// Identity of the dictionary that it stands in.
     dictionary: u64,
     path: Path,
@@ -36,7 +36,7 @@ struct Prepared {
 }
 
 impl Property {
-    pub(crate) fn new(pointer: &str, dictionary: &RwLock<Dictionary>) -> Result<Self, ReportError> {
+    pub(crate) fn new(pointer: &str, dictionary: &RwLock<PathDictionary>) -> Result<Self, ReportError> {
         let path = Path::from_pointer(pointer).map_err(|error| invalid(error.to_string()))?;
         check_path(&path, SectionKind::Reported)?;
         if path.is_root() {
@@ -45,7 +45,7 @@ impl Property {
         let mut dictionary = dictionary.write();
         let index = dictionary.intern(&path);
         let json_bytes = json_bytes(&path);
-        Ok(Self(Arc::new(Prepared { dictionary: dictionary.identity(), path, index, json_bytes })))
+        Ok(Self(Arc::new(PreparedProperty { dictionary: dictionary.identity(), path, index, json_bytes })))
     }
 
     /// The property's path.
@@ -105,7 +105,7 @@ impl Update {
     }
 
     fn begin(&mut self, property: &Property) {
-        let Prepared { dictionary, path, index, json_bytes } = &*property.0;
+        let PreparedProperty { dictionary, path, index, json_bytes } = &*property.0;
         if self.count > 0 && self.dictionary != *dictionary && self.wrong.is_none() {
             self.wrong =
                 Some(invalid(format!("the property {path} was prepared by another gateway than the one before it")));
@@ -149,7 +149,7 @@ impl Update {
         pack::value(&mut self.ops, value);
     }
 
-    pub(crate) fn draft(self, dictionary: u64, drafts: &mut Drafts) -> Result<(), ReportError> {
+    pub(crate) fn draft(self, dictionary: u64, drafts: &mut MessageDrafts) -> Result<(), ReportError> {
         if let Some(wrong) = self.wrong {
             return Err(wrong);
         }

@@ -4,33 +4,33 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use twin_core::credentials::Credentials;
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::keys::{DeviceKey, MasterKey};
 use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
-use crate::options::Certificates;
-use crate::serve::Door;
+use crate::options::CredentialLookup;
+use crate::serve::MqttListener;
 
 /// Why a device was let in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Admission {
+pub(crate) struct LoginEvidence {
     /// Key that it showed, itself or by a token.
     pub(crate) key: Option<DeviceKey>,
     /// Credentials that were registered for the device.
-    pub(crate) credentials: Credentials,
+    pub(crate) credentials: DeviceCredentials,
     /// End of the token that it showed.
     pub(crate) token_ends_at: Option<WallTime>,
 }
 
-impl Admission {
+impl LoginEvidence {
     /// Why it does not hold any more; `None`: it does.
     fn ended(
         &self,
         device: &TwinId,
-        registered: &dyn Certificates,
+        registered: &dyn CredentialLookup,
         master: Option<&MasterKey>,
         now: WallTime,
     ) -> Option<&'static str> {
@@ -52,7 +52,7 @@ impl Admission {
 }
 
 /// Looks at all devices from time to time, until the server stops.
-pub(crate) async fn run<B: Backend>(door: Arc<Door<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -75,15 +75,15 @@ pub(crate) async fn run<B: Backend>(door: Arc<Door<B>>, stop: CancellationToken)
 
 #[cfg(test)]
 mod tests {
-    use twin_core::credentials::Proof;
+    use twin_core::credentials::AuthenticationMethod;
     use twin_core::ids::SiteId;
 
     use super::*;
 
-    struct Registered(Option<Credentials>);
+    struct Registered(Option<DeviceCredentials>);
 
-    impl Certificates for Registered {
-        fn of_device(&self, _: &TwinId) -> Option<Credentials> {
+    impl CredentialLookup for Registered {
+        fn of_device(&self, _: &TwinId) -> Option<DeviceCredentials> {
             self.0.clone()
         }
 
@@ -98,19 +98,19 @@ mod tests {
 
     #[test]
     fn an_admission_ends_with_its_token_and_with_the_credentials_that_it_rests_on() {
-        let (lamp, own) = (TwinId::new("lamp").unwrap(), Credentials::default());
+        let (lamp, own) = (TwinId::new("lamp").unwrap(), DeviceCredentials::default());
         let why = |token_ends_at, registered| {
-            let admission = Admission { key: None, credentials: own.clone(), token_ends_at };
+            let admission = LoginEvidence { key: None, credentials: own.clone(), token_ends_at };
             admission.ended(&lamp, &Registered(registered), None, WallTime::new(100))
         };
         assert_eq!((why(None, Some(own.clone())), why(Some(WallTime::new(101)), None)), (None, None));
         assert!(why(Some(WallTime::new(100)), Some(own.clone())).unwrap().contains("token"));
-        assert!(why(None, Some(Credentials { is_disabled: true, ..own.clone() })).unwrap().contains("disabled"));
-        let other = Credentials { proof: Proof::Certificate([1; 32]), is_disabled: false };
+        assert!(why(None, Some(DeviceCredentials { is_disabled: true, ..own.clone() })).unwrap().contains("disabled"));
+        let other = DeviceCredentials { proof: AuthenticationMethod::Certificate([1; 32]), is_disabled: false };
         assert!(why(None, Some(other)).unwrap().contains("other credentials"));
         let (old, new) = ([1; 32], [2; 32]);
         let key = Some(MasterKey::new(&old).device(&lamp));
-        let admission = Admission { key, credentials: own.clone(), token_ends_at: None };
+        let admission = LoginEvidence { key, credentials: own.clone(), token_ends_at: None };
         let rotated = |former| {
             let master = MasterKey::new(&new).beside(former);
             admission.ended(&lamp, &Registered(Some(own.clone())), Some(&master), WallTime::new(100))

@@ -4,39 +4,43 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
-use twin_core::command::{Answer, Command, Sender};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
 use twin_core::view::{Audience, TwinView};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use crate::ended::Ended;
+use crate::ended::DisconnectReason;
 use crate::limits::RETRY_FOR;
-use crate::link::Link;
+use crate::link::DeviceMailbox;
 
 /// Gives commands to one device's twin.
-pub(crate) struct Asking<B> {
+pub(crate) struct TwinCommandSender<B> {
     pub(crate) backend: Arc<B>,
     pub(crate) device: TwinId,
-    pub(crate) link: Arc<Link>,
-    pub(crate) sender: Sender,
+    pub(crate) link: Arc<DeviceMailbox>,
+    pub(crate) sender: MessageSender,
 }
 
-impl<B: Backend> Asking<B> {
+impl<B: SessionBackend> TwinCommandSender<B> {
     /// The twin's answer. While the node is busy the command is given again, which is safe: it is a read, or numbered.
-    pub(crate) async fn ask(&self, command: Command, bytes: usize) -> Result<Result<Answer, Refusal>, Ended> {
+    pub(crate) async fn ask(
+        &self,
+        command: TwinCommand,
+        bytes: usize,
+    ) -> Result<Result<CommandAnswer, Refusal>, DisconnectReason> {
         self.ask_while(command, bytes, |refusal| refusal.retry_after().is_some()).await
     }
 
     /// As [`Self::ask`], where only the caller can tell after which refusals it may be given again.
     pub(crate) async fn ask_while(
         &self,
-        command: Command,
+        command: TwinCommand,
         bytes: usize,
         again: impl Fn(&Refusal) -> bool,
-    ) -> Result<Result<Answer, Refusal>, Ended> {
+    ) -> Result<Result<CommandAnswer, Refusal>, DisconnectReason> {
         let until = Instant::now() + RETRY_FOR;
         loop {
             let refusal = match answer(&*self.backend, &self.device, command.clone(), bytes, &self.link).await? {
@@ -45,39 +49,39 @@ impl<B: Backend> Asking<B> {
             };
             let next = Instant::now() + refusal.retry_after().unwrap_or_default();
             if next > until {
-                return Err(Ended::NotTaken(refusal));
+                return Err(DisconnectReason::NotTaken(refusal));
             }
             tokio::select! {
-                why = self.link.ended() => return Err(Ended::Closed(why)),
+                why = self.link.ended() => return Err(DisconnectReason::Closed(why)),
                 () = sleep_until(next) => {}
             }
         }
     }
 
     /// Makes this connection the way to the device. It has shown the device's key, so whatever served the device before does so no longer.
-    pub(crate) async fn attach(&self) -> Result<(), Ended> {
+    pub(crate) async fn attach(&self) -> Result<(), DisconnectReason> {
         let mut saw = AttachmentNo::default();
         loop {
-            let attach = Command::Attach { sender: self.sender.clone(), saw, may_create: false, is_new: true };
+            let attach = TwinCommand::Attach { sender: self.sender.clone(), saw, may_create: false, is_new: true };
             match self.ask(attach, 0).await? {
-                Ok(Answer::Held(held)) if held.last > saw => saw = held.last,
+                Ok(CommandAnswer::Held(held)) if held.last > saw => saw = held.last,
                 Ok(answer) => {
-                    if let Answer::Attached { attachment, .. } = answer {
+                    if let CommandAnswer::Attached { attachment, .. } = answer {
                         self.link.attached_as(attachment);
                     }
                     return Ok(());
                 }
-                Err(refusal) => return Err(Ended::NotTaken(refusal)),
+                Err(refusal) => return Err(DisconnectReason::NotTaken(refusal)),
             }
         }
     }
 
     /// The whole twin.
-    pub(crate) async fn view(&self) -> Result<TwinView, Ended> {
-        match self.ask(Command::View { audience: Audience::BackOffice }, 0).await? {
-            Ok(Answer::View { view, .. }) => Ok(view),
-            Ok(other) => Err(Ended::NotTaken(unexpected(&other))),
-            Err(refusal) => Err(Ended::NotTaken(refusal)),
+    pub(crate) async fn view(&self) -> Result<TwinView, DisconnectReason> {
+        match self.ask(TwinCommand::View { audience: Audience::BackOffice }, 0).await? {
+            Ok(CommandAnswer::View { view, .. }) => Ok(view),
+            Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
+            Err(refusal) => Err(DisconnectReason::NotTaken(refusal)),
         }
     }
 
@@ -89,22 +93,22 @@ impl<B: Backend> Asking<B> {
 
 /// Submits a command and waits for its answer. The command goes on even if the connection must close meanwhile.
 async fn answer(
-    backend: &impl Backend,
+    backend: &impl SessionBackend,
     device: &TwinId,
-    command: Command,
+    command: TwinCommand,
     bytes: usize,
-    link: &Link,
-) -> Result<Result<Answer, Refusal>, Ended> {
+    link: &DeviceMailbox,
+) -> Result<Result<CommandAnswer, Refusal>, DisconnectReason> {
     let (reply, answered) = oneshot::channel();
     // The session may have gone.
-    backend.submit(device, command, bytes, Reply::once(move |answer| drop(reply.send(answer))));
+    backend.submit(device, command, bytes, ReplyHandle::once(move |answer| drop(reply.send(answer))));
     tokio::select! {
         biased;
         answer = answered => Ok(answer.unwrap_or(Err(Refusal::OutcomeUnknown))),
-        why = link.ended() => Err(Ended::Closed(why)),
+        why = link.ended() => Err(DisconnectReason::Closed(why)),
     }
 }
 
-pub(crate) fn unexpected(answer: &Answer) -> Refusal {
+pub(crate) fn unexpected(answer: &CommandAnswer) -> Refusal {
     Refusal::Invalid { message: format!("unexpected answer {answer:?}") }
 }

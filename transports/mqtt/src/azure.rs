@@ -35,7 +35,7 @@ pub(crate) fn is_for_messages(filter: &str, device: &TwinId) -> bool {
 
 /// The kinds of messages that a device publishes.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Said<'a> {
+pub(crate) enum AzureMessageKind<'a> {
     GetTwin { request: &'a str },
     Report { request: &'a str },
     Answer { status: i32, call: CallNo },
@@ -43,23 +43,26 @@ pub(crate) enum Said<'a> {
 }
 
 /// Parses a topic; `None` if this device may not publish to it.
-pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<Said<'a>> {
+pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<AzureMessageKind<'a>> {
     let request = |fields| field(fields, "$rid");
     if let Some(fields) = topic.strip_prefix("$iothub/twin/GET/?") {
-        return Some(Said::GetTwin { request: request(fields)? });
+        return Some(AzureMessageKind::GetTwin { request: request(fields)? });
     }
     if let Some(fields) = topic.strip_prefix("$iothub/twin/PATCH/properties/reported/?") {
-        return Some(Said::Report { request: request(fields)? });
+        return Some(AzureMessageKind::Report { request: request(fields)? });
     }
     if let Some(rest) = topic.strip_prefix("$iothub/methods/res/") {
         let (status, fields) = rest.split_once("/?")?;
-        return Some(Said::Answer { status: status.parse().ok()?, call: CallNo::new(request(fields)?.parse().ok()?) });
+        return Some(AzureMessageKind::Answer {
+            status: status.parse().ok()?,
+            call: CallNo::new(request(fields)?.parse().ok()?),
+        });
     }
     let properties = topic.strip_prefix("devices/")?.strip_prefix(device.as_str())?.strip_prefix("/messages/events")?;
     if !properties.is_empty() && !properties.starts_with('/') {
         return None;
     }
-    Some(Said::Telemetry { properties: properties.trim_start_matches(['/', '?']) })
+    Some(AzureMessageKind::Telemetry { properties: properties.trim_start_matches(['/', '?']) })
 }
 
 /// The topic for the answer to a request.
@@ -193,15 +196,18 @@ mod tests {
     fn a_device_publishes_to_its_own_topics_only() {
         let lamp = lamp();
         let said = |topic| said(topic, &lamp);
-        assert_eq!(said("$iothub/twin/GET/?$rid=a-1"), Some(Said::GetTwin { request: "a-1" }));
-        assert_eq!(said("$iothub/twin/PATCH/properties/reported/?$rid=2&x=1"), Some(Said::Report { request: "2" }));
-        let answer = Said::Answer { status: 200, call: CallNo::new(5) };
+        assert_eq!(said("$iothub/twin/GET/?$rid=a-1"), Some(AzureMessageKind::GetTwin { request: "a-1" }));
+        assert_eq!(
+            said("$iothub/twin/PATCH/properties/reported/?$rid=2&x=1"),
+            Some(AzureMessageKind::Report { request: "2" })
+        );
+        let answer = AzureMessageKind::Answer { status: 200, call: CallNo::new(5) };
         assert_eq!(said("$iothub/methods/res/200/?$rid=5"), Some(answer));
         // As the SDK for C answers for a method that the device does not have.
-        let unknown = Said::Answer { status: -1, call: CallNo::new(5) };
+        let unknown = AzureMessageKind::Answer { status: -1, call: CallNo::new(5) };
         assert_eq!(said("$iothub/methods/res/-1/?$rid=5"), Some(unknown));
-        assert_eq!(said("devices/lamp-7/messages/events/a=1"), Some(Said::Telemetry { properties: "a=1" }));
-        assert_eq!(said("devices/lamp-7/messages/events"), Some(Said::Telemetry { properties: "" }));
+        assert_eq!(said("devices/lamp-7/messages/events/a=1"), Some(AzureMessageKind::Telemetry { properties: "a=1" }));
+        assert_eq!(said("devices/lamp-7/messages/events"), Some(AzureMessageKind::Telemetry { properties: "" }));
         for foreign in ["devices/lamp-70/messages/events/", "devices/lamp-7/messages/eventsx", "$iothub/twin/GET/", "x"]
         {
             assert_eq!(said(foreign), None, "{foreign}");

@@ -6,29 +6,29 @@
 use mqtt_proto::{Pid, QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
-use twin_core::command::{Answer, Command, DesiredDelta};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, DesiredDelta, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::numbers::Version;
 use twin_core::op::Op;
 use twin_core::recovery::short_version;
 use twin_core::value::Value;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::asking::unexpected;
-use crate::ended::Ended;
+use crate::ended::DisconnectReason;
 use crate::limits::HEARD_AFTER;
-use crate::login::Dialect;
-use crate::session::{Session, unreadable};
+use crate::login::TopicDialect;
+use crate::session::{DeviceSession, unreadable};
 use crate::{azure, plain};
 
 /// A desired change that was sent with QoS 0.
-pub(crate) struct Unheard {
+pub(crate) struct UnackedDesiredChange {
     version: Version,
     sent_at: Instant,
 }
 
 /// A desired change to be sent to a device.
-struct News {
+struct DesiredNotification {
     topic: String,
     /// Sent before, where a merge patch alone would not lead there.
     removals: Option<Vec<u8>>,
@@ -36,22 +36,22 @@ struct News {
     version: Version,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Sends what the device lacks, if it lacks something.
-    pub(crate) async fn send_desired(&mut self, qos: QoS) -> Result<(), Ended> {
+    pub(crate) async fn send_desired(&mut self, qos: QoS) -> Result<(), DisconnectReason> {
         let is_first = self.known == Version::default();
         let news = match self.login.dialect {
-            Dialect::Azure => self.azure_news(is_first).await?,
-            Dialect::Plain => self.plain_news().await?,
+            TopicDialect::Azure => self.azure_news(is_first).await?,
+            TopicDialect::Plain => self.plain_news().await?,
         };
-        let Some(News { topic, removals, payload, version }) = news else { return Ok(()) };
+        let Some(DesiredNotification { topic, removals, payload, version }) = news else { return Ok(()) };
         if let Some(removals) = removals {
             // With QoS 0: who confirms what comes behind it on the same connection has it.
             self.wire.publish(QosPid::Level0, false, &topic, removals).await?;
         }
         let qos_pid = if qos == QoS::Level0 { QosPid::Level0 } else { QosPid::Level1(self.unconfirmed.add(version)) };
         self.known = version;
-        let retain = is_first && self.login.dialect == Dialect::Plain;
+        let retain = is_first && self.login.dialect == TopicDialect::Plain;
         let bytes = payload.len();
         if !self.wire.publish(qos_pid, retain, &topic, payload).await? {
             // The twin goes on saying that the device lacks it.
@@ -60,21 +60,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             }
             tracing::info!(device = %self.login.device, bytes, "a desired state is larger than the device takes");
         } else if qos == QoS::Level0 {
-            self.unheard = Some(Unheard { version, sent_at: Instant::now() });
+            self.unheard = Some(UnackedDesiredChange { version, sent_at: Instant::now() });
         }
         Ok(())
     }
 
-    async fn azure_news(&mut self, is_first: bool) -> Result<Option<News>, Ended> {
+    async fn azure_news(&mut self, is_first: bool) -> Result<Option<DesiredNotification>, DisconnectReason> {
         let delta = match self.asking.link.next_update(self.known) {
             Some(ops) => {
                 let (from, to) = (self.known, self.known.next());
                 DesiredDelta { from, to, snapshot: false, ops, renewed: Vec::new() }
             }
-            None => match self.asking.ask(Command::ReadDelta { since: self.known }, 0).await? {
-                Ok(Answer::Delta(delta)) => delta,
-                Ok(other) => return Err(Ended::NotTaken(unexpected(&other))),
-                Err(refusal) => return Err(Ended::NotTaken(refusal)),
+            None => match self.asking.ask(TwinCommand::ReadDelta { since: self.known }, 0).await? {
+                Ok(CommandAnswer::Delta(delta)) => delta,
+                Ok(other) => return Err(DisconnectReason::NotTaken(unexpected(&other))),
+                Err(refusal) => return Err(DisconnectReason::NotTaken(refusal)),
             },
         };
         let version = delta.to;
@@ -89,10 +89,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         }
         let topic = format!("$iothub/twin/PATCH/properties/desired/?$version={}", short_version(version.get()));
         let (removals, payload) = azure::desired_patches(delta);
-        Ok(Some(News { topic, removals, payload, version }))
+        Ok(Some(DesiredNotification { topic, removals, payload, version }))
     }
 
-    async fn plain_news(&mut self) -> Result<Option<News>, Ended> {
+    async fn plain_news(&mut self) -> Result<Option<DesiredNotification>, DisconnectReason> {
         let view = self.asking.view().await?;
         let version = view.desired_version().map_err(unreadable)?;
         if version == self.known {
@@ -101,19 +101,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         let mut payload = Vec::new();
         view.write_plain_desired_json(&mut payload).map_err(unreadable)?;
         let topic = plain::topic(&self.login.device, "desired");
-        Ok(Some(News { topic, removals: None, payload, version }))
+        Ok(Some(DesiredNotification { topic, removals: None, payload, version }))
     }
 
     /// The device has said something.
-    pub(crate) async fn is_there(&mut self) -> Result<(), Ended> {
+    pub(crate) async fn is_there(&mut self) -> Result<(), DisconnectReason> {
         match self.unheard.take_if(|unheard| unheard.sent_at.elapsed() >= HEARD_AFTER) {
-            Some(Unheard { version, .. }) => self.delivered(version).await,
+            Some(UnackedDesiredChange { version, .. }) => self.delivered(version).await,
             None => Ok(()),
         }
     }
 
     /// The device has confirmed a packet.
-    pub(crate) async fn confirmed(&mut self, packet: Pid) -> Result<(), Ended> {
+    pub(crate) async fn confirmed(&mut self, packet: Pid) -> Result<(), DisconnectReason> {
         match self.unconfirmed.confirmed(packet, self.login.dialect) {
             Some(version) => self.delivered(version).await,
             None => Ok(()),
@@ -121,17 +121,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// The device has `desired` up to a version. Nobody waits for the commit: what is lost here is sent once more.
-    async fn delivered(&mut self, version: Version) -> Result<(), Ended> {
+    async fn delivered(&mut self, version: Version) -> Result<(), DisconnectReason> {
         let heard = self.kept.heard(self.login.dialect, self.delivered, version);
         let is_behind = heard != self.kept;
-        if is_behind && self.login.dialect == Dialect::Plain {
+        if is_behind && self.login.dialect == TopicDialect::Plain {
             // First: the twin never says that a device has over Azure's topics what it has not.
             self.keep(heard).await?;
         }
-        let command = Command::DesiredDelivered { gateway: self.asking.sender.gateway.clone(), version };
-        self.asking.backend.submit(&self.login.device, command, 0, Reply::once(|_| ()));
+        let command = TwinCommand::DesiredDelivered { gateway: self.asking.sender.gateway.clone(), version };
+        self.asking.backend.submit(&self.login.device, command, 0, ReplyHandle::once(|_| ()));
         self.delivered = self.delivered.max(version);
-        if is_behind && self.login.dialect == Dialect::Azure {
+        if is_behind && self.login.dialect == TopicDialect::Azure {
             self.keep(heard).await?;
         }
         Ok(())
@@ -155,7 +155,7 @@ mod tests {
     use crate::limits::ANSWER_TIMEOUT;
     use crate::scripted::session;
 
-    fn step(twin: &Mutex<Twin>, command: Command) -> Result<Answer, twin_core::refusal::Refusal> {
+    fn step(twin: &Mutex<Twin>, command: TwinCommand) -> Result<CommandAnswer, twin_core::refusal::Refusal> {
         let context = StepContext { now: WallTime::new(0), floor: Floor::new(0), observed: false, gateway_away: false };
         twin.lock().step(command, context).answer
     }
@@ -163,7 +163,7 @@ mod tests {
     fn desire(twin: &Mutex<Twin>, price: i64) {
         let desired = Value::Object([("price".into(), price.into())].into());
         let tags = Value::empty_object();
-        step(twin, Command::Put { site: None, tags, desired, precondition: Precondition::None }).unwrap();
+        step(twin, TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }).unwrap();
     }
 
     /// The number of the next message, which has this payload.
@@ -182,9 +182,9 @@ mod tests {
         let twin = Arc::new(Mutex::new(Twin::absent(TwinId::new("lamp").unwrap())));
         desire(&twin, 3);
         let served = twin.clone();
-        let answer = move |command: Command| match command {
-            Command::View { .. } => step(&served, command),
-            _ => Ok(Answer::Done),
+        let answer = move |command: TwinCommand| match command {
+            TwinCommand::View { .. } => step(&served, command),
+            _ => Ok(CommandAnswer::Done),
         };
         let (session, mut device) = session(answer, None);
         let link = session.asking.link.clone();
@@ -203,6 +203,6 @@ mod tests {
         link.desired_changed();
         assert_ne!(hears(&mut device, br#"{"price":4}"#).await, first);
         device.write_all(&[0xE0, 0]).await.unwrap();
-        assert!(matches!(running.await.unwrap(), Ended::Left));
+        assert!(matches!(running.await.unwrap(), DisconnectReason::Left));
     }
 }

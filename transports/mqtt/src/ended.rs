@@ -13,7 +13,7 @@ pub(crate) const STOPPING: &str = "the node stops";
 
 /// Why a session is over.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ended {
+pub(crate) enum DisconnectReason {
     #[error("the connection was lost")]
     Lost,
     #[error("the device took its leave")]

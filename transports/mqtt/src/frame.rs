@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use twin_core::refusal::Refusal;
 
 use crate::limits::{ANSWER_TIMEOUT, PACKET_BYTES_MAX, READ_BYTES, SKIPPED_BYTES_MAX, SKIPPED_TOPIC_BYTES_MAX};
-use crate::packet::{Packet, Publish, Terms, Version};
+use crate::packet::{ClientPacket, ConnectionParameters, MqttVersion, PublishPacket};
 use crate::{version3, version5};
 
 /// First byte of a CONNECT.
@@ -43,11 +43,11 @@ pub(crate) enum FrameError {
 ///
 /// **Invariant:** its memory grows with what came, never with what a header says will come.
 #[derive(Debug)]
-pub(crate) struct Packets {
+pub(crate) struct PacketDecoder {
     buffer: BytesMut,
     bytes_max: usize,
-    skipping: Option<Skipping>,
-    terms: Terms,
+    skipping: Option<OversizedMessage>,
+    terms: ConnectionParameters,
     /// For packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
     room: Option<Arc<Semaphore>>,
     /// This connection's share of `room` for the packet being read.
@@ -58,18 +58,18 @@ pub(crate) struct Packets {
 
 /// A message that is too large, of which the beginning was kept.
 #[derive(Debug)]
-struct Skipping {
+struct OversizedMessage {
     left: usize,
-    message: Publish,
+    message: PublishPacket,
 }
 
-impl Packets {
+impl PacketDecoder {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
             bytes_max,
             skipping: None,
-            terms: Terms::of_version3(false),
+            terms: ConnectionParameters::of_version3(false),
             room: None,
             reserved: None,
             in_hand: None,
@@ -77,7 +77,7 @@ impl Packets {
     }
 
     /// The terms of the CONNECT packet, once it has been taken.
-    pub(crate) fn terms(&self) -> &Terms {
+    pub(crate) fn terms(&self) -> &ConnectionParameters {
         &self.terms
     }
 
@@ -111,21 +111,21 @@ impl Packets {
     }
 
     /// The next whole packet, which stays.
-    pub(crate) fn peek(&self) -> Option<Packet> {
+    pub(crate) fn peek(&self) -> Option<ClientPacket> {
         let mut copy = Self::new(self.bytes_max);
         copy.buffer.extend_from_slice(&self.buffer);
         copy.take().ok().flatten()
     }
 
     /// The next whole packet, if it is here.
-    pub(crate) fn take(&mut self) -> Result<Option<Packet>, FrameError> {
+    pub(crate) fn take(&mut self) -> Result<Option<ClientPacket>, FrameError> {
         self.in_hand = None;
         if let Some(mut skipping) = self.skipping.take() {
             let here = skipping.left.min(self.buffer.len());
             self.advance(here);
             skipping.left -= here;
             if skipping.left == 0 {
-                return Ok(Some(Packet::Publish(skipping.message)));
+                return Ok(Some(ClientPacket::Publish(skipping.message)));
             }
             self.skipping = Some(skipping);
             return Ok(None);
@@ -145,12 +145,12 @@ impl Packets {
     }
 
     /// The packet at the beginning of the buffer. A CONNECT says which version all others have.
-    fn decode(&mut self, head_len: usize, bytes: usize) -> Result<Packet, FrameError> {
+    fn decode(&mut self, head_len: usize, bytes: usize) -> Result<ClientPacket, FrameError> {
         let (first, body) = (self.buffer[0], &self.buffer[head_len..bytes]);
         if first != CONNECT {
             return match self.terms.version {
-                Version::Three => version3::decode(first, body),
-                Version::Five => version5::decode(first, body, &mut self.terms),
+                MqttVersion::Three => version3::decode(first, body),
+                MqttVersion::Five => version5::decode(first, body, &mut self.terms),
             };
         }
         let (connect, terms) = match Protocol::decode(body, &mut 0)? {
@@ -158,14 +158,14 @@ impl Packets {
             Protocol::V310 | Protocol::V311 => version3::connect(body)?,
         };
         self.terms = terms;
-        Ok(Packet::Connect(connect))
+        Ok(ClientPacket::Connect(connect))
     }
 
     /// Keeps the topic of a message that is too large.
-    fn skip(&mut self, head_len: usize, bytes: usize) -> Result<Option<Packet>, FrameError> {
+    fn skip(&mut self, head_len: usize, bytes: usize) -> Result<Option<ClientPacket>, FrameError> {
         let (first, topic_end) = (self.buffer[0], head_len + SKIPPED_TOPIC_BYTES_MAX);
         // The CONNACK of MQTT 5 names the limit.
-        let is_told = self.terms.version == Version::Five;
+        let is_told = self.terms.version == MqttVersion::Five;
         if first >> 4 != 3 || is_told || self.bytes_max < PACKET_BYTES_MAX || bytes > SKIPPED_BYTES_MAX {
             return Err(FrameError::TooLarge { bytes, max: self.bytes_max });
         }
@@ -173,8 +173,8 @@ impl Packets {
             return Ok(None);
         }
         let publish = version3::publish_head(first, &self.buffer[head_len..topic_end])?;
-        let message = Publish { payload: Err(too_large(bytes, self.bytes_max)), ..publish };
-        self.skipping = Some(Skipping { left: bytes, message });
+        let message = PublishPacket { payload: Err(too_large(bytes, self.bytes_max)), ..publish };
+        self.skipping = Some(OversizedMessage { left: bytes, message });
         self.take()
     }
 
@@ -238,8 +238,8 @@ mod tests {
     use super::*;
     use crate::limits::MESSAGE_PACKET_BYTES_MAX;
 
-    async fn read(mut bytes: &[u8], max: usize) -> (Packets, Result<Option<Packet>, FrameError>) {
-        let mut packets = Packets::new(max);
+    async fn read(mut bytes: &[u8], max: usize) -> (PacketDecoder, Result<Option<ClientPacket>, FrameError>) {
+        let mut packets = PacketDecoder::new(max);
         while packets.fill(&mut bytes).await.unwrap() {}
         let first = packets.take();
         (packets, first)
@@ -263,8 +263,8 @@ mod tests {
         bytes.extend([0xC0, 0]);
         let (mut packets, first) = read(&bytes, 4096).await;
         let is = |packet| Ok(Some(packet));
-        let sent = Packet::Publish(sent.into());
-        assert_eq!((first, packets.take(), packets.take()), (is(sent), is(Packet::Pingreq), Ok(None)));
+        let sent = ClientPacket::Publish(sent.into());
+        assert_eq!((first, packets.take(), packets.take()), (is(sent), is(ClientPacket::Pingreq), Ok(None)));
         for bad in [&[0x00, 0][..], &[0xC0, 1, 0], &[0x40, 1, 7], &[0x20, 2, 0, 0], &[0x30, 0x80, 0x80, 0x80, 0x80, 1]]
         {
             assert!(read(bad, 4096).await.1.is_err(), "{bad:?}");
@@ -279,7 +279,7 @@ mod tests {
         };
         let sent = Written::from(publish(vec![b'x'; 300_000])).encode().unwrap().as_ref().to_vec();
         let bytes = [&sent, &[0xC0, 0][..]].concat();
-        let (mut packets, mut rest) = (Packets::new(PACKET_BYTES_MAX), &bytes[..]);
+        let (mut packets, mut rest) = (PacketDecoder::new(PACKET_BYTES_MAX), &bytes[..]);
         let taken = loop {
             assert!(packets.buffer.capacity() <= 4 * SKIPPED_TOPIC_BYTES_MAX, "{}", packets.buffer.capacity());
             match packets.take().unwrap() {
@@ -287,10 +287,11 @@ mod tests {
                 None => assert!(packets.fill(&mut rest).await.unwrap()),
             }
         };
-        let message = Publish { payload: Err(too_large(sent.len(), PACKET_BYTES_MAX)), ..publish(Vec::new()).into() };
-        assert_eq!(taken, Packet::Publish(message));
+        let message =
+            PublishPacket { payload: Err(too_large(sent.len(), PACKET_BYTES_MAX)), ..publish(Vec::new()).into() };
+        assert_eq!(taken, ClientPacket::Publish(message));
         while packets.fill(&mut rest).await.unwrap() {}
-        assert_eq!(packets.take(), Ok(Some(Packet::Pingreq)));
+        assert_eq!(packets.take(), Ok(Some(ClientPacket::Pingreq)));
     }
 
     #[tokio::test(start_paused = true)]
@@ -300,11 +301,11 @@ mod tests {
         let sent = Written::from(publish).encode().unwrap().as_ref().to_vec();
         let room = Arc::new(Semaphore::new(300_000));
         let connection = || {
-            let mut packets = Packets::new(MESSAGE_PACKET_BYTES_MAX);
+            let mut packets = PacketDecoder::new(MESSAGE_PACKET_BYTES_MAX);
             packets.set_room(room.clone());
             packets
         };
-        let read_on = async |packets: &mut Packets, bytes: &mut &[u8]| {
+        let read_on = async |packets: &mut PacketDecoder, bytes: &mut &[u8]| {
             while packets.take().unwrap().is_none() {
                 assert!(packets.fill(bytes).await.unwrap());
             }
@@ -340,7 +341,7 @@ mod tests {
     #[test]
     fn both_versions_are_understood() {
         for level in [4, 5] {
-            let mut packets = Packets::new(4096);
+            let mut packets = PacketDecoder::new(4096);
             for packet in spoken(level) {
                 packets.buffer.extend_from_slice(&packet);
                 assert!(packets.take().unwrap().is_some(), "{level}: {packet:?}");
@@ -363,7 +364,7 @@ mod tests {
                     let at = at.index(bytes.len());
                     bytes[at] = *byte;
                 }
-                let mut packets = Packets::new(PACKET_BYTES_MAX);
+                let mut packets = PacketDecoder::new(PACKET_BYTES_MAX);
                 packets.buffer.extend_from_slice(&[connect, &bytes, &more].map(|part| &part[..]).concat());
                 while let Ok(Some(_)) = packets.take() {}
             }

@@ -9,21 +9,21 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use twin_core::command::Command;
-use twin_core::grain::Reply;
+use twin_core::command::TwinCommand;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
 use twin_core::will::{Will, WillChange};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::limits::{WILLS_AFTER, WILLS_LOOK_INTERVAL};
-use crate::serve::Door;
+use crate::serve::MqttListener;
 use crate::will::last_message;
 
 /// A will that may have to be published.
 #[derive(Debug)]
-struct Left {
+struct PendingWill {
     device: TwinId,
     attachment: AttachmentNo,
     /// By the monotonic clock.
@@ -32,16 +32,16 @@ struct Left {
 
 /// Wills that were left before the node had this lead.
 #[derive(Debug)]
-struct Wills {
+struct InheritedWills {
     lead: u64,
-    waiting: Vec<Left>,
+    waiting: Vec<PendingWill>,
 }
 
 /// Publishes wills that are due, while this node serves devices and until the server stops.
-pub(crate) async fn run<B: Backend>(door: Arc<Door<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
     let mut looks = interval(WILLS_LOOK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut wills: Option<Wills> = None;
+    let mut wills: Option<InheritedWills> = None;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
@@ -51,21 +51,21 @@ pub(crate) async fn run<B: Backend>(door: Arc<Door<B>>, stop: CancellationToken)
         let now = door.options.clock.monotonic();
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
             match read(&door, now).await {
-                Ok(waiting) => wills = Some(Wills { lead, waiting }),
+                Ok(waiting) => wills = Some(InheritedWills { lead, waiting }),
                 Err(refusal) => tracing::debug!(%refusal, "the wills of devices are not known yet"),
             }
         }
-        let Some(Wills { waiting, .. }) = &mut wills else { continue };
+        let Some(InheritedWills { waiting, .. }) = &mut wills else { continue };
         for left in waiting.extract_if(.., |left| left.due_at <= now).collect::<Vec<_>>() {
             if let Err(later) = publish(&door, &left).await {
-                waiting.push(Left { due_at: now + later, ..left });
+                waiting.push(PendingWill { due_at: now + later, ..left });
             }
         }
     }
 }
 
-async fn read<B: Backend>(door: &Door<B>, now: Duration) -> Result<Vec<Left>, Refusal> {
-    let left = |(device, Will { attachment, silence_ms, .. })| Left {
+async fn read<B: SessionBackend>(door: &MqttListener<B>, now: Duration) -> Result<Vec<PendingWill>, Refusal> {
+    let left = |(device, Will { attachment, silence_ms, .. })| PendingWill {
         device,
         attachment,
         due_at: now + WILLS_AFTER.max(Duration::from_millis(silence_ms)),
@@ -74,7 +74,10 @@ async fn read<B: Backend>(door: &Door<B>, now: Duration) -> Result<Vec<Left>, Re
 }
 
 /// Publishes a will that is still kept; refused: after this time it should be tried again.
-async fn publish<B: Backend>(door: &Door<B>, Left { device, attachment, .. }: &Left) -> Result<(), Duration> {
+async fn publish<B: SessionBackend>(
+    door: &MqttListener<B>,
+    PendingWill { device, attachment, .. }: &PendingWill,
+) -> Result<(), Duration> {
     let kept = door.options.nodes.will(device).filter(|will| will.attachment == *attachment);
     let Some(Will { topic, payload, .. }) = kept else { return Ok(()) };
     let change = match last_message(&topic, payload.as_bytes(), device, door.options.clock.wall()) {
@@ -85,8 +88,8 @@ async fn publish<B: Backend>(door: &Door<B>, Left { device, attachment, .. }: &L
         }
     };
     let (reply, answered) = oneshot::channel();
-    let reply = Reply::once(move |answer| drop(reply.send(answer)));
-    door.backend.submit(device, Command::Will(Box::new(change)), payload.len(), reply);
+    let reply = ReplyHandle::once(move |answer| drop(reply.send(answer)));
+    door.backend.submit(device, TwinCommand::Will(Box::new(change)), payload.len(), reply);
     match answered.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
         Ok(_) => tracing::info!(%device, topic, "an MQTT device did not come back, and its will was published"),
         // The device has come back, or is gone for good.

@@ -8,7 +8,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
-use twin_core::credentials::Proof;
+use twin_core::credentials::AuthenticationMethod;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 
@@ -47,17 +47,18 @@ impl MasterKey {
     }
 
     /// All keys that let a device in: [`Self::keys_of`], and the one that a rotation replaced.
-    pub(crate) fn accepted_keys_of(&self, device: &TwinId, proof: &Proof) -> Vec<DeviceKey> {
-        let former = self.former.as_ref().filter(|_| *proof == Proof::DerivedKey).map(|key| derived(key, device));
+    pub(crate) fn accepted_keys_of(&self, device: &TwinId, proof: &AuthenticationMethod) -> Vec<DeviceKey> {
+        let former =
+            self.former.as_ref().filter(|_| *proof == AuthenticationMethod::DerivedKey).map(|key| derived(key, device));
         self.keys_of(device, proof).into_iter().chain(former).collect()
     }
 
     /// The keys of a device; none: it signs in with a certificate.
-    pub fn keys_of(&self, device: &TwinId, proof: &Proof) -> Vec<DeviceKey> {
+    pub fn keys_of(&self, device: &TwinId, proof: &AuthenticationMethod) -> Vec<DeviceKey> {
         match proof {
-            Proof::DerivedKey => vec![self.device(device)],
-            Proof::Keys(keys) => keys.iter().cloned().map(DeviceKey).collect(),
-            Proof::Certificate(_) | Proof::Thumbprints(_) => Vec::new(),
+            AuthenticationMethod::DerivedKey => vec![self.device(device)],
+            AuthenticationMethod::Keys(keys) => keys.iter().cloned().map(DeviceKey).collect(),
+            AuthenticationMethod::Certificate(_) | AuthenticationMethod::Thumbprints(_) => Vec::new(),
         }
     }
 }

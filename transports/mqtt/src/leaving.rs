@@ -4,25 +4,25 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
-use twin_core::command::{Command, Sender};
-use twin_core::grain::Reply;
+use twin_core::command::{MessageSender, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::limits::RETRY_FOR;
 
 /// Detaches a device whose connection is gone. Refused where a newer connection has the device, and tried again while the node is busy: nobody
 /// else would say it. Does not block.
-pub(crate) fn detach<B: Backend>(backend: Arc<B>, device: TwinId, sender: Sender) {
+pub(crate) fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender) {
     detach_until(backend, device, sender, Instant::now() + RETRY_FOR);
 }
 
-fn detach_until<B: Backend>(backend: Arc<B>, device: TwinId, sender: Sender, until: Instant) {
+fn detach_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender, until: Instant) {
     // Of the connection's task. There is none where the node has stopped.
     let runtime = Handle::try_current();
-    let (again, twin, command) = (backend.clone(), device.clone(), Command::Detach { sender: sender.clone() });
-    let answered = Reply::once(move |answer| {
+    let (again, twin, command) = (backend.clone(), device.clone(), TwinCommand::Detach { sender: sender.clone() });
+    let answered = ReplyHandle::once(move |answer| {
         // A node that lost the lead is not asked again: the next one knows which connections it has.
         let busy = answer.err().filter(|refusal| matches!(refusal, Refusal::Busy { .. }));
         let next = busy.and_then(|refusal| refusal.retry_after()).map(|after| Instant::now() + after);
@@ -41,27 +41,32 @@ mod tests {
     use std::sync::atomic::Ordering::SeqCst;
 
     use tokio::sync::mpsc::unbounded_channel;
-    use twin_core::command::Answer;
+    use twin_core::command::CommandAnswer;
     use twin_core::ids::{GatewayId, GatewayName, SiteId};
     use twin_core::numbers::{Boot, OutboxId, Stay};
 
     use super::*;
-    use crate::scripted::Scripted;
+    use crate::scripted::ScriptedBackend;
 
     #[tokio::test]
     async fn a_device_is_detached_also_where_the_node_is_busy_just_then() {
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
-        let sender = Sender { gateway, outbox: OutboxId([7; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } };
+        let sender =
+            MessageSender { gateway, outbox: OutboxId([7; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } };
         let (asked, mut commands) = unbounded_channel();
         let busy_for = AtomicU8::new(2);
-        let backend = Scripted(move |command| {
+        let backend = ScriptedBackend(move |command| {
             asked.send(command).unwrap();
             let is_busy = busy_for.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok();
-            if is_busy { Err(Refusal::Busy { what: String::new(), retry_after_ms: 50 }) } else { Ok(Answer::Done) }
+            if is_busy {
+                Err(Refusal::Busy { what: String::new(), retry_after_ms: 50 })
+            } else {
+                Ok(CommandAnswer::Done)
+            }
         });
         detach(Arc::new(backend), TwinId::new("lamp-7").unwrap(), sender.clone());
         for _ in 0..3 {
-            assert_eq!(commands.recv().await, Some(Command::Detach { sender: sender.clone() }));
+            assert_eq!(commands.recv().await, Some(TwinCommand::Detach { sender: sender.clone() }));
         }
         assert_eq!(commands.recv().await, None, "it is done");
     }

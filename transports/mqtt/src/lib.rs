@@ -52,11 +52,11 @@ mod wire;
 
 pub use keys::{DeviceKey, MasterKey};
 pub use options::{
-    Certificates, Client, ClientSession, ClientSessions, Happened, HttpsPort, Later, MqttOptions, Nodes, SentOn,
-    ServeHttp, SessionKey, Whose, WillsLeft,
+    BoxedFuture, ClaimedIdentity, ClientSession, ClientSessions, CredentialLookup, DeviceRouting, DeviceWills,
+    ForwardingConnection, HttpsPort, MqttIncident, MqttOptions, ServeHttp, SessionKey, TlsClient,
 };
-pub use places::{MqttStats, NotLetIn};
+pub use places::{MqttStats, RejectionReason};
 pub use sas::SasToken;
-pub use server::{MqttServer, SentOnDevices};
+pub use server::{ForwardedDeviceHandler, MqttServer};
 pub use site::{GATEWAY_NAME, PRODUCT_KEY};
 pub use websocket::ReadAhead;

@@ -13,37 +13,37 @@ use twin_core::numbers::{AttachmentNo, Version};
 use twin_core::op::Op;
 use twin_transports::frames::device::Call;
 
-use crate::admission::Admission;
+use crate::admission::LoginEvidence;
 use crate::limits::CONFLICT_WINDOW;
-use crate::updates::Updates;
+use crate::updates::DesiredUpdateQueue;
 
 /// Shared by the device's session and its [site](crate::site).
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct DeviceMailbox {
     /// The connection's stay number, which rises with each connection of any device of the site.
     pub(crate) number: u64,
     pub(crate) peer: SocketAddr,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<MailboxContent>,
     wake: Notify,
     ended: CancellationToken,
     /// When it took the place of another connection of the device.
     took_over: OnceLock<Instant>,
-    admission: OnceLock<Admission>,
+    admission: OnceLock<LoginEvidence>,
     attachment: OnceLock<AttachmentNo>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct MailboxContent {
     desired: bool,
     /// Updates of it are kept as they were made.
     takes_updates: bool,
-    updates: Updates,
+    updates: DesiredUpdateQueue,
     takes_calls: bool,
     calls: VecDeque<Call>,
     why_ended: String,
 }
 
-impl Link {
+impl DeviceMailbox {
     pub(crate) fn new(number: u64, peer: SocketAddr) -> Self {
         Self {
             number,
@@ -58,12 +58,12 @@ impl Link {
     }
 
     /// Keeps why the device was let in.
-    pub(crate) fn admit(&self, admission: Admission) {
+    pub(crate) fn admit(&self, admission: LoginEvidence) {
         let _ = self.admission.set(admission);
     }
 
     /// Why the device was let in; `None`: it is just coming, or is no device.
-    pub(crate) fn admission(&self) -> Option<&Admission> {
+    pub(crate) fn admission(&self) -> Option<&LoginEvidence> {
         self.admission.get()
     }
 

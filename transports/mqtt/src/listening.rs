@@ -6,7 +6,7 @@
 use mqtt_proto::QoS;
 use twin_core::numbers::Version;
 
-use crate::login::Dialect;
+use crate::login::TopicDialect;
 
 /// The device subscribes to desired changes.
 const DESIRED: u32 = 1;
@@ -27,22 +27,22 @@ const BEHIND_MAX: u32 = u32::MAX >> BEHIND;
 
 /// Subscriptions of a device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listening {
+pub(crate) struct Subscriptions {
     pub(crate) desired: Option<QoS>,
     pub(crate) calls: bool,
     pub(crate) refusals: bool,
 }
 
-impl Listening {
+impl Subscriptions {
     /// As the twin has it.
-    pub(crate) fn of_bits(bits: u32, dialect: Dialect) -> Self {
+    pub(crate) fn of_bits(bits: u32, dialect: TopicDialect) -> Self {
         let has = |bit| bits >> shift(dialect) & bit != 0;
         let qos = if has(CONFIRMS) { QoS::Level1 } else { QoS::Level0 };
         Self { desired: has(DESIRED).then_some(qos), calls: has(CALLS), refusals: has(REFUSALS) }
     }
 
     /// The twin keeps these bits: they are never given another meaning.
-    pub(crate) fn to_bits(self, dialect: Dialect) -> u32 {
+    pub(crate) fn to_bits(self, dialect: TopicDialect) -> u32 {
         let desired = match self.desired {
             None => 0,
             Some(QoS::Level0) => DESIRED,
@@ -56,11 +56,11 @@ impl Listening {
 /// The sessions of all dialects, as the twin stores them. An empty session is distinguished from none, since clients that are told of none
 /// discard the messages that they have yet to resend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kept(pub(crate) u32);
+pub(crate) struct StoredSubscriptions(pub(crate) u32);
 
-impl Kept {
+impl StoredSubscriptions {
     /// With these subscriptions as a dialect's session, or without such a session.
-    pub(crate) fn with(self, session: Option<Listening>, dialect: Dialect) -> Self {
+    pub(crate) fn with(self, session: Option<Subscriptions>, dialect: TopicDialect) -> Self {
         let own = ((1 << BITS) - 1) << shift(dialect);
         let bits = match session.map(|listening| listening.to_bits(dialect)) {
             None => 0,
@@ -71,43 +71,43 @@ impl Kept {
     }
 
     /// A dialect's session; `None`: there is none.
-    pub(crate) fn session(self, dialect: Dialect) -> Option<Listening> {
+    pub(crate) fn session(self, dialect: TopicDialect) -> Option<Subscriptions> {
         let own = ((1 << BITS) - 1) << shift(dialect);
-        (self.0 & own != 0).then(|| Listening::of_bits(self.0, dialect))
+        (self.0 & own != 0).then(|| Subscriptions::of_bits(self.0, dialect))
     }
 
-    fn hears_desired(self, dialect: Dialect) -> bool {
-        Listening::of_bits(self.0, dialect).desired.is_some()
+    fn hears_desired(self, dialect: TopicDialect) -> bool {
+        Subscriptions::of_bits(self.0, dialect).desired.is_some()
     }
 
     /// Up to where a device of this dialect has `desired`, where the twin says that it was delivered up to `delivered`.
-    pub(crate) fn known(self, dialect: Dialect, delivered: Version) -> Version {
+    pub(crate) fn known(self, dialect: TopicDialect, delivered: Version) -> Version {
         match dialect {
-            Dialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
-            Dialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
+            TopicDialect::Azure if self.0 >> BEHIND == BEHIND_MAX => Version::default(),
+            TopicDialect::Azure => Version::new(delivered.get().saturating_sub((self.0 >> BEHIND).into())),
             // It is sent the whole section each time, and so never too much.
-            Dialect::Plain if self.hears_desired(Dialect::Azure) => Version::default(),
-            Dialect::Plain => delivered,
+            TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => Version::default(),
+            TopicDialect::Plain => delivered,
         }
     }
 
     /// A device of this dialect has `desired` up to a version, and the twin said `delivered` before.
-    pub(crate) fn heard(self, dialect: Dialect, delivered: Version, version: Version) -> Self {
+    pub(crate) fn heard(self, dialect: TopicDialect, delivered: Version, version: Version) -> Self {
         let behind = match dialect {
-            Dialect::Plain if self.hears_desired(Dialect::Azure) => {
+            TopicDialect::Plain if self.hears_desired(TopicDialect::Azure) => {
                 u64::from(self.0 >> BEHIND) + version.get().saturating_sub(delivered.get())
             }
-            Dialect::Azure | Dialect::Plain => 0,
+            TopicDialect::Azure | TopicDialect::Plain => 0,
         };
         let behind = u32::try_from(behind).map_or(BEHIND_MAX, |behind| behind.min(BEHIND_MAX));
         Self(self.0 & !(BEHIND_MAX << BEHIND) | behind << BEHIND)
     }
 }
 
-fn shift(dialect: Dialect) -> u32 {
+fn shift(dialect: TopicDialect) -> u32 {
     match dialect {
-        Dialect::Azure => 0,
-        Dialect::Plain => BITS,
+        TopicDialect::Azure => 0,
+        TopicDialect::Plain => BITS,
     }
 }
 
@@ -117,35 +117,41 @@ mod tests {
 
     #[test]
     fn subscriptions_come_back_as_they_were_kept_and_keep_their_bits() {
-        let all = Listening { desired: Some(QoS::Level1), calls: true, refusals: true };
-        assert_eq!((all.to_bits(Dialect::Azure), all.to_bits(Dialect::Plain)), (0b1111, 0b1111_0000));
+        let all = Subscriptions { desired: Some(QoS::Level1), calls: true, refusals: true };
+        assert_eq!((all.to_bits(TopicDialect::Azure), all.to_bits(TopicDialect::Plain)), (0b1111, 0b1111_0000));
         for (desired, calls) in [(None, true), (Some(QoS::Level0), false), (Some(QoS::Level1), true)] {
-            let listening = Listening { desired, calls, refusals: !calls };
-            for (dialect, other) in [(Dialect::Azure, Dialect::Plain), (Dialect::Plain, Dialect::Azure)] {
+            let listening = Subscriptions { desired, calls, refusals: !calls };
+            for (dialect, other) in
+                [(TopicDialect::Azure, TopicDialect::Plain), (TopicDialect::Plain, TopicDialect::Azure)]
+            {
                 let bits = listening.to_bits(dialect);
-                assert_eq!(Listening::of_bits(bits, dialect), listening);
-                assert_eq!(Listening::of_bits(bits, other), Listening::default());
+                assert_eq!(Subscriptions::of_bits(bits, dialect), listening);
+                assert_eq!(Subscriptions::of_bits(bits, other), Subscriptions::default());
             }
         }
     }
 
     #[test]
     fn a_session_exists_also_where_nothing_is_in_it() {
-        let (azure, plain) = (Dialect::Azure, Dialect::Plain);
-        let kept = Kept::default().with(Some(Listening::default()), plain);
-        assert_eq!((kept.session(plain), kept.session(azure)), (Some(Listening::default()), None));
-        assert_eq!(kept.with(None, plain), Kept::default());
-        let calls = Listening { calls: true, ..Listening::default() };
-        assert_eq!(kept.with(Some(calls), plain), Kept(calls.to_bits(plain)), "as earlier releases keep it");
+        let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
+        let kept = StoredSubscriptions::default().with(Some(Subscriptions::default()), plain);
+        assert_eq!((kept.session(plain), kept.session(azure)), (Some(Subscriptions::default()), None));
+        assert_eq!(kept.with(None, plain), StoredSubscriptions::default());
+        let calls = Subscriptions { calls: true, ..Subscriptions::default() };
+        assert_eq!(
+            kept.with(Some(calls), plain),
+            StoredSubscriptions(calls.to_bits(plain)),
+            "as earlier releases keep it"
+        );
     }
 
     #[test]
     fn what_one_dialect_hears_and_unsubscribes_is_not_taken_from_the_other() {
-        let (azure, plain) = (Dialect::Azure, Dialect::Plain);
-        let all = Listening { desired: Some(QoS::Level0), calls: true, refusals: false };
+        let (azure, plain) = (TopicDialect::Azure, TopicDialect::Plain);
+        let all = Subscriptions { desired: Some(QoS::Level0), calls: true, refusals: false };
         let [four, seven, nine] = [4, 7, 9].map(Version::new);
-        let kept = Kept::default().with(Some(all), azure);
-        let both = kept.with(Some(Listening { calls: false, ..all }), plain);
+        let kept = StoredSubscriptions::default().with(Some(all), azure);
+        let both = kept.with(Some(Subscriptions { calls: false, ..all }), plain);
         assert_eq!((both.session(azure), both.with(None, plain)), (Some(all), kept));
         // A plain client was sent 5 to 7, and then 8 and 9.
         let visited = both.heard(plain, four, seven).heard(plain, seven, nine);
@@ -154,7 +160,7 @@ mod tests {
         let long = both.heard(plain, four, Version::new(1 << 40));
         assert_eq!(long.known(azure, Version::new(1 << 40)), Version::default(), "all of it is sent");
         // Where Azure's SDK never came there is nothing to tell apart.
-        let only = Kept::default().with(Some(all), plain);
+        let only = StoredSubscriptions::default().with(Some(all), plain);
         assert_eq!((only.heard(plain, four, seven), only.known(plain, seven)), (only, seven));
         assert_eq!(both.known(plain, seven), Version::default());
     }

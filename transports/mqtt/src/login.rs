@@ -3,25 +3,25 @@
 use std::time::Duration;
 
 use mqtt_proto::QoS;
-use twin_core::credentials::{Credentials, Proof};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::TwinId;
 use twin_core::limits::NOTE_BYTES_MAX;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_transports::auth::CertificateKey;
 
-use crate::admission::Admission;
+use crate::admission::LoginEvidence;
 use crate::keys::{DeviceKey, MasterKey, TokenError};
 use crate::limits::KEEP_ALIVE_MAX;
-use crate::options::Certificates;
-use crate::packet::{Connect, Denial, Will};
+use crate::options::CredentialLookup;
+use crate::packet::{ConnackFailure, ConnectPacket, MqttWill};
 use crate::plain;
 use crate::sas::SasToken;
 use crate::text::{field, url_decoded};
 
 /// The topic scheme that a device uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum TopicDialect {
     /// The topics of Azure IoT Hub.
     Azure,
     /// Our own.
@@ -30,25 +30,25 @@ pub(crate) enum Dialect {
 
 /// A device that has shown its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Login {
+pub(crate) struct DeviceLogin {
     pub(crate) device: TwinId,
-    pub(crate) dialect: Dialect,
+    pub(crate) dialect: TopicDialect,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
     /// To a topic that it may publish to.
-    pub(crate) will: Option<Will>,
+    pub(crate) will: Option<MqttWill>,
     /// Silence after which it is gone.
     pub(crate) silence_max: Duration,
     /// Why it was let in.
-    pub(crate) admission: Admission,
+    pub(crate) admission: LoginEvidence,
     /// The model that it says it is; empty: none.
     pub(crate) model_id: String,
 }
 
 /// Why a CONNECT is refused.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
-    pub(crate) denial: Denial,
+pub(crate) struct ConnectRefusal {
+    pub(crate) denial: ConnackFailure,
     /// The id that the client claims.
     pub(crate) device: String,
     /// For people.
@@ -56,18 +56,18 @@ pub(crate) struct Refused {
 }
 
 /// The keys, certificates and time against which devices are authenticated.
-pub(crate) struct Known<'a> {
+pub(crate) struct LoginContext<'a> {
     pub(crate) keys: Option<MasterKey>,
-    pub(crate) certificates: &'a dyn Certificates,
+    pub(crate) certificates: &'a dyn CredentialLookup,
     pub(crate) now: WallTime,
 }
 
-impl Known<'_> {
-    fn check_certificate(&self, shown: CertificateKey, registered: &Proof) -> Result<(), String> {
+impl LoginContext<'_> {
+    fn check_certificate(&self, shown: CertificateKey, registered: &AuthenticationMethod) -> Result<(), String> {
         let is_its = match registered {
-            Proof::Certificate(sha256) => *sha256 == shown.sha256,
-            Proof::Thumbprints(thumbprints) => thumbprints.iter().any(|one| shown.thumbprints.has(one)),
-            Proof::DerivedKey | Proof::Keys(_) => {
+            AuthenticationMethod::Certificate(sha256) => *sha256 == shown.sha256,
+            AuthenticationMethod::Thumbprints(thumbprints) => thumbprints.iter().any(|one| shown.thumbprints.has(one)),
+            AuthenticationMethod::DerivedKey | AuthenticationMethod::Keys(_) => {
                 let why = "it showed a certificate and no password, and no certificate of the device is registered";
                 return Err(why.to_owned());
             }
@@ -88,36 +88,36 @@ impl Known<'_> {
 /// Checks the name, and the password or else the certificate. The user name says which dialect it is: Azure's is
 /// `{host}/{device}/?api-version=...`, ours `{device}`.
 pub(crate) fn login(
-    connect: &Connect,
+    connect: &ConnectPacket,
     certificate: Option<CertificateKey>,
-    known: &Known<'_>,
-) -> Result<Login, Refused> {
+    known: &LoginContext<'_>,
+) -> Result<DeviceLogin, ConnectRefusal> {
     let user = connect.user.as_deref().unwrap_or_default();
     let (dialect, id) = match user.split_once('/') {
-        Some((_, rest)) => (Dialect::Azure, rest.split_once('/').map_or(rest, |(device, _)| device)),
-        None => (Dialect::Plain, user),
+        Some((_, rest)) => (TopicDialect::Azure, rest.split_once('/').map_or(rest, |(device, _)| device)),
+        None => (TopicDialect::Plain, user),
     };
-    let refused = |denial, why: String| Refused { denial, device: id.chars().take(128).collect(), why };
-    let unauthorized = |why: String| refused(Denial::Unauthorized, why);
+    let refused = |denial, why: String| ConnectRefusal { denial, device: id.chars().take(128).collect(), why };
+    let unauthorized = |why: String| refused(ConnackFailure::Unauthorized, why);
     if let Some(id) = registration(user) {
         let why = "it asks for Azure's Device Provisioning Service, which is not served here: give it a connection string, as `twinctl azure device` \
                    prints it";
-        return Err(Refused {
-            denial: Denial::Identifier,
+        return Err(ConnectRefusal {
+            denial: ConnackFailure::Identifier,
             device: id.chars().take(128).collect(),
             why: why.to_owned(),
         });
     }
-    let device =
-        TwinId::new(id).map_err(|error| refused(Denial::Identifier, format!("the user name {user:?}: {error}")))?;
-    if dialect == Dialect::Azure && *connect.client_id != *id {
+    let device = TwinId::new(id)
+        .map_err(|error| refused(ConnackFailure::Identifier, format!("the user name {user:?}: {error}")))?;
+    if dialect == TopicDialect::Azure && *connect.client_id != *id {
         let why =
             format!("client id {:?} is not the device of the user name; modules are not served", connect.client_id);
-        return Err(refused(Denial::Identifier, why));
+        return Err(refused(ConnackFailure::Identifier, why));
     }
     // Azure's SDKs let firmware set one, which goes nowhere there and must not lock it out.
-    let will = connect.will.clone().filter(|_| dialect == Dialect::Plain);
-    if let Some(Will { qos, topic, .. }) = &will {
+    let will = connect.will.clone().filter(|_| dialect == TopicDialect::Plain);
+    if let Some(MqttWill { qos, topic, .. }) = &will {
         if plain::said(topic, &device).is_none() {
             let topic = &**topic;
             return Err(unauthorized(format!("its will is for {topic:?}, and the device may not publish to that")));
@@ -130,9 +130,9 @@ pub(crate) fn login(
         return Err(unauthorized("no device was registered for MQTT yet".to_owned()));
     };
     let credentials = known.certificates.of_device(&device);
-    let credentials =
-        credentials.ok_or_else(|| refused(Denial::Unavailable, "the device's keys cannot be read now".to_owned()))?;
-    let Credentials { proof, is_disabled } = &credentials;
+    let credentials = credentials
+        .ok_or_else(|| refused(ConnackFailure::Unavailable, "the device's keys cannot be read now".to_owned()))?;
+    let DeviceCredentials { proof, is_disabled } = &credentials;
     let password = connect.password.as_deref().unwrap_or_default();
     let token = std::str::from_utf8(password).unwrap_or_default();
     let keys = master.accepted_keys_of(&device, proof);
@@ -140,7 +140,7 @@ pub(crate) fn login(
         known.check_certificate(certificate, proof).map_err(unauthorized)?;
     } else if proof.is_certificate() {
         return Err(unauthorized("the device signs in with its certificate, and no longer with a key".to_owned()));
-    } else if dialect == Dialect::Azure || token.starts_with("SharedAccessSignature ") {
+    } else if dialect == TopicDialect::Azure || token.starts_with("SharedAccessSignature ") {
         let checked = keys.iter().map(|key| key.check_token(token, &device, known.now));
         // What is wrong with a token says the key that signed it.
         let checked = checked.reduce(|one, other| if one == Err(TokenError::Signature) { other } else { one });
@@ -155,10 +155,10 @@ pub(crate) fn login(
     let token_ends_at = SasToken::parse(token).map(|token| token.ends_at());
     // None where a certificate was shown.
     let shows = |key: &DeviceKey| key.is(password) || key.check_token(token, &device, known.now).is_ok();
-    let admission = Admission { key: keys.into_iter().find(shows), credentials, token_ends_at };
+    let admission = LoginEvidence { key: keys.into_iter().find(shows), credentials, token_ends_at };
     let silence_max = silence_max(connect, Duration::ZERO);
     let model_id = model_id(user);
-    Ok(Login { device, dialect, clean: connect.clean, will, silence_max, admission, model_id })
+    Ok(DeviceLogin { device, dialect, clean: connect.clean, will, silence_max, admission, model_id })
 }
 
 /// Whom a user name wants to register that is meant for Azure's Device Provisioning Service: `{scope}/registrations/{id}/api-version=...`.
@@ -175,7 +175,7 @@ fn model_id(user: &str) -> String {
 }
 
 /// How long a client may be silent, where a keep-alive below `keep_alive_min` counts as that.
-pub(crate) fn silence_max(connect: &Connect, keep_alive_min: Duration) -> Duration {
+pub(crate) fn silence_max(connect: &ConnectPacket, keep_alive_min: Duration) -> Duration {
     let asked = Duration::from_secs(connect.keep_alive_seconds.into());
     let keep_alive = if asked.is_zero() { KEEP_ALIVE_MAX } else { asked.clamp(keep_alive_min, KEEP_ALIVE_MAX) };
     keep_alive.mul_f32(1.5)
@@ -191,8 +191,8 @@ mod tests {
 
     use super::*;
 
-    fn connect(user: &str, client: &str, password: &str) -> Connect {
-        Connect {
+    fn connect(user: &str, client: &str, password: &str) -> ConnectPacket {
+        ConnectPacket {
             protocol: Protocol::V311,
             client_id: client.into(),
             user: Some(user.into()),
@@ -206,15 +206,15 @@ mod tests {
     /// `lamp-7` has a certificate, `lamp-5` one that is known by its thumbprint, `lamp-9` two keys of its own, and `lamp-4` is disabled.
     struct Lamp;
 
-    impl Certificates for Lamp {
-        fn of_device(&self, device: &TwinId) -> Option<Credentials> {
+    impl CredentialLookup for Lamp {
+        fn of_device(&self, device: &TwinId) -> Option<DeviceCredentials> {
             let proof = match device.as_str() {
-                "lamp-7" => Proof::Certificate([1; 32]),
-                "lamp-5" => Proof::Thumbprints(vec![vec![9; 32], vec![1; 20]]),
-                "lamp-9" => Proof::Keys(vec![vec![1; 20], vec![2; 20]]),
-                _ => Proof::DerivedKey,
+                "lamp-7" => AuthenticationMethod::Certificate([1; 32]),
+                "lamp-5" => AuthenticationMethod::Thumbprints(vec![vec![9; 32], vec![1; 20]]),
+                "lamp-9" => AuthenticationMethod::Keys(vec![vec![1; 20], vec![2; 20]]),
+                _ => AuthenticationMethod::DerivedKey,
             };
-            Some(Credentials { proof, is_disabled: device.as_str() == "lamp-4" })
+            Some(DeviceCredentials { proof, is_disabled: device.as_str() == "lamp-4" })
         }
 
         fn site_of_client(&self, _: &[u8; 32]) -> Option<SiteId> {
@@ -226,8 +226,8 @@ mod tests {
         }
     }
 
-    fn known() -> Known<'static> {
-        Known { keys: Some(MasterKey::new(&[7; 32])), certificates: &Lamp, now: WallTime::new(1000) }
+    fn known() -> LoginContext<'static> {
+        LoginContext { keys: Some(MasterKey::new(&[7; 32])), certificates: &Lamp, now: WallTime::new(1000) }
     }
 
     #[test]
@@ -241,7 +241,7 @@ mod tests {
             let connect = connect(&format!("hub/{device}/?api-version=1"), device, password);
             login(&connect, Some(shown), &known()).map_err(|refused| refused.why)
         };
-        assert_eq!(why("lamp-7", "", shown(1, 1001)).unwrap().dialect, Dialect::Azure);
+        assert_eq!(why("lamp-7", "", shown(1, 1001)).unwrap().dialect, TopicDialect::Azure);
         assert!(login(&connect("lamp-7", "any", ""), Some(shown(1, 1001)), &known()).is_ok());
         assert!(why("lamp-7", "", shown(1, 1000)).unwrap_err().contains("ended at 1970-01-01T00:00:01"));
         assert!(why("lamp-7", "", shown(2, 1001)).unwrap_err().contains("not the device's"));
@@ -256,9 +256,9 @@ mod tests {
     #[test]
     fn a_will_is_taken_for_what_the_device_may_publish_and_azures_sdks_may_have_any() {
         let key = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-6").unwrap()).to_base64();
-        let with = |connect: Connect, topic: &str, qos| {
-            let will = Will { qos, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
-            login(&Connect { will: Some(will), ..connect }, None, &known()).map(|login| login.will.is_some())
+        let with = |connect: ConnectPacket, topic: &str, qos| {
+            let will = MqttWill { qos, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
+            login(&ConnectPacket { will: Some(will), ..connect }, None, &known()).map(|login| login.will.is_some())
         };
         let plain = |topic, qos| with(connect("lamp-6", "any", &key), topic, qos).map_err(|refused| refused.why);
         assert_eq!(plain("twins/lamp-6/events/gone", QoS::Level1), Ok(true));
@@ -271,8 +271,8 @@ mod tests {
             ends_at: None,
             thumbprints: Thumbprints { sha1: [1; 20], sha256: [1; 32] },
         };
-        let will = Will { qos: QoS::Level2, topic: TopicName::try_from("gone").unwrap(), payload: "x".into() };
-        let azure = Connect { will: Some(will), ..connect("hub/lamp-7/?api-version=1", "lamp-7", "") };
+        let will = MqttWill { qos: QoS::Level2, topic: TopicName::try_from("gone").unwrap(), payload: "x".into() };
+        let azure = ConnectPacket { will: Some(will), ..connect("hub/lamp-7/?api-version=1", "lamp-7", "") };
         assert_eq!(login(&azure, Some(certificate), &known()).unwrap().will, None);
     }
 
@@ -294,24 +294,27 @@ mod tests {
     fn a_plain_client_signs_in_with_the_devices_key() {
         let lamp = TwinId::new("lamp-6").unwrap();
         let key = MasterKey::new(&[7; 32]).device(&lamp).to_base64();
-        let login = |connect: &Connect| login(connect, None, &known());
+        let login = |connect: &ConnectPacket| login(connect, None, &known());
         let known = login(&connect("lamp-6", "anything", &key)).unwrap();
-        assert_eq!((known.device, known.dialect, known.silence_max), (lamp, Dialect::Plain, Duration::from_secs(90)));
-        let denial = |connect: &Connect| login(connect).unwrap_err().denial;
-        assert_eq!(denial(&connect("lamp-8", "anything", &key)), Denial::Unauthorized);
-        assert_eq!(denial(&connect("lamp-6", "anything", "")), Denial::Unauthorized);
-        assert_eq!(denial(&connect("", "anything", &key)), Denial::Identifier);
+        assert_eq!(
+            (known.device, known.dialect, known.silence_max),
+            (lamp, TopicDialect::Plain, Duration::from_secs(90))
+        );
+        let denial = |connect: &ConnectPacket| login(connect).unwrap_err().denial;
+        assert_eq!(denial(&connect("lamp-8", "anything", &key)), ConnackFailure::Unauthorized);
+        assert_eq!(denial(&connect("lamp-6", "anything", "")), ConnackFailure::Unauthorized);
+        assert_eq!(denial(&connect("", "anything", &key)), ConnackFailure::Identifier);
         // Keys of its own stand in the place of that which the cluster would give it.
         for (key, lets_in) in [([1; 20], true), ([2; 20], true), ([3; 20], false)] {
             let key = STANDARD.encode(key);
             assert_eq!(login(&connect("lamp-9", "anything", &key)).is_ok(), lets_in);
         }
         let derived = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-9").unwrap()).to_base64();
-        assert_eq!(denial(&connect("lamp-9", "anything", &derived)), Denial::Unauthorized);
+        assert_eq!(denial(&connect("lamp-9", "anything", &derived)), ConnackFailure::Unauthorized);
         let disabled = MasterKey::new(&[7; 32]).device(&TwinId::new("lamp-4").unwrap()).to_base64();
         assert_eq!(login(&connect("lamp-4", "anything", &disabled)).unwrap_err().why, "the device is disabled");
         // A key is no token: a stolen password of an Azure device is good for an hour, not for ever.
-        assert_eq!(denial(&connect("hub/lamp-6/?api-version=1", "lamp-6", &key)), Denial::Unauthorized);
-        assert_eq!(denial(&connect("hub/lamp-6/m/?api-version=1", "lamp-6/m", &key)), Denial::Identifier);
+        assert_eq!(denial(&connect("hub/lamp-6/?api-version=1", "lamp-6", &key)), ConnackFailure::Unauthorized);
+        assert_eq!(denial(&connect("hub/lamp-6/m/?api-version=1", "lamp-6/m", &key)), ConnackFailure::Identifier);
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use twin_core::clock::Clock;
-use twin_core::credentials::Credentials;
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -23,7 +23,7 @@ use crate::websocket::ReadAhead;
 
 /// An incident that does not occur in normal operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Happened {
+pub enum MqttIncident {
     /// A device was not let in.
     Refused {
         /// The id that the client claimed; may be any text.
@@ -54,9 +54,9 @@ pub enum Happened {
 }
 
 /// Looks up registered keys and certificates. Called from async tasks, so it must not block.
-pub trait Certificates: Send + Sync {
+pub trait CredentialLookup: Send + Sync {
     /// A device's credentials; `None` if they cannot be read now.
-    fn of_device(&self, device: &TwinId) -> Option<Credentials>;
+    fn of_device(&self, device: &TwinId) -> Option<DeviceCredentials>;
 
     /// The site of a client of AWS's shadows, by the SHA-256 of its certificate's public key; `None`: the certificate is none's, or there is
     /// nothing more that it might touch.
@@ -89,21 +89,21 @@ pub struct ClientSession {
 /// Keeps sessions of AWS's clients for all nodes.
 pub trait ClientSessions: Send + Sync {
     /// The session as it was committed before the call; `None`: there is none, or it has ended.
-    fn find(&self, key: SessionKey) -> Later<Result<Option<ClientSession>, Refusal>>;
+    fn find(&self, key: SessionKey) -> BoxedFuture<Result<Option<ClientSession>, Refusal>>;
 
     /// Keeps a session in the place of the one that there was. `false`: there is no room for it.
-    fn keep(&self, key: SessionKey, session: ClientSession) -> Later<Result<bool, Refusal>>;
+    fn keep(&self, key: SessionKey, session: ClientSession) -> BoxedFuture<Result<bool, Refusal>>;
 
     /// Removes a session, if there is one.
-    fn forget(&self, key: SessionKey) -> Later<Result<(), Refusal>>;
+    fn forget(&self, key: SessionKey) -> BoxedFuture<Result<(), Refusal>>;
 
     /// Removes those that have ended, where this node serves their clients.
-    fn sweep(&self) -> Later<Result<(), Refusal>>;
+    fn sweep(&self) -> BoxedFuture<Result<(), Refusal>>;
 }
 
 /// A client as TLS identifies it, which is the same whichever node terminated TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Client {
+pub struct TlsClient {
     /// The client's address.
     pub addr: SocketAddr,
     /// The certificate whose key it has proven to hold; nobody has looked at who that is.
@@ -113,19 +113,19 @@ pub struct Client {
 }
 
 /// Something that takes a while.
-pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A connection to the node that serves devices.
-pub struct SentOn {
+pub struct ForwardingConnection {
     /// The byte stream to and from the device.
     pub stream: Box<dyn ByteStream>,
     /// Resolves when that node no longer serves devices.
-    pub over: Later<()>,
+    pub over: BoxedFuture<()>,
 }
 
 /// Whom a CONNECT says that it comes from, before that is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum ClaimedIdentity {
     /// A device.
     Device(TwinId),
     /// A client of AWS's shadows, by the SHA-256 of its certificate's public key.
@@ -133,12 +133,12 @@ pub enum Whose {
 }
 
 /// Wills by device.
-pub type WillsLeft = Vec<(TwinId, Will)>;
+pub type DeviceWills = Vec<(TwinId, Will)>;
 
 /// Knowledge of which node serves devices, the way there, and what devices left with it.
-pub trait Nodes: Send + Sync {
+pub trait DeviceRouting: Send + Sync {
     /// The routing for one client, if it depends on who the client is; `None` if one node serves all.
-    fn of_client(&self, whose: &mut dyn FnMut() -> Option<Whose>) -> Option<Arc<dyn Nodes>> {
+    fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
         let _ = whose;
         None
     }
@@ -147,7 +147,7 @@ pub trait Nodes: Send + Sync {
     fn serves(&self) -> bool;
 
     /// Resolves once everything can be read here that was registered before the call. Refused where another node may serve devices by now.
-    fn committed_before(&self) -> Later<Result<(), Refusal>>;
+    fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>>;
 
     /// Number of the lead under which this node serves devices, another one with each; `None`: it serves none.
     fn lead(&self) -> Option<u64> {
@@ -161,12 +161,12 @@ pub trait Nodes: Send + Sync {
     }
 
     /// Wills that devices left before this node had its lead.
-    fn wills_left(&self) -> Later<Result<WillsLeft, Refusal>> {
+    fn wills_left(&self) -> BoxedFuture<Result<DeviceWills, Refusal>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// Opens a connection on behalf of this client, which arrives at [`SentOnDevices::serve`](crate::SentOnDevices::serve) there.
-    fn open(&self, client: Client) -> Later<io::Result<SentOn>>;
+    /// Opens a connection on behalf of this client, which arrives at [`ForwardedDeviceHandler::serve`](crate::ForwardedDeviceHandler::serve) there.
+    fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>>;
 }
 
 /// Serves HTTP to a client at this address.
@@ -196,13 +196,13 @@ pub struct MqttOptions {
     /// The key that devices' keys are derived from; `None` as long as there is none.
     pub master_key: Arc<dyn Fn() -> Option<MasterKey> + Send + Sync>,
     /// Whom a certificate stands for.
-    pub certificates: Arc<dyn Certificates>,
+    pub certificates: Arc<dyn CredentialLookup>,
     /// Keeps the sessions of AWS's clients.
     pub client_sessions: Arc<dyn ClientSessions>,
     /// The other nodes.
-    pub nodes: Arc<dyn Nodes>,
+    pub nodes: Arc<dyn DeviceRouting>,
     /// Hears of what should not happen.
-    pub on_happened: Arc<dyn Fn(Happened) + Send + Sync>,
+    pub on_happened: Arc<dyn Fn(MqttIncident) + Send + Sync>,
     /// By whose wall clock tokens end.
     pub clock: Arc<dyn Clock>,
     /// The counters that the server updates.

@@ -8,11 +8,11 @@ use twin_core::refusal::Refusal;
 
 /// A packet that a client may send.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Packet {
-    Connect(Connect),
-    Publish(Publish),
+pub(crate) enum ClientPacket {
+    Connect(ConnectPacket),
+    Publish(PublishPacket),
     Puback(Pid),
-    Subscribe { packet: Pid, filters: Vec<Wanted> },
+    Subscribe { packet: Pid, filters: Vec<SubscriptionRequest> },
     Unsubscribe { packet: Pid, filters: Vec<TopicFilter> },
     Pingreq,
     Disconnect,
@@ -21,7 +21,7 @@ pub(crate) enum Packet {
 
 /// A CONNECT packet: the identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Connect {
+pub(crate) struct ConnectPacket {
     pub(crate) protocol: Protocol,
     pub(crate) client_id: Arc<str>,
     pub(crate) user: Option<Arc<str>>,
@@ -30,12 +30,12 @@ pub(crate) struct Connect {
     pub(crate) keep_alive_seconds: u16,
     /// The client asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
-    pub(crate) will: Option<Will>,
+    pub(crate) will: Option<MqttWill>,
 }
 
 /// The message to publish for a client when its connection ends without a DISCONNECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Will {
+pub(crate) struct MqttWill {
     pub(crate) qos: QoS,
     pub(crate) topic: TopicName,
     pub(crate) payload: Bytes,
@@ -43,15 +43,15 @@ pub(crate) struct Will {
 
 /// A subscription that a client asks for.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct SubscriptionRequest {
     pub(crate) filter: TopicFilter,
     pub(crate) qos: QoS,
-    pub(crate) current: Current,
+    pub(crate) current: RetainPolicy,
 }
 
 /// Is a subscriber sent what there is already?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Current {
+pub(crate) enum RetainPolicy {
     Always,
     /// Unless it had subscribed before.
     IfNew,
@@ -60,7 +60,7 @@ pub(crate) enum Current {
 
 /// How packets are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Version {
+pub(crate) enum MqttVersion {
     /// MQTT 3.1 and 3.1.1.
     Three,
     Five,
@@ -77,8 +77,8 @@ pub(crate) struct SessionState {
 
 /// How a client wants to be spoken to, as its CONNECT says or its version has it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Terms {
-    pub(crate) version: Version,
+pub(crate) struct ConnectionParameters {
+    pub(crate) version: MqttVersion,
     /// How long its session is to outlive the connection; 0: not at all.
     pub(crate) session_seconds: u32,
     /// Largest packet that it takes.
@@ -95,11 +95,11 @@ pub(crate) struct Terms {
     pub(crate) wants_id: bool,
 }
 
-impl Terms {
+impl ConnectionParameters {
     /// `lasts`: its session outlives the connection.
     pub(crate) fn of_version3(lasts: bool) -> Self {
         Self {
-            version: Version::Three,
+            version: MqttVersion::Three,
             session_seconds: if lasts { u32::MAX } else { 0 },
             packet_bytes_max: usize::MAX,
             receive_max: u16::MAX,
@@ -113,7 +113,7 @@ impl Terms {
 
 /// A message.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Publish {
+pub(crate) struct PublishPacket {
     pub(crate) qos_pid: QosPid,
     pub(crate) topic: TopicName,
     /// Refused where it was too large to be kept.
@@ -122,7 +122,7 @@ pub(crate) struct Publish {
 
 /// Why a client is not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Denial {
+pub(crate) enum ConnackFailure {
     Version,
     Identifier,
     Unauthorized,

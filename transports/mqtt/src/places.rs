@@ -11,7 +11,7 @@ use crate::limits::TOLD_EVERY;
 
 /// Why a client was not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotLetIn {
+pub enum RejectionReason {
     /// As many are connected as may.
     Full,
     /// The process has so many files open that the last are kept for others.
@@ -26,7 +26,7 @@ pub enum NotLetIn {
     Unavailable,
 }
 
-impl NotLetIn {
+impl RejectionReason {
     /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Full, Self::Files, Self::Crowded, Self::Tls, Self::Credentials, Self::Unavailable];
@@ -60,11 +60,11 @@ impl NotLetIn {
 #[derive(Debug, Default)]
 pub struct MqttStats {
     connected: AtomicU64,
-    not_let_in: [NotLetInCount; NotLetIn::ALL.len()],
+    not_let_in: [RejectionCount; RejectionReason::ALL.len()],
 }
 
 #[derive(Debug, Default)]
-struct NotLetInCount {
+struct RejectionCount {
     total: AtomicU64,
     /// When the log had it last, and what the total was.
     told: Mutex<Option<(Instant, u64)>>,
@@ -77,18 +77,18 @@ impl MqttStats {
     }
 
     /// Clients that were not let in for this reason.
-    pub fn not_let_in(&self, why: NotLetIn) -> u64 {
+    pub fn not_let_in(&self, why: RejectionReason) -> u64 {
         self.not_let_in[why as usize].total.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn count(&self, why: NotLetIn) {
+    pub(crate) fn count(&self, why: RejectionReason) {
         if let (Some(clients), Some(advice)) = (self.count_and_tell(why), why.advice()) {
             tracing::warn!(clients, reason = why.name(), "{advice}");
         }
     }
 
     /// Gives how many there were since the log had them, if they are due there again.
-    fn count_and_tell(&self, why: NotLetIn) -> Option<u64> {
+    fn count_and_tell(&self, why: RejectionReason) -> Option<u64> {
         let count = &self.not_let_in[why as usize];
         let total = count.total.fetch_add(1, Ordering::Relaxed) + 1;
         let mut told = count.told.lock();
@@ -103,37 +103,37 @@ impl MqttStats {
 }
 
 /// Places for clients that have signed in.
-pub(crate) struct Places {
+pub(crate) struct ClientSlots {
     free: Semaphore,
     max: usize,
     stats: Arc<MqttStats>,
 }
 
 /// A client's place, until it is dropped.
-pub(crate) struct Taken<'a> {
+pub(crate) struct ClientSlot<'a> {
     _permit: SemaphorePermit<'a>,
     stats: &'a MqttStats,
 }
 
-impl Drop for Taken<'_> {
+impl Drop for ClientSlot<'_> {
     fn drop(&mut self) {
         self.stats.connected.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Places {
+impl ClientSlots {
     pub(crate) fn new(max: usize, stats: Arc<MqttStats>) -> Self {
         Self { free: Semaphore::new(max), max, stats }
     }
 
     /// `None`: there is none, which is counted.
-    pub(crate) fn take(&self) -> Option<Taken<'_>> {
+    pub(crate) fn take(&self) -> Option<ClientSlot<'_>> {
         let Ok(permit) = self.free.try_acquire() else {
-            self.stats.count(NotLetIn::Full);
+            self.stats.count(RejectionReason::Full);
             return None;
         };
         self.stats.connected.fetch_add(1, Ordering::Relaxed);
-        Some(Taken { _permit: permit, stats: &self.stats })
+        Some(ClientSlot { _permit: permit, stats: &self.stats })
     }
 
     /// Resolves when all have left.
@@ -150,15 +150,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_finds_no_place_is_counted_and_the_log_tells_of_all_of_them_once_in_a_while() {
         let stats = Arc::<MqttStats>::default();
-        let places = Places::new(2, stats.clone());
+        let places = ClientSlots::new(2, stats.clone());
         let (first, _second) = (places.take().unwrap(), places.take().unwrap());
         assert!(places.take().is_none() && places.take().is_none());
-        assert_eq!((stats.connected(), stats.not_let_in(NotLetIn::Full)), (2, 2));
+        assert_eq!((stats.connected(), stats.not_let_in(RejectionReason::Full)), (2, 2));
         drop(first);
         assert!(stats.connected() == 1 && places.take().is_some());
-        assert_eq!(stats.count_and_tell(NotLetIn::Full), None, "it has just told of the first");
+        assert_eq!(stats.count_and_tell(RejectionReason::Full), None, "it has just told of the first");
         tokio::time::advance(TOLD_EVERY).await;
-        assert_eq!(stats.count_and_tell(NotLetIn::Full), Some(3), "those since the first");
-        assert_eq!(stats.count_and_tell(NotLetIn::Crowded), Some(1));
+        assert_eq!(stats.count_and_tell(RejectionReason::Full), Some(3), "those since the first");
+        assert_eq!(stats.count_and_tell(RejectionReason::Crowded), Some(1));
     }
 }

@@ -10,7 +10,7 @@ use twin_core::value::{Members, Value};
 
 /// The kinds of messages that a device publishes.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Said<'a> {
+pub(crate) enum PlainMessageKind<'a> {
     /// A merge patch of `reported`.
     Report,
     Event(&'a str),
@@ -23,14 +23,14 @@ pub(crate) fn own<'a>(topic: &'a str, device: &TwinId) -> Option<&'a str> {
 }
 
 /// Parses a topic; `None` if this device may not publish to it.
-pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<Said<'a>> {
+pub(crate) fn said<'a>(topic: &'a str, device: &TwinId) -> Option<PlainMessageKind<'a>> {
     let (what, name) = match own(topic, device)? {
-        "reported" => return Some(Said::Report),
+        "reported" => return Some(PlainMessageKind::Report),
         other => other.split_once('/').filter(|(_, name)| !name.is_empty())?,
     };
     match what {
-        "events" => Some(Said::Event(name)),
-        "alarms" => Some(Said::Alarm(name)),
+        "events" => Some(PlainMessageKind::Event(name)),
+        "alarms" => Some(PlainMessageKind::Alarm(name)),
         _ => None,
     }
 }
@@ -78,9 +78,9 @@ mod tests {
     #[test]
     fn a_device_publishes_to_its_own_topics_only() {
         let lamp = TwinId::new("lamp-7").unwrap();
-        assert_eq!(said("twins/lamp-7/reported", &lamp), Some(Said::Report));
-        assert_eq!(said("twins/lamp-7/events/a/b", &lamp), Some(Said::Event("a/b")));
-        assert_eq!(said("twins/lamp-7/alarms/door", &lamp), Some(Said::Alarm("door")));
+        assert_eq!(said("twins/lamp-7/reported", &lamp), Some(PlainMessageKind::Report));
+        assert_eq!(said("twins/lamp-7/events/a/b", &lamp), Some(PlainMessageKind::Event("a/b")));
+        assert_eq!(said("twins/lamp-7/alarms/door", &lamp), Some(PlainMessageKind::Alarm("door")));
         for foreign in
             ["twins/lamp-70/reported", "twins/lamp-7/events/", "twins/lamp-7/desired", "twins/lamp-7/x/y", "reported"]
         {

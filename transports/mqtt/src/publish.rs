@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mqtt_proto::{Pid, QoS};
 use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::alarm::Alarm;
-use twin_core::command::{Command, StateBody};
+use twin_core::command::{StateBody, TwinCommand};
 use twin_core::json::{compact_len, parse};
 use twin_core::merge::ops_of_patch;
 use twin_core::payload::Payload;
@@ -14,33 +14,33 @@ use twin_core::rules::check_ops;
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
 use twin_transports::frames::device::{CallOutcome, CallResult};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use crate::ended::Ended;
-use crate::login::Dialect;
-use crate::packet::Publish;
-use crate::session::{Session, unreadable};
+use crate::ended::DisconnectReason;
+use crate::login::TopicDialect;
+use crate::packet::PublishPacket;
+use crate::session::{DeviceSession, unreadable};
 use crate::{azure, plain};
 
 /// Status of an answer to a method call that could not be given as it was.
 const ANSWER_REFUSED: i32 = 500;
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
-    pub(crate) async fn publish(&mut self, publish: Publish) -> Result<(), Ended> {
-        let Publish { qos_pid, topic, payload } = publish;
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
+    pub(crate) async fn publish(&mut self, publish: PublishPacket) -> Result<(), DisconnectReason> {
+        let PublishPacket { qos_pid, topic, payload } = publish;
         if qos_pid.qos() == QoS::Level2 {
-            return Err(Ended::QoS2);
+            return Err(DisconnectReason::QoS2);
         }
         let device = self.login.device.clone();
         let packet = qos_pid.pid();
         match self.login.dialect {
-            Dialect::Azure => match azure::said(&topic, &device) {
-                Some(azure::Said::GetTwin { request }) => {
+            TopicDialect::Azure => match azure::said(&topic, &device) {
+                Some(azure::AzureMessageKind::GetTwin { request }) => {
                     self.acknowledge(packet, None).await?;
                     let twin = azure::twin(&self.asking.view().await?).map_err(unreadable)?;
                     self.send_publish(&azure::answer_topic(200, request), twin).await
                 }
-                Some(azure::Said::Report { request }) => {
+                Some(azure::AzureMessageKind::Report { request }) => {
                     let reported = self.report(payload).await?;
                     if let Err(refusal) = &reported {
                         self.tell_refused(&topic, refusal);
@@ -59,7 +59,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                         }
                     }
                 }
-                Some(azure::Said::Answer { status, call }) => {
+                Some(azure::AzureMessageKind::Answer { status, call }) => {
                     let answered = payload.and_then(|payload| azure::call_answer(&payload));
                     let outcome = match answered {
                         Ok(payload) => CallOutcome::Answered { status, payload },
@@ -73,7 +73,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                     self.asking.backend.call_answered(&self.asking.sender.gateway, result);
                     self.acknowledge(packet, None).await
                 }
-                Some(azure::Said::Telemetry { properties }) => {
+                Some(azure::AzureMessageKind::Telemetry { properties }) => {
                     let taken = match payload {
                         Ok(payload) => self.event(azure::TELEMETRY, azure::telemetry(&payload, properties)).await?,
                         Err(refusal) => Err(refusal),
@@ -82,14 +82,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                 }
                 None => Err(foreign(&topic)),
             },
-            Dialect::Plain => {
+            TopicDialect::Plain => {
                 let taken = match plain::said(&topic, &device) {
-                    Some(plain::Said::Report) => self.report(payload).await?,
-                    Some(plain::Said::Event(name)) => match payload.and_then(|payload| json(&payload)) {
+                    Some(plain::PlainMessageKind::Report) => self.report(payload).await?,
+                    Some(plain::PlainMessageKind::Event(name)) => match payload.and_then(|payload| json(&payload)) {
                         Ok(payload) => self.event(name, payload.into()).await?,
                         Err(refusal) => Err(refusal),
                     },
-                    Some(plain::Said::Alarm(name)) => {
+                    Some(plain::PlainMessageKind::Alarm(name)) => {
                         let now = self.clock.wall();
                         match payload.and_then(|payload| plain::alarm(name, json(&payload)?, now)) {
                             Ok(alarm) => self.alarm(alarm).await?,
@@ -105,7 +105,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
 
     /// Acknowledges a message, also one that was refused permanently, or the device would resend it for ever. A device that subscribes to
     /// refusals is told.
-    async fn settle(&mut self, packet: Option<Pid>, topic: &str, taken: Result<(), Refusal>) -> Result<(), Ended> {
+    async fn settle(
+        &mut self,
+        packet: Option<Pid>,
+        topic: &str,
+        taken: Result<(), Refusal>,
+    ) -> Result<(), DisconnectReason> {
         if let Err(refusal) = &taken {
             self.tell_refused(topic, refusal);
             if self.listening.refusals {
@@ -122,7 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Merges a patch into `reported`, and waits for the commit.
-    async fn report(&mut self, patch: Result<Bytes, Refusal>) -> Result<Result<(), Refusal>, Ended> {
+    async fn report(&mut self, patch: Result<Bytes, Refusal>) -> Result<Result<(), Refusal>, DisconnectReason> {
         let bytes = patch.as_ref().map_or(0, Bytes::len);
         let ops = match patch.and_then(|patch| json(&patch)).map(ops_of_patch) {
             Ok(ops) => ops,
@@ -133,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         }
         let (sender, number) = (self.asking.sender.clone(), self.reports.next());
         let body = StateBody::Report(ops);
-        let taken = self.number(Command::State { sender, first: number, last: number, body }, bytes).await?;
+        let taken = self.number(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
         if taken.is_ok() {
             self.reports = number;
         }
@@ -141,10 +146,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Commits an event.
-    async fn event(&mut self, name: &str, payload: Payload) -> Result<Result<(), Refusal>, Ended> {
+    async fn event(&mut self, name: &str, payload: Payload) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, seq) = (self.asking.sender.clone(), self.events.next());
         let (boot, bytes) = (sender.stay.boot, payload.len());
-        let taken = self.number(Command::Event { sender, boot, seq, name: name.to_owned(), payload }, bytes).await?;
+        let taken =
+            self.number(TwinCommand::Event { sender, boot, seq, name: name.to_owned(), payload }, bytes).await?;
         if taken.is_ok() {
             self.events = seq;
         }
@@ -152,10 +158,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Commits an alarm.
-    async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, Ended> {
+    async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
         let (sender, number, bytes) = (self.asking.sender.clone(), self.alarms.next(), compact_len(&alarm.payload));
         let alarm = Some(Box::new(alarm));
-        let taken = self.number(Command::Alarm { sender, first: number, last: number, alarm }, bytes).await?;
+        let taken = self.number(TwinCommand::Alarm { sender, first: number, last: number, alarm }, bytes).await?;
         if taken.is_ok() {
             self.alarms = number;
         }
@@ -163,7 +169,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// A refused message leaves its number to the next one.
-    async fn number(&mut self, command: Command, bytes: usize) -> Result<Result<(), Refusal>, Ended> {
+    async fn number(&mut self, command: TwinCommand, bytes: usize) -> Result<Result<(), Refusal>, DisconnectReason> {
         match self.asking.ask(command, bytes).await? {
             Ok(_) => Ok(Ok(())),
             // Of the connection, not of the message: it may be taken on the next one. Where the twin was deleted there is none, unless it was
@@ -175,12 +181,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                 | Refusal::OtherSite { .. }
                 | Refusal::Gap { .. }
                 | Refusal::OutcomeUnknown),
-            ) => Err(Ended::NotTaken(refusal)),
+            ) => Err(DisconnectReason::NotTaken(refusal)),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 
-    async fn acknowledge(&mut self, packet: Option<Pid>, refusal: Option<&Refusal>) -> Result<(), Ended> {
+    async fn acknowledge(&mut self, packet: Option<Pid>, refusal: Option<&Refusal>) -> Result<(), DisconnectReason> {
         match packet {
             Some(packet) => self.wire.puback(packet, refusal).await,
             None => Ok(()),
@@ -192,8 +198,8 @@ fn json(payload: &[u8]) -> Result<Value, Refusal> {
     parse(payload, "message").map_err(|error| Refusal::Invalid { message: error.to_string() })
 }
 
-fn foreign(topic: &str) -> Ended {
-    Ended::Forbidden(format!("the device may not publish to {topic:?}"))
+fn foreign(topic: &str) -> DisconnectReason {
+    DisconnectReason::Forbidden(format!("the device may not publish to {topic:?}"))
 }
 
 #[cfg(test)]

@@ -10,19 +10,19 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use twin_transports::peers::refusal_of_tls;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::limits::{CONNECT_TIMEOUT, LEAVE_TIMEOUT};
-use crate::options::Client;
-use crate::serve::{Door, Stranger, shown};
+use crate::options::TlsClient;
+use crate::serve::{MqttListener, PreLoginConnection, shown};
 use crate::tls_failure::TlsFailure;
-use crate::unauthenticated::{Place, Unauthenticated};
+use crate::unauthenticated::{PreLoginLimiter, PreLoginSlot};
 
 /// The port's task.
-pub(crate) async fn run<B: Backend>(
+pub(crate) async fn run<B: SessionBackend>(
     endpoint: Endpoint,
-    door: Arc<Door<B>>,
-    unauthenticated: Unauthenticated,
+    door: Arc<MqttListener<B>>,
+    unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
 ) {
@@ -62,9 +62,9 @@ pub(crate) async fn run<B: Backend>(
     let _idle_or_late = timeout(LEAVE_TIMEOUT, endpoint.wait_idle()).await;
 }
 
-impl<B: Backend> Door<B> {
+impl<B: SessionBackend> MqttListener<B> {
     /// Serves a connection until it ends.
-    async fn serve_quic(&self, incoming: Incoming, place: Place) {
+    async fn serve_quic(&self, incoming: Incoming, place: PreLoginSlot) {
         let (peer, until) = (incoming.remote_address(), Instant::now() + CONNECT_TIMEOUT);
         let opened = async {
             let connection = incoming.await?;
@@ -85,15 +85,15 @@ impl<B: Backend> Door<B> {
             Err(_) => return,
         };
         let (stream, client) = (tokio::io::join(recv, send), client(&connection, peer));
-        self.serve(Stranger { stream, client, is_sent_on: false, place, until }).await;
+        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
         // The last words get lost where the connection ends with the stream. The client closes it when it has read them.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;
     }
 }
 
-fn client(connection: &Connection, addr: SocketAddr) -> Client {
+fn client(connection: &Connection, addr: SocketAddr) -> TlsClient {
     let chain = connection.peer_identity().and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let agreed = connection.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
     let alpn = agreed.and_then(|agreed| agreed.protocol);
-    Client { addr, certificate: shown(chain.as_ref().map(|chain| chain.as_slice())), alpn }
+    TlsClient { addr, certificate: shown(chain.as_ref().map(|chain| chain.as_slice())), alpn }
 }

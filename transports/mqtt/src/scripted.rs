@@ -6,29 +6,31 @@ use std::time::Duration;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::Semaphore;
 use twin_core::clock::ManualClock;
-use twin_core::command::{Answer, Command};
-use twin_core::credentials::Credentials;
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::credentials::DeviceCredentials;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{OutboxId, Version, WallTime};
 use twin_core::refusal::Refusal;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{Backend, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello};
+use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, VerifiedHello};
 
-use crate::admission::Admission;
-use crate::asking::Asking;
-use crate::listening::Kept;
-use crate::login::{Dialect, Login};
-use crate::packet::Will;
-use crate::session::Session;
-use crate::site::Site;
-use crate::wire::Wire;
+use crate::admission::LoginEvidence;
+use crate::asking::TwinCommandSender;
+use crate::listening::StoredSubscriptions;
+use crate::login::{DeviceLogin, TopicDialect};
+use crate::packet::MqttWill;
+use crate::session::DeviceSession;
+use crate::site::SiteGateway;
+use crate::wire::PacketStream;
 
 /// Answers each command by this.
-pub(crate) struct Scripted<F>(pub(crate) F);
+pub(crate) struct ScriptedBackend<F>(pub(crate) F);
 
-impl<F: Fn(Command) -> Result<Answer, Refusal> + Send + Sync + 'static> Backend for Scripted<F> {
+impl<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'static> SessionBackend
+    for ScriptedBackend<F>
+{
     async fn credential(&self, _: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
         Ok(None)
     }
@@ -39,7 +41,7 @@ impl<F: Fn(Command) -> Result<Answer, Refusal> + Send + Sync + 'static> Backend 
 
     fn close_session(&self, _: &GatewayId, _: u64) {}
 
-    fn submit(&self, _: &TwinId, command: Command, _: usize, reply: Reply) {
+    fn submit(&self, _: &TwinId, command: TwinCommand, _: usize, reply: ReplyHandle) {
         reply.send((self.0)(command));
     }
 
@@ -55,24 +57,24 @@ impl<F: Fn(Command) -> Result<Answer, Refusal> + Send + Sync + 'static> Backend 
 }
 
 /// The session of a device `lamp` that speaks plain MQTT, and the device's end of the connection.
-pub(crate) fn session<F: Fn(Command) -> Result<Answer, Refusal> + Send + Sync + 'static>(
+pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'static>(
     answer: F,
-    will: Option<Will>,
-) -> (Session<DuplexStream, Scripted<F>>, DuplexStream) {
+    will: Option<MqttWill>,
+) -> (DeviceSession<DuplexStream, ScriptedBackend<F>>, DuplexStream) {
     let (stream, device) = duplex(4096);
-    let mut wire = Wire::new(stream);
+    let mut wire = PacketStream::new(stream);
     wire.signed_in();
     let lamp = TwinId::new("lamp").unwrap();
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
-    let site = Site::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
+    let site = SiteGateway::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
     let (link, _) = site.enter(&lamp, ([10, 0, 0, 1], 1).into()).unwrap();
-    let (backend, sender) = (Arc::new(Scripted(answer)), site.sender(&link));
-    let asking = Asking { backend, device: lamp.clone(), link, sender };
+    let (backend, sender) = (Arc::new(ScriptedBackend(answer)), site.sender(&link));
+    let asking = TwinCommandSender { backend, device: lamp.clone(), link, sender };
     let silence_max = Duration::from_secs(60);
-    let admission = Admission { key: None, credentials: Credentials::default(), token_ends_at: None };
-    let login = Login {
+    let admission = LoginEvidence { key: None, credentials: DeviceCredentials::default(), token_ends_at: None };
+    let login = DeviceLogin {
         device: lamp,
-        dialect: Dialect::Plain,
+        dialect: TopicDialect::Plain,
         clean: true,
         will,
         silence_max,
@@ -80,5 +82,5 @@ pub(crate) fn session<F: Fn(Command) -> Result<Answer, Refusal> + Send + Sync + 
         model_id: String::new(),
     };
     let clock = Arc::new(ManualClock::new(WallTime::new(0)));
-    (Session::new(wire, asking, login, clock, Version::default(), Kept::default()), device)
+    (DeviceSession::new(wire, asking, login, clock, Version::default(), StoredSubscriptions::default()), device)
 }

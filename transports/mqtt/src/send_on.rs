@@ -1,7 +1,7 @@
 //! A standby's side of devices that reached it: their bytes go to the node that serves devices, and the answers back.
 //!
 //! TLS ends here, because the device checks the name and the certificate of the node that it reached, which may be this one's only. What TLS
-//! has shown travels with the stream ([`Client`]); who the device is, is decided by the node that serves it.
+//! has shown travels with the stream ([`TlsClient`]); who the device is, is decided by the node that serves it.
 //!
 //! **Invariant:** a connection is sent on once it has said a whole CONNECT, and counts among those that have not signed in until the other
 //! node answers. So clients that say nothing take nothing of the links between nodes.
@@ -10,27 +10,27 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy, split};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::limits::{ANSWER_TIMEOUT, READ_BYTES};
-use crate::options::{Client, Nodes, SentOn};
-use crate::packet::{Denial, Packet};
-use crate::serve::{Door, Stranger};
-use crate::wire::Wire;
+use crate::options::{DeviceRouting, ForwardingConnection, TlsClient};
+use crate::packet::{ClientPacket, ConnackFailure};
+use crate::serve::{MqttListener, PreLoginConnection};
+use crate::wire::PacketStream;
 
-impl<B: Backend> Door<B> {
+impl<B: SessionBackend> MqttListener<B> {
     /// Sends a client on whose first packet is here.
     pub(crate) async fn send_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        stranger: Stranger<Wire<S>>,
-        nodes: &dyn Nodes,
+        stranger: PreLoginConnection<PacketStream<S>>,
+        nodes: &dyn DeviceRouting,
     ) {
-        let Stranger { stream: mut wire, client, place, until, .. } = stranger;
+        let PreLoginConnection { stream: mut wire, client, place, until, .. } = stranger;
         let (peer, said) = (client.addr, wire.untaken().to_vec());
-        let Ok(Some(Packet::Connect(_))) = wire.take() else {
+        let Ok(Some(ClientPacket::Connect(_))) = wire.take() else {
             return tracing::debug!(%peer, "an MQTT connection did not begin with a CONNECT");
         };
-        let Some(_place) = self.places.take() else { return wire.deny(Denial::Unavailable).await };
+        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let reached = tokio::select! {
             () = place.evicted() => return self.made_room(peer),
             reached = timeout_at(until, reach(nodes, client, &said)) => reached,
@@ -39,8 +39,8 @@ impl<B: Backend> Door<B> {
             Ok(reached) => reached,
             Err(error) => {
                 tracing::debug!(%peer, %error, "no other node serves an MQTT device that came here");
-                self.count(Denial::Unavailable);
-                return wire.deny(Denial::Unavailable).await;
+                self.count(ConnackFailure::Unavailable);
+                return wire.deny(ConnackFailure::Unavailable).await;
             }
         };
         drop(place);
@@ -54,7 +54,11 @@ impl<B: Backend> Door<B> {
 }
 
 /// The other node, and the beginning of its answer.
-async fn reach(nodes: &dyn Nodes, client: Client, said: &[u8]) -> io::Result<(SentOn, Vec<u8>)> {
+async fn reach(
+    nodes: &dyn DeviceRouting,
+    client: TlsClient,
+    said: &[u8],
+) -> io::Result<(ForwardingConnection, Vec<u8>)> {
     let mut sent_on = nodes.open(client).await?;
     sent_on.stream.write_all(said).await?;
     let mut answer = Vec::with_capacity(READ_BYTES);
@@ -65,7 +69,10 @@ async fn reach(nodes: &dyn Nodes, client: Client, said: &[u8]) -> io::Result<(Se
 }
 
 /// Until either side ends, or the other node no longer serves devices.
-async fn carry(client: &mut (impl AsyncRead + AsyncWrite + Unpin), SentOn { stream, over }: SentOn) {
+async fn carry(
+    client: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ForwardingConnection { stream, over }: ForwardingConnection,
+) {
     let ((mut from_client, mut to_client), (mut from_node, mut to_node)) = (split(client), split(stream));
     let up = async {
         // How it ends is of no interest: the client has gone.
@@ -108,7 +115,7 @@ mod tests {
     async fn a_device_that_reads_nothing_is_let_go_and_the_node_hears_of_it() {
         let (mut client, _silent_device) = duplex(4 * READ_BYTES);
         let (stream, mut node) = duplex(READ_BYTES);
-        let sent_on = SentOn { stream: Box::new(stream), over: Box::pin(pending()) };
+        let sent_on = ForwardingConnection { stream: Box::new(stream), over: Box::pin(pending()) };
         let begun = Instant::now();
         let node_writes = async {
             while node.write_all(&[0; READ_BYTES]).await.is_ok() {}

@@ -12,40 +12,40 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
-use twin_core::command::{Answer, Command};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::view::{Audience, TwinView};
 use twin_transports::auth::{CertificateKey, read_certificate};
 use twin_transports::frames::device::{CallOutcome, CallResult};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use crate::asking::{Asking, unexpected};
+use crate::asking::{TwinCommandSender, unexpected};
 use crate::aws;
-use crate::ended::{Ended, REPLACED};
+use crate::ended::{DisconnectReason, REPLACED};
 use crate::frame::FrameError;
 use crate::leaving::detach;
 use crate::limits::CONNECT_TIMEOUT;
-use crate::listening::Kept;
-use crate::login::{Known, Login, Refused, login};
-use crate::options::{Client, Happened, MqttOptions, Nodes, ServeHttp};
-use crate::packet::{Connect, Denial, Packet};
-use crate::places::{NotLetIn, Places};
-use crate::session::Session;
-use crate::site::{Site, Sites};
+use crate::listening::StoredSubscriptions;
+use crate::login::{ConnectRefusal, DeviceLogin, LoginContext, login};
+use crate::options::{DeviceRouting, MqttIncident, MqttOptions, ServeHttp, TlsClient};
+use crate::packet::{ClientPacket, ConnackFailure, ConnectPacket};
+use crate::places::{ClientSlots, RejectionReason};
+use crate::session::DeviceSession;
+use crate::site::{SiteGateway, SiteGateways};
 use crate::tls_failure::TlsFailure;
-use crate::unauthenticated::Place;
-use crate::websocket::{self, Opened};
-use crate::wire::Wire;
+use crate::unauthenticated::PreLoginSlot;
+use crate::websocket::{self, SniffedConnection};
+use crate::wire::PacketStream;
 
 /// The state that all connections share.
-pub(crate) struct Door<B: Backend> {
+pub(crate) struct MqttListener<B: SessionBackend> {
     pub(crate) options: MqttOptions,
     pub(crate) addr: SocketAddr,
     pub(crate) backend: Arc<B>,
-    pub(crate) sites: Sites<B>,
-    pub(crate) places: Places,
+    pub(crate) sites: SiteGateways<B>,
+    pub(crate) places: ClientSlots,
     /// For large messages of devices, in bytes.
     pub(crate) messages: Arc<Semaphore>,
     /// For what clients of AWS's shadows heard last, in bytes.
@@ -54,39 +54,39 @@ pub(crate) struct Door<B: Backend> {
 
 /// The protocols that a port serves.
 #[derive(Clone)]
-pub(crate) struct Port {
+pub(crate) struct PortProtocols {
     pub(crate) tls: TlsAcceptor,
     /// Serves who does not ask for MQTT.
     pub(crate) http: Option<ServeHttp>,
 }
 
 /// A connection that has not signed in.
-pub(crate) struct Stranger<S> {
+pub(crate) struct PreLoginConnection<S> {
     pub(crate) stream: S,
-    pub(crate) client: Client,
+    pub(crate) client: TlsClient,
     /// Another node has sent it on, which happens once.
     pub(crate) is_sent_on: bool,
-    pub(crate) place: Place,
+    pub(crate) place: PreLoginSlot,
     /// When it has to have signed in.
     pub(crate) until: Instant,
 }
 
 /// An authenticated device or AWS client.
-enum SignedIn {
-    Device(Login),
+enum AuthenticatedClient {
+    Device(DeviceLogin),
     /// Of AWS's shadows.
-    Client(aws::Client),
+    Client(aws::AwsClient),
 }
 
 /// The device's place in its site, until this is dropped.
-struct Entered<B: Backend> {
-    site: Arc<Site>,
-    asking: Asking<B>,
+struct SiteDeviceGuard<B: SessionBackend> {
+    site: Arc<SiteGateway>,
+    asking: TwinCommandSender<B>,
 }
 
-impl<B: Backend> Drop for Entered<B> {
+impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
     fn drop(&mut self) {
-        let Asking { backend, device, link, sender } = &self.asking;
+        let TwinCommandSender { backend, device, link, sender } = &self.asking;
         self.site.leave(device, link);
         // Nothing waits here from now on, and what does was never sent.
         link.end("the connection is gone");
@@ -98,9 +98,15 @@ impl<B: Backend> Drop for Entered<B> {
     }
 }
 
-impl<B: Backend> Door<B> {
+impl<B: SessionBackend> MqttListener<B> {
     /// Serves a TCP connection until it ends.
-    pub(crate) async fn serve_tcp(&self, port: &Port, stream: TcpStream, peer: SocketAddr, place: Place) {
+    pub(crate) async fn serve_tcp(
+        &self,
+        port: &PortProtocols,
+        stream: TcpStream,
+        peer: SocketAddr,
+        place: PreLoginSlot,
+    ) {
         let until = Instant::now() + CONNECT_TIMEOUT;
         let agreed = tokio::select! {
             () = place.evicted() => return self.made_room(peer),
@@ -115,7 +121,7 @@ impl<B: Backend> Door<B> {
             Err(_) => return,
         };
         let tls = stream.get_ref().1;
-        let client = Client {
+        let client = TlsClient {
             addr: peer,
             certificate: shown(tls.peer_certificates()),
             alpn: tls.alpn_protocol().map(<[u8]>::to_vec),
@@ -127,25 +133,25 @@ impl<B: Backend> Door<B> {
                     opened = timeout_at(until, websocket::open(stream)) => opened,
                 };
                 match opened {
-                    Ok(Ok(Opened::Mqtt(stream))) => {
-                        self.serve(Stranger { stream, client, is_sent_on: false, place, until }).await;
+                    Ok(Ok(SniffedConnection::Mqtt(stream))) => {
+                        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
                     }
-                    Ok(Ok(Opened::Bare(stream))) => {
-                        self.serve(Stranger { stream, client, is_sent_on: false, place, until }).await;
+                    Ok(Ok(SniffedConnection::Bare(stream))) => {
+                        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
                     }
-                    Ok(Ok(Opened::Http(stream))) => serve(stream, peer),
-                    Ok(Ok(Opened::Refused(why))) => self.websocket_refused(peer, why),
+                    Ok(Ok(SniffedConnection::Http(stream))) => serve(stream, peer),
+                    Ok(Ok(SniffedConnection::Refused(why))) => self.websocket_refused(peer, why),
                     Ok(Err(_)) | Err(_) => tracing::debug!(%peer, "an HTTPS connection ended before its first request"),
                 }
             }
-            _ => self.serve(Stranger { stream, client, is_sent_on: false, place, until }).await,
+            _ => self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await,
         }
     }
 
     /// Serves a client, from its CONNECT on, until its connection ends.
-    pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, stranger: Stranger<S>) {
-        let Stranger { stream, client, is_sent_on, place, until } = stranger;
-        let (mut wire, peer) = (Wire::new(stream), client.addr);
+    pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, stranger: PreLoginConnection<S>) {
+        let PreLoginConnection { stream, client, is_sent_on, place, until } = stranger;
+        let (mut wire, peer) = (PacketStream::new(stream), client.addr);
         let begun = tokio::select! {
             () = place.evicted() => return self.made_room(peer),
             begun = timeout_at(until, wire.begun()) => begun,
@@ -155,7 +161,7 @@ impl<B: Backend> Door<B> {
         }
         let nodes = self.nodes_of(&wire, client.certificate);
         if !is_sent_on && !nodes.serves() {
-            return self.send_on(Stranger { stream: wire, client, is_sent_on, place, until }, &*nodes).await;
+            return self.send_on(PreLoginConnection { stream: wire, client, is_sent_on, place, until }, &*nodes).await;
         }
         let login = tokio::select! {
             () = place.evicted() => return self.made_room(peer),
@@ -164,34 +170,38 @@ impl<B: Backend> Door<B> {
         let Ok(Some(signed_in)) = login else { return };
         drop(place);
         let login = match signed_in {
-            SignedIn::Device(login) => login,
-            SignedIn::Client(client) => return self.serve_client(wire, client, peer).await,
+            AuthenticatedClient::Device(login) => login,
+            AuthenticatedClient::Client(client) => return self.serve_client(wire, client, peer).await,
         };
         let device = login.device.clone();
-        let Some(_place) = self.places.take() else { return wire.deny(Denial::Unavailable).await };
+        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let (entered, view) = match self.enter(&login, peer).await {
             Ok(entered) => entered,
             Err(refusal) => {
                 let denial = match &refusal {
-                    Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => Denial::Unauthorized,
-                    _ => Denial::Unavailable,
+                    Refusal::NotFound { .. } | Refusal::GatewayNotFound { .. } => ConnackFailure::Unauthorized,
+                    _ => ConnackFailure::Unavailable,
                 };
                 tracing::info!(%device, %peer, %refusal, "an MQTT device was not let in");
                 self.count(denial);
-                if denial == Denial::Unauthorized {
+                if denial == ConnackFailure::Unauthorized {
                     let (device, why) = (device.to_string(), refusal.to_string());
-                    (self.options.on_happened)(Happened::Refused { device, peer, why });
+                    (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
                 }
                 return wire.deny(denial).await;
             }
         };
-        let Asking { backend, device, link, sender } = &entered.asking;
-        let asking =
-            Asking { backend: backend.clone(), device: device.clone(), link: link.clone(), sender: sender.clone() };
+        let TwinCommandSender { backend, device, link, sender } = &entered.asking;
+        let asking = TwinCommandSender {
+            backend: backend.clone(),
+            device: device.clone(),
+            link: link.clone(),
+            sender: sender.clone(),
+        };
         let delivered = view.delivered().unwrap_or_default();
-        let kept = Kept(view.office().ok().flatten().map_or(0, |office| office.listens));
+        let kept = StoredSubscriptions(view.office().ok().flatten().map_or(0, |office| office.listens));
         wire.takes_messages(self.messages.clone());
-        let mut session = Session::new(wire, asking, login, self.options.clock.clone(), delivered, kept);
+        let mut session = DeviceSession::new(wire, asking, login, self.options.clock.clone(), delivered, kept);
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {
             session.forget_will().await;
@@ -208,14 +218,14 @@ impl<B: Backend> Door<B> {
     /// the client may have been registered under the next one.
     async fn sign_in<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        wire: &mut Wire<S>,
-        &Client { addr: peer, certificate, .. }: &Client,
-        nodes: &dyn Nodes,
-    ) -> Option<SignedIn> {
+        wire: &mut PacketStream<S>,
+        &TlsClient { addr: peer, certificate, .. }: &TlsClient,
+        nodes: &dyn DeviceRouting,
+    ) -> Option<AuthenticatedClient> {
         let connect = match wire.take() {
-            Ok(Some(Packet::Connect(connect))) => connect,
+            Ok(Some(ClientPacket::Connect(connect))) => connect,
             Err(FrameError::Malformed(Error::InvalidProtocol(..))) => {
-                wire.deny(Denial::Version).await;
+                wire.deny(ConnackFailure::Version).await;
                 return None;
             }
             Ok(_) | Err(_) => {
@@ -224,20 +234,20 @@ impl<B: Backend> Door<B> {
             }
         };
         if !nodes.serves() {
-            self.count(Denial::Unavailable);
-            wire.deny(Denial::Unavailable).await;
+            self.count(ConnackFailure::Unavailable);
+            wire.deny(ConnackFailure::Unavailable).await;
             return None;
         }
         if wire.terms().wants_exchange {
-            wire.deny(Denial::Exchange).await;
+            wire.deny(ConnackFailure::Exchange).await;
             return None;
         }
         let mut signed_in = self.look_up(&connect, certificate, peer);
-        if matches!(&signed_in, Err(refused) if refused.denial == Denial::Unauthorized) {
+        if matches!(&signed_in, Err(refused) if refused.denial == ConnackFailure::Unauthorized) {
             if let Err(refusal) = nodes.committed_before().await {
                 tracing::debug!(%peer, %refusal, "whether an MQTT client may come in is not known now");
-                self.count(Denial::Unavailable);
-                wire.deny(Denial::Unavailable).await;
+                self.count(ConnackFailure::Unavailable);
+                wire.deny(ConnackFailure::Unavailable).await;
                 return None;
             }
             signed_in = self.look_up(&connect, certificate, peer);
@@ -247,8 +257,8 @@ impl<B: Backend> Door<B> {
                 wire.signed_in();
                 Some(signed_in)
             }
-            Err(Refused { denial, device, why }) => {
-                (self.options.on_happened)(Happened::Refused { device, peer, why });
+            Err(ConnectRefusal { denial, device, why }) => {
+                (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
                 self.count(denial);
                 wire.deny(denial).await;
                 None
@@ -259,50 +269,54 @@ impl<B: Backend> Door<B> {
     /// Whom a CONNECT comes from, by what is registered as far as this node knows.
     fn look_up(
         &self,
-        connect: &Connect,
+        connect: &ConnectPacket,
         certificate: Option<CertificateKey>,
         peer: SocketAddr,
-    ) -> Result<SignedIn, Refused> {
-        let known = Known {
+    ) -> Result<AuthenticatedClient, ConnectRefusal> {
+        let known = LoginContext {
             keys: (self.options.master_key)(),
             certificates: &*self.options.certificates,
             now: self.options.clock.wall(),
         };
         if aws::is_client(connect, certificate) {
-            aws::sign_in(connect, certificate, &known, peer).map(SignedIn::Client)
+            aws::sign_in(connect, certificate, &known, peer).map(AuthenticatedClient::Client)
         } else {
-            login(connect, certificate, &known).map(SignedIn::Device)
+            login(connect, certificate, &known).map(AuthenticatedClient::Device)
         }
     }
 
     /// Counts a client that is not let in.
-    pub(crate) fn count(&self, denial: Denial) {
-        let is_unavailable = denial == Denial::Unavailable;
-        self.options.stats.count(if is_unavailable { NotLetIn::Unavailable } else { NotLetIn::Credentials });
+    pub(crate) fn count(&self, denial: ConnackFailure) {
+        let is_unavailable = denial == ConnackFailure::Unavailable;
+        self.options.stats.count(if is_unavailable {
+            RejectionReason::Unavailable
+        } else {
+            RejectionReason::Credentials
+        });
     }
 
     /// A client that had not signed in has to go.
     pub(crate) fn tls_failed(&self, peer: SocketAddr, failure: Option<TlsFailure>) {
         if let Some(TlsFailure { distrusts, why }) = failure {
-            self.options.stats.count(NotLetIn::Tls);
-            (self.options.on_happened)(Happened::TlsFailed { peer, distrusts, why });
+            self.options.stats.count(RejectionReason::Tls);
+            (self.options.on_happened)(MqttIncident::TlsFailed { peer, distrusts, why });
         }
     }
 
     /// A client asked for a WebSocket that is not served.
     fn websocket_refused(&self, peer: SocketAddr, why: String) {
         tracing::info!(%peer, %why, "a WebSocket was refused");
-        self.count(Denial::Unauthorized);
-        (self.options.on_happened)(Happened::Refused { device: "a client over WebSockets".to_owned(), peer, why });
+        self.count(ConnackFailure::Unauthorized);
+        (self.options.on_happened)(MqttIncident::Refused { device: "a client over WebSockets".to_owned(), peer, why });
     }
 
     pub(crate) fn made_room(&self, peer: SocketAddr) {
-        self.options.stats.count(NotLetIn::Crowded);
+        self.options.stats.count(RejectionReason::Crowded);
         tracing::debug!(%peer, "an MQTT connection that had not signed in made room");
     }
 
     /// Finds the device's site, and attaches the device through this connection.
-    async fn enter(&self, login: &Login, peer: SocketAddr) -> Result<(Entered<B>, TwinView), Refusal> {
+    async fn enter(&self, login: &DeviceLogin, peer: SocketAddr) -> Result<(SiteDeviceGuard<B>, TwinView), Refusal> {
         let device = login.device.clone();
         let view = self.view(&device).await?;
         let office = view.office().ok().flatten();
@@ -312,18 +326,18 @@ impl<B: Backend> Door<B> {
         link.admit(login.admission.clone());
         let sender = site.sender(&link);
         let backend = self.backend.serving(&office.site).unwrap_or_else(|| self.backend.clone());
-        let asking = Asking { backend, device: device.clone(), link, sender };
+        let asking = TwinCommandSender { backend, device: device.clone(), link, sender };
         // Leaves whatever happens from here.
-        let entered = Entered { site, asking };
+        let entered = SiteDeviceGuard { site, asking };
         if let Some(before) = before {
             before.end(REPLACED);
             if entered.asking.link.take_over(&before) {
                 let device = device.to_string();
-                (self.options.on_happened)(Happened::Replaced { device, peer, standing: before.peer });
+                (self.options.on_happened)(MqttIncident::Replaced { device, peer, standing: before.peer });
             }
         }
         entered.asking.attach().await.map_err(|ended| match ended {
-            Ended::NotTaken(refusal) => refusal,
+            DisconnectReason::NotTaken(refusal) => refusal,
             other => Refusal::Unavailable { message: other.to_string(), retry_after_ms: 100 },
         })?;
         Ok((entered, view))
@@ -331,10 +345,10 @@ impl<B: Backend> Door<B> {
 
     async fn view(&self, device: &TwinId) -> Result<TwinView, Refusal> {
         let (reply, answered) = oneshot::channel();
-        let view = Command::View { audience: Audience::BackOffice };
-        self.backend.submit(device, view, 0, Reply::once(move |answer| drop(reply.send(answer))));
+        let view = TwinCommand::View { audience: Audience::BackOffice };
+        self.backend.submit(device, view, 0, ReplyHandle::once(move |answer| drop(reply.send(answer))));
         match answered.await.unwrap_or(Err(Refusal::OutcomeUnknown))? {
-            Answer::View { view, .. } => Ok(view),
+            CommandAnswer::View { view, .. } => Ok(view),
             other => Err(unexpected(&other)),
         }
     }

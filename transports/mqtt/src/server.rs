@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 use twin_transports::devices::device_endpoint;
 use twin_transports::link::ByteStream;
 use twin_transports::open_files;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::admission;
 use crate::aws;
@@ -25,32 +25,32 @@ use crate::limits::{
     BACKLOG, CONNECT_TIMEOUT, DEVICES_MAX, HEARD_BYTES_MAX, LARGE_PACKETS_BYTES_MAX, LEAVE_TIMEOUT,
     UNAUTHENTICATED_MAX, WAITING_MAX,
 };
-use crate::options::{Client, Later, MqttOptions};
-use crate::places::{NotLetIn, Places};
+use crate::options::{BoxedFuture, MqttOptions, TlsClient};
+use crate::places::{ClientSlots, RejectionReason};
 use crate::quic;
-use crate::serve::{Door, Port, Stranger};
-use crate::site::Sites;
-use crate::unauthenticated::Unauthenticated;
+use crate::serve::{MqttListener, PortProtocols, PreLoginConnection};
+use crate::site::SiteGateways;
+use crate::unauthenticated::PreLoginLimiter;
 
 /// Serves devices that reached another node, which sent them on. Cheap to clone.
 #[derive(Clone)]
-pub struct SentOnDevices(Arc<dyn Fn(Box<dyn ByteStream>, Client) + Send + Sync>);
+pub struct ForwardedDeviceHandler(Arc<dyn Fn(Box<dyn ByteStream>, TlsClient) + Send + Sync>);
 
-impl std::fmt::Debug for SentOnDevices {
+impl std::fmt::Debug for ForwardedDeviceHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SentOnDevices").finish_non_exhaustive()
     }
 }
 
-impl SentOnDevices {
+impl ForwardedDeviceHandler {
     /// Serves one until its connection ends, on the runtime of the server. Does not block.
-    pub fn serve(&self, stream: Box<dyn ByteStream>, client: Client) {
+    pub fn serve(&self, stream: Box<dyn ByteStream>, client: TlsClient) {
         (self.0)(stream, client);
     }
 }
 
 /// Has devices leave, and resolves when they have.
-type Dismiss = Box<dyn Fn() -> Later<()> + Send + Sync>;
+type DisconnectDevices = Box<dyn Fn() -> BoxedFuture<()> + Send + Sync>;
 
 /// Serves devices until it is shut down.
 pub struct MqttServer {
@@ -58,8 +58,8 @@ pub struct MqttServer {
     https_addr: Option<SocketAddr>,
     stop: CancellationToken,
     tasks: TaskTracker,
-    sent_on: SentOnDevices,
-    dismiss: Dismiss,
+    sent_on: ForwardedDeviceHandler,
+    dismiss: DisconnectDevices,
 }
 
 impl std::fmt::Debug for MqttServer {
@@ -73,30 +73,31 @@ impl MqttServer {
     ///
     /// # Errors
     /// The address where it cannot listen, and why.
-    pub fn start<B: Backend>(options: MqttOptions, backend: Arc<B>) -> Result<Self, (SocketAddr, io::Error)> {
+    pub fn start<B: SessionBackend>(options: MqttOptions, backend: Arc<B>) -> Result<Self, (SocketAddr, io::Error)> {
         let (listener, endpoint) = listen_both(&options).map_err(|cause| (options.addr, cause))?;
-        let mut listeners = vec![(listener, Port { tls: Arc::new(options.tls.clone()).into(), http: None })];
+        let mut listeners = vec![(listener, PortProtocols { tls: Arc::new(options.tls.clone()).into(), http: None })];
         if let Some(https) = &options.https {
             let mut tls = options.tls.clone();
             tls.alpn_protocols.push(b"http/1.1".to_vec());
             let listener = listen(https.addr).map_err(|cause| (https.addr, cause))?;
-            listeners.push((listener, Port { tls: Arc::new(tls).into(), http: Some(https.serve.clone()) }));
+            listeners.push((listener, PortProtocols { tls: Arc::new(tls).into(), http: Some(https.serve.clone()) }));
         }
-        let bound = |(listener, _): &(TcpListener, Port)| listener.local_addr().map_err(|cause| (options.addr, cause));
+        let bound =
+            |(listener, _): &(TcpListener, PortProtocols)| listener.local_addr().map_err(|cause| (options.addr, cause));
         let (addr, https_addr) = (bound(&listeners[0])?, listeners.get(1).map(bound).transpose()?);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let door = Arc::new(Door {
+        let door = Arc::new(MqttListener {
             addr,
-            sites: Sites::new(backend.clone()),
+            sites: SiteGateways::new(backend.clone()),
             backend,
-            places: Places::new(DEVICES_MAX, options.stats.clone()),
+            places: ClientSlots::new(DEVICES_MAX, options.stats.clone()),
             messages: Arc::new(Semaphore::new(LARGE_PACKETS_BYTES_MAX)),
             heard: Arc::new(Semaphore::new(HEARD_BYTES_MAX)),
             options,
         });
-        let unauthenticated = Unauthenticated::new(UNAUTHENTICATED_MAX, WAITING_MAX);
+        let unauthenticated = PreLoginLimiter::new(UNAUTHENTICATED_MAX, WAITING_MAX);
         for (listener, port) in listeners {
-            let accepting = Accepting {
+            let accepting = AcceptLoop {
                 port,
                 door: door.clone(),
                 unauthenticated: unauthenticated.clone(),
@@ -115,7 +116,7 @@ impl MqttServer {
     }
 
     /// The handle that serves devices forwarded by other nodes.
-    pub fn sent_on(&self) -> &SentOnDevices {
+    pub fn sent_on(&self) -> &ForwardedDeviceHandler {
         &self.sent_on
     }
 
@@ -144,26 +145,26 @@ impl Drop for MqttServer {
     }
 }
 
-fn dismiss<B: Backend>(door: Arc<Door<B>>) -> Later<()> {
+fn dismiss<B: SessionBackend>(door: Arc<MqttListener<B>>) -> BoxedFuture<()> {
     door.sites.close(STOPPING);
     Box::pin(async move { door.places.all_free().await })
 }
 
-fn serve_sent_on<B: Backend>(
-    door: Arc<Door<B>>,
-    unauthenticated: Unauthenticated,
+fn serve_sent_on<B: SessionBackend>(
+    door: Arc<MqttListener<B>>,
+    unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
-) -> SentOnDevices {
+) -> ForwardedDeviceHandler {
     let runtime = Handle::current();
-    SentOnDevices(Arc::new(move |stream, client| {
+    ForwardedDeviceHandler(Arc::new(move |stream, client| {
         let (door, stop, unauthenticated) = (door.clone(), stop.clone(), unauthenticated.clone());
         let serve = async move {
             // The other node keeps as many at most that wait for an answer.
             let Some(coming) = unauthenticated.come(client.addr.ip()).await else { return door.made_room(client.addr) };
             let place = coming.place().await;
             let until = Instant::now() + CONNECT_TIMEOUT;
-            door.serve(Stranger { stream, client, is_sent_on: true, place, until }).await;
+            door.serve(PreLoginConnection { stream, client, is_sent_on: true, place, until }).await;
         };
         let served = async move {
             tokio::select! {
@@ -204,15 +205,15 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// A port's task.
-struct Accepting<B: Backend> {
-    port: Port,
-    door: Arc<Door<B>>,
-    unauthenticated: Unauthenticated,
+struct AcceptLoop<B: SessionBackend> {
+    port: PortProtocols,
+    door: Arc<MqttListener<B>>,
+    unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl<B: Backend> Accepting<B> {
+impl<B: SessionBackend> AcceptLoop<B> {
     async fn run(self, listener: TcpListener) {
         loop {
             let accepted = tokio::select! {
@@ -229,7 +230,7 @@ impl<B: Backend> Accepting<B> {
                 }
             };
             if !open_files::may_keep(&stream) {
-                self.door.options.stats.count(NotLetIn::Files);
+                self.door.options.stats.count(RejectionReason::Files);
                 continue;
             }
             // Answers are small, and each is waited for.

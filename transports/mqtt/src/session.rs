@@ -10,29 +10,29 @@ use mqtt_proto::{Pid, QoS, QosPid};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 use twin_core::clock::Clock;
-use twin_core::command::{Command, Note};
-use twin_core::grain::Reply;
+use twin_core::command::{DeviceNote, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::numbers::{Seq, Version};
 use twin_core::refusal::Refusal;
 use twin_transports::frames::device::{Call, CallOutcome, CallResult};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use crate::asking::Asking;
-use crate::desired::Unheard;
-use crate::ended::Ended;
+use crate::asking::TwinCommandSender;
+use crate::desired::UnackedDesiredChange;
+use crate::ended::DisconnectReason;
 use crate::limits::FILTERS_MAX;
-use crate::listening::{Kept, Listening};
-use crate::login::{Dialect, Login};
-use crate::packet::{Current, Packet, SessionState, Wanted};
-use crate::unconfirmed::Unconfirmed;
-use crate::wire::Wire;
+use crate::listening::{StoredSubscriptions, Subscriptions};
+use crate::login::{DeviceLogin, TopicDialect};
+use crate::packet::{ClientPacket, RetainPolicy, SessionState, SubscriptionRequest};
+use crate::unconfirmed::UnackedPublishes;
+use crate::wire::PacketStream;
 use crate::{azure, plain};
 
 /// A signed-in device.
-pub(crate) struct Session<S, B> {
-    pub(crate) wire: Wire<S>,
-    pub(crate) asking: Asking<B>,
-    pub(crate) login: Login,
+pub(crate) struct DeviceSession<S, B> {
+    pub(crate) wire: PacketStream<S>,
+    pub(crate) asking: TwinCommandSender<B>,
+    pub(crate) login: DeviceLogin,
     pub(crate) clock: Arc<dyn Clock>,
     heard: Instant,
     /// Goes on with the session of an earlier connection.
@@ -41,36 +41,36 @@ pub(crate) struct Session<S, B> {
     pub(crate) reports: Seq,
     pub(crate) events: Seq,
     pub(crate) alarms: Seq,
-    pub(crate) listening: Listening,
+    pub(crate) listening: Subscriptions,
     /// The subscriptions stored in the twin, of this and other dialects.
-    pub(crate) kept: Kept,
+    pub(crate) kept: StoredSubscriptions,
     /// Up to where the twin says that `desired` was delivered.
     pub(crate) delivered: Version,
     /// The version of `desired` that the device has, or will have once it has read everything.
     pub(crate) known: Version,
-    pub(crate) unconfirmed: Unconfirmed,
-    pub(crate) unheard: Option<Unheard>,
+    pub(crate) unconfirmed: UnackedPublishes,
+    pub(crate) unheard: Option<UnackedDesiredChange>,
     /// The device does not want the current state to be sent.
     skips_current: bool,
     /// The cluster keeps its will.
     pub(crate) has_kept_will: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// `delivered` is up to where the twin says that `desired` was delivered, and `kept` what the device was subscribed to.
     pub(crate) fn new(
-        wire: Wire<S>,
-        asking: Asking<B>,
-        login: Login,
+        wire: PacketStream<S>,
+        asking: TwinCommandSender<B>,
+        login: DeviceLogin,
         clock: Arc<dyn Clock>,
         delivered: Version,
-        kept: Kept,
+        kept: StoredSubscriptions,
     ) -> Self {
         let known = if login.clean { Version::default() } else { kept.known(login.dialect, delivered) };
         let session = kept.session(login.dialect).filter(|_| !login.clean);
         let listening = session.unwrap_or_default();
         asking.link.takes_calls(listening.calls);
-        asking.link.takes_updates(login.dialect == Dialect::Azure && listening.desired.is_some());
+        asking.link.takes_updates(login.dialect == TopicDialect::Azure && listening.desired.is_some());
         asking.link.desired_changed();
         Self {
             wire,
@@ -86,7 +86,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             kept,
             delivered,
             known,
-            unconfirmed: Unconfirmed::default(),
+            unconfirmed: UnackedPublishes::default(),
             unheard: None,
             skips_current: false,
             has_kept_will: false,
@@ -94,27 +94,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Serves the device until something ends that, and closes the connection.
-    pub(crate) async fn run(mut self) -> Ended {
+    pub(crate) async fn run(mut self) -> DisconnectReason {
         let ended = loop {
             if let Err(ended) = self.turn().await {
                 break ended;
             }
         };
-        if matches!(ended, Ended::Forbidden(_) | Ended::QoS2) {
+        if matches!(ended, DisconnectReason::Forbidden(_) | DisconnectReason::QoS2) {
             self.asking.tell_refused(&ended.to_string());
         }
         if self.to_keep() != self.kept {
             // A client of MQTT 5 has just said that nothing is to be kept.
-            self.asking.backend.submit(&self.login.device, self.listens(self.to_keep()), 0, Reply::once(|_| ()));
+            self.asking.backend.submit(&self.login.device, self.listens(self.to_keep()), 0, ReplyHandle::once(|_| ()));
         }
         self.wire.end(&ended).await;
         self.publish_will(&ended).await;
         ended
     }
 
-    async fn turn(&mut self) -> Result<(), Ended> {
+    async fn turn(&mut self) -> Result<(), DisconnectReason> {
         if let Some(why) = self.asking.link.why_ended() {
-            return Err(Ended::Closed(why));
+            return Err(DisconnectReason::Closed(why));
         }
         if let Some(call) = self.asking.link.next_call() {
             return self.send_call(call).await;
@@ -137,36 +137,36 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             _ = self.asking.link.ended() => Ok(()),
             () = self.asking.link.woken() => Ok(()),
             read = self.wire.fill() => read,
-            () = sleep_until(silent_at) => Err(Ended::Silent(self.login.silence_max)),
+            () = sleep_until(silent_at) => Err(DisconnectReason::Silent(self.login.silence_max)),
         }
     }
 
-    async fn handle(&mut self, packet: Packet) -> Result<(), Ended> {
+    async fn handle(&mut self, packet: ClientPacket) -> Result<(), DisconnectReason> {
         match packet {
-            Packet::Publish(publish) => self.publish(publish).await,
-            Packet::Puback(packet) => self.confirmed(packet).await,
-            Packet::Subscribe { packet, filters } => self.subscribe(packet, filters).await,
-            Packet::Unsubscribe { packet, filters } => {
+            ClientPacket::Publish(publish) => self.publish(publish).await,
+            ClientPacket::Puback(packet) => self.confirmed(packet).await,
+            ClientPacket::Subscribe { packet, filters } => self.subscribe(packet, filters).await,
+            ClientPacket::Unsubscribe { packet, filters } => {
                 check_filters(filters.len())?;
                 for filter in &filters {
-                    self.listen(filter, None, Current::Never);
+                    self.listen(filter, None, RetainPolicy::Never);
                 }
                 self.keep(self.to_keep()).await?;
                 self.wire.unsuback(packet, filters.len()).await
             }
-            Packet::Pingreq => self.wire.pingresp().await,
-            Packet::Disconnect => {
+            ClientPacket::Pingreq => self.wire.pingresp().await,
+            ClientPacket::Disconnect => {
                 self.login.will = None;
-                Err(Ended::Left)
+                Err(DisconnectReason::Left)
             }
-            Packet::DisconnectWithWill => Err(Ended::Left),
-            Packet::Connect(_) => Err(Ended::Forbidden("a second CONNECT".to_owned())),
+            ClientPacket::DisconnectWithWill => Err(DisconnectReason::Left),
+            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("a second CONNECT".to_owned())),
         }
     }
 
-    async fn subscribe(&mut self, packet: Pid, filters: Vec<Wanted>) -> Result<(), Ended> {
+    async fn subscribe(&mut self, packet: Pid, filters: Vec<SubscriptionRequest>) -> Result<(), DisconnectReason> {
         check_filters(filters.len())?;
-        let grant = |wanted: &Wanted| {
+        let grant = |wanted: &SubscriptionRequest| {
             let qos = wanted.qos.min(QoS::Level1);
             self.listen(&wanted.filter, Some(qos), wanted.current).then_some(qos)
         };
@@ -183,37 +183,37 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// The subscriptions that outlive the connection: none of this dialect, if its session ends with the connection.
-    fn to_keep(&self) -> Kept {
+    fn to_keep(&self) -> StoredSubscriptions {
         let lasts = self.wire.terms().session_seconds > 0;
         self.kept.with(lasts.then_some(self.listening), self.login.dialect)
     }
 
-    fn listens(&self, Kept(listens): Kept) -> Command {
-        Command::Listens { gateway: self.asking.sender.gateway.clone(), listens }
+    fn listens(&self, StoredSubscriptions(listens): StoredSubscriptions) -> TwinCommand {
+        TwinCommand::Listens { gateway: self.asking.sender.gateway.clone(), listens }
     }
 
     /// Has the twin keep what the device listens for, before the SUBACK.
-    pub(crate) async fn keep(&mut self, kept: Kept) -> Result<(), Ended> {
+    pub(crate) async fn keep(&mut self, kept: StoredSubscriptions) -> Result<(), DisconnectReason> {
         if kept != self.kept {
-            self.asking.ask(self.listens(kept), 0).await?.map_err(Ended::NotTaken)?;
+            self.asking.ask(self.listens(kept), 0).await?.map_err(DisconnectReason::NotTaken)?;
             self.kept = kept;
         }
         Ok(())
     }
 
     /// The device listens, or no longer; `false`: there is nothing to hear for it there.
-    fn listen(&mut self, filter: &str, qos: Option<QoS>, current: Current) -> bool {
+    fn listen(&mut self, filter: &str, qos: Option<QoS>, current: RetainPolicy) -> bool {
         let wants_desired = match self.login.dialect {
-            Dialect::Azure if filter == azure::TWIN_ANSWERS => return true,
-            Dialect::Azure if filter == azure::CALLS => {
+            TopicDialect::Azure if filter == azure::TWIN_ANSWERS => return true,
+            TopicDialect::Azure if filter == azure::CALLS => {
                 self.listening.calls = qos.is_some();
                 self.asking.link.takes_calls(qos.is_some());
                 return true;
             }
             // None are sent. Many programs ask for them as they start, and do not go on where they are refused.
-            Dialect::Azure if azure::is_for_messages(filter, &self.login.device) => return true,
-            Dialect::Azure => filter == azure::DESIRED,
-            Dialect::Plain => match plain::own(filter, &self.login.device) {
+            TopicDialect::Azure if azure::is_for_messages(filter, &self.login.device) => return true,
+            TopicDialect::Azure => filter == azure::DESIRED,
+            TopicDialect::Plain => match plain::own(filter, &self.login.device) {
                 Some("refused") => {
                     self.listening.refusals = qos.is_some();
                     return true;
@@ -222,16 +222,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             },
         };
         if wants_desired {
-            self.skips_current = qos.is_some() && current == Current::Never;
+            self.skips_current = qos.is_some() && current == RetainPolicy::Never;
             let is_new = self.listening.desired.is_none();
             self.listening.desired = qos;
-            self.asking.link.takes_updates(self.login.dialect == Dialect::Azure && qos.is_some());
-            if self.login.dialect == Dialect::Plain {
+            self.asking.link.takes_updates(self.login.dialect == TopicDialect::Azure && qos.is_some());
+            if self.login.dialect == TopicDialect::Plain {
                 // Each subscription begins with the current state, unless the client says otherwise.
                 match current {
-                    Current::Always => self.known = Version::default(),
-                    Current::IfNew if is_new => self.known = Version::default(),
-                    Current::IfNew | Current::Never => {}
+                    RetainPolicy::Always => self.known = Version::default(),
+                    RetainPolicy::IfNew if is_new => self.known = Version::default(),
+                    RetainPolicy::IfNew | RetainPolicy::Never => {}
                 }
             }
             self.asking.link.desired_changed();
@@ -239,7 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         wants_desired
     }
 
-    async fn send_call(&mut self, call: Call) -> Result<(), Ended> {
+    async fn send_call(&mut self, call: Call) -> Result<(), DisconnectReason> {
         // The name is a part of a topic: with more in it, another method may be what the device reads.
         if call.method.contains(['/', '+', '#', '?', '%']) {
             let result = CallResult { twin: call.twin, call: call.call, outcome: CallOutcome::NoSuchMethod };
@@ -252,7 +252,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// With QoS 0, as answers and calls are sent: they are of use on this connection only.
-    pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), Ended> {
+    pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
         if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
             tracing::info!(device = %self.login.device, topic, "an answer is larger than the device takes");
         }
@@ -260,25 +260,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Lets the device in. `had_will`: one of an earlier connection is kept.
-    pub(crate) async fn begin(&mut self, had_will: bool) -> Result<(), Ended> {
+    pub(crate) async fn begin(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
         self.keep_will(had_will).await?;
         self.keep(self.to_keep()).await?;
-        if self.login.dialect == Dialect::Azure {
-            let model = Note::Model(std::mem::take(&mut self.login.model_id));
-            self.asking.ask(Command::Note(model), 0).await?.map_err(Ended::NotTaken)?;
+        if self.login.dialect == TopicDialect::Azure {
+            let model = DeviceNote::Model(std::mem::take(&mut self.login.model_id));
+            self.asking.ask(TwinCommand::Note(model), 0).await?.map_err(DisconnectReason::NotTaken)?;
         }
         let state = SessionState { is_resumed: self.is_resumed, kept_seconds: u32::MAX };
         self.wire.let_in(state, self.login.device.as_str()).await
     }
 }
 
-fn check_filters(filters: usize) -> Result<(), Ended> {
+fn check_filters(filters: usize) -> Result<(), DisconnectReason> {
     if filters <= FILTERS_MAX {
         return Ok(());
     }
-    Err(Ended::Forbidden(format!("{filters} topic filters in one packet, the limit is {FILTERS_MAX}")))
+    Err(DisconnectReason::Forbidden(format!("{filters} topic filters in one packet, the limit is {FILTERS_MAX}")))
 }
 
-pub(crate) fn unreadable(error: impl std::fmt::Display) -> Ended {
-    Ended::NotTaken(Refusal::Invalid { message: error.to_string() })
+pub(crate) fn unreadable(error: impl std::fmt::Display) -> DisconnectReason {
+    DisconnectReason::NotTaken(Refusal::Invalid { message: error.to_string() })
 }

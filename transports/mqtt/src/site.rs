@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use twin_core::command::{Held, Sender};
+use twin_core::command::{LatestAttachment, MessageSender};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::CALL_BYTES_MAX;
 use twin_core::numbers::{Boot, OutboxId, Stay, Version};
@@ -20,11 +20,11 @@ use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 use twin_transports::entropy::{SystemEntropy, random_array};
 use twin_transports::frames::device::Call;
-use twin_transports::link::Way;
-use twin_transports::server::{Backend, CallPayloads, Downlink, VerifiedHello};
+use twin_transports::link::LinkRoute;
+use twin_transports::server::{CallPayloadLimits, Downlink, SessionBackend, VerifiedHello};
 
 use crate::limits::{CERTIFICATE_CLIENTS_MAX, UPDATES_BYTES_MAX};
-use crate::link::Link;
+use crate::link::DeviceMailbox;
 
 /// The name under which a site has its MQTT devices.
 pub const GATEWAY_NAME: &str = "mqtt";
@@ -42,18 +42,18 @@ pub(crate) struct ClientKey {
 
 /// The gateway, while it has a session.
 #[derive(Debug)]
-pub(crate) struct Site {
+pub(crate) struct SiteGateway {
     gateway: GatewayId,
     outbox: OutboxId,
     stays: AtomicU64,
-    links: Mutex<HashMap<TwinId, Arc<Link>>>,
-    clients: Mutex<HashMap<ClientKey, Arc<Link>>>,
+    links: Mutex<HashMap<TwinId, Arc<DeviceMailbox>>>,
+    clients: Mutex<HashMap<ClientKey, Arc<DeviceMailbox>>>,
     /// For updates that devices have yet to hear, in bytes and shared by all sites.
     room: Arc<Semaphore>,
     closed: CancellationToken,
 }
 
-impl Site {
+impl SiteGateway {
     pub(crate) fn new(gateway: GatewayId, outbox: OutboxId, room: Arc<Semaphore>) -> Self {
         Self {
             gateway,
@@ -75,7 +75,7 @@ impl Site {
         &self,
         client: &ClientKey,
         peer: SocketAddr,
-    ) -> Result<(Arc<Link>, Option<Arc<Link>>), Refusal> {
+    ) -> Result<(Arc<DeviceMailbox>, Option<Arc<DeviceMailbox>>), Refusal> {
         let entered = self.put(&self.clients, client, peer)?;
         // The id is the client's own choice.
         let clients = self.clients.lock();
@@ -90,52 +90,56 @@ impl Site {
     }
 
     /// As [`Self::leave`], for a client.
-    pub(crate) fn leave_client(&self, client: &ClientKey, link: &Link) {
+    pub(crate) fn leave_client(&self, client: &ClientKey, link: &DeviceMailbox) {
         take(&self.clients, client, link);
     }
 
     /// A connection of a device, which takes the place of an older one. That one is given as well.
-    pub(crate) fn enter(&self, device: &TwinId, peer: SocketAddr) -> Result<(Arc<Link>, Option<Arc<Link>>), Refusal> {
+    pub(crate) fn enter(
+        &self,
+        device: &TwinId,
+        peer: SocketAddr,
+    ) -> Result<(Arc<DeviceMailbox>, Option<Arc<DeviceMailbox>>), Refusal> {
         self.put(&self.links, device, peer)
     }
 
     fn put<K: Clone + Eq + Hash>(
         &self,
-        links: &Mutex<HashMap<K, Arc<Link>>>,
+        links: &Mutex<HashMap<K, Arc<DeviceMailbox>>>,
         who: &K,
         peer: SocketAddr,
-    ) -> Result<(Arc<Link>, Option<Arc<Link>>), Refusal> {
+    ) -> Result<(Arc<DeviceMailbox>, Option<Arc<DeviceMailbox>>), Refusal> {
         let mut links = links.lock();
         if self.closed.is_cancelled() {
             return Err(closed());
         }
-        let link = Arc::new(Link::new(self.stays.fetch_add(1, Ordering::Relaxed) + 1, peer));
+        let link = Arc::new(DeviceMailbox::new(self.stays.fetch_add(1, Ordering::Relaxed) + 1, peer));
         let before = links.insert(who.clone(), link.clone());
         Ok((link, before))
     }
 
     /// The connection is gone. A newer one of the device stays.
-    pub(crate) fn leave(&self, device: &TwinId, link: &Link) {
+    pub(crate) fn leave(&self, device: &TwinId, link: &DeviceMailbox) {
         take(&self.links, device, link);
     }
 
     /// The sender of the messages that come over this connection.
-    pub(crate) fn sender(&self, link: &Link) -> Sender {
+    pub(crate) fn sender(&self, link: &DeviceMailbox) -> MessageSender {
         let stay = Stay { boot: Boot::new(link.number), counter: 1 };
-        Sender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
+        MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
     }
 
     /// All devices that are connected.
-    fn connected(&self) -> Vec<(TwinId, Arc<Link>)> {
+    fn connected(&self) -> Vec<(TwinId, Arc<DeviceMailbox>)> {
         self.links.lock().iter().map(|(device, link)| (device.clone(), link.clone())).collect()
     }
 
-    fn link(&self, device: &TwinId) -> Option<Arc<Link>> {
+    fn link(&self, device: &TwinId) -> Option<Arc<DeviceMailbox>> {
         self.links.lock().get(device).cloned()
     }
 }
 
-impl Downlink for Site {
+impl Downlink for SiteGateway {
     fn desired_changed(&self, twin: &TwinId) {
         if let Some(link) = self.link(twin) {
             link.desired_changed();
@@ -148,7 +152,7 @@ impl Downlink for Site {
         }
     }
 
-    fn roamed(&self, twin: &TwinId, held: Held) {
+    fn roamed(&self, twin: &TwinId, held: LatestAttachment) {
         if let Some(link) = self.link(twin) {
             link.end(&format!("gateway {} serves the device", held.gateway));
         }
@@ -164,8 +168,8 @@ impl Downlink for Site {
         self.link(device).is_some()
     }
 
-    fn call_payloads(&self) -> CallPayloads {
-        CallPayloads { bytes_max: CALL_BYTES_MAX, any_json: true }
+    fn call_payloads(&self) -> CallPayloadLimits {
+        CallPayloadLimits { bytes_max: CALL_BYTES_MAX, any_json: true }
     }
 
     fn call(&self, call: Call) -> bool {
@@ -186,7 +190,7 @@ impl Downlink for Site {
 }
 
 /// Takes a connection out, but not a newer one.
-fn take<K: Eq + Hash>(links: &Mutex<HashMap<K, Arc<Link>>>, who: &K, link: &Link) {
+fn take<K: Eq + Hash>(links: &Mutex<HashMap<K, Arc<DeviceMailbox>>>, who: &K, link: &DeviceMailbox) {
     let mut links = links.lock();
     if links.get(who).is_some_and(|current| current.number == link.number) {
         links.remove(who);
@@ -198,36 +202,36 @@ fn closed() -> Refusal {
 }
 
 /// A site's session, which ends when this is dropped.
-struct Session<B: Backend> {
-    site: Arc<Site>,
+struct SiteSession<B: SessionBackend> {
+    site: Arc<SiteGateway>,
     number: u64,
     backend: Arc<B>,
 }
 
-impl<B: Backend> Drop for Session<B> {
+impl<B: SessionBackend> Drop for SiteSession<B> {
     fn drop(&mut self) {
         self.backend.close_session(&self.site.gateway, self.number);
     }
 }
 
-type Opened<B> = Arc<tokio::sync::Mutex<Option<Session<B>>>>;
+type SiteSessionSlot<B> = Arc<tokio::sync::Mutex<Option<SiteSession<B>>>>;
 
 /// The sites that have MQTT devices connected, or had some.
-pub(crate) struct Sites<B: Backend> {
+pub(crate) struct SiteGateways<B: SessionBackend> {
     backend: Arc<B>,
     /// At most one for each site that there is.
-    by_id: Mutex<HashMap<SiteId, Opened<B>>>,
-    /// See [`Site`].
+    by_id: Mutex<HashMap<SiteId, SiteSessionSlot<B>>>,
+    /// See [`SiteGateway`].
     room: Arc<Semaphore>,
 }
 
-impl<B: Backend> Sites<B> {
+impl<B: SessionBackend> SiteGateways<B> {
     pub(crate) fn new(backend: Arc<B>) -> Self {
         Self { backend, by_id: Mutex::default(), room: Arc::new(Semaphore::new(UPDATES_BYTES_MAX)) }
     }
 
     /// The site's gateway, with a session.
-    pub(crate) async fn open(&self, site: &SiteId, listener: SocketAddr) -> Result<Arc<Site>, Refusal> {
+    pub(crate) async fn open(&self, site: &SiteId, listener: SocketAddr) -> Result<Arc<SiteGateway>, Refusal> {
         let opened = self.by_id.lock().entry(site.clone()).or_default().clone();
         let mut opened = opened.lock().await;
         if let Some(session) = opened.as_ref().filter(|session| !session.site.closed.is_cancelled()) {
@@ -240,8 +244,8 @@ impl<B: Backend> Sites<B> {
     }
 
     /// All devices that are connected.
-    pub(crate) fn connected(&self) -> Vec<(TwinId, Arc<Link>)> {
-        let of_site = |opened: &Opened<B>| {
+    pub(crate) fn connected(&self) -> Vec<(TwinId, Arc<DeviceMailbox>)> {
+        let of_site = |opened: &SiteSessionSlot<B>| {
             // One that is just being opened has none.
             let opened = opened.try_lock().ok()?;
             Some(opened.as_ref()?.site.connected())
@@ -259,7 +263,7 @@ impl<B: Backend> Sites<B> {
         }
     }
 
-    async fn begin(&self, site: &SiteId, listener: SocketAddr) -> Result<Session<B>, Refusal> {
+    async fn begin(&self, site: &SiteId, listener: SocketAddr) -> Result<SiteSession<B>, Refusal> {
         let name = GatewayName::new(GATEWAY_NAME).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
         let gateway = GatewayId { site: site.clone(), name: name.clone() };
         let credential = self.backend.credential(&gateway).await?.filter(|row| row.product_key == PRODUCT_KEY);
@@ -278,12 +282,12 @@ impl<B: Backend> Sites<B> {
             peer: listener.to_string(),
             key: credential.key,
             ends_at: None,
-            way: Way::Direct,
+            way: LinkRoute::Direct,
             lan: None,
         };
-        let site = Arc::new(Site::new(gateway, outbox, self.room.clone()));
+        let site = Arc::new(SiteGateway::new(gateway, outbox, self.room.clone()));
         let grant = self.backend.open_session(hello, site.clone()).await?;
-        Ok(Session { site, number: grant.session, backend: self.backend.clone() })
+        Ok(SiteSession { site, number: grant.session, backend: self.backend.clone() })
     }
 }
 
@@ -294,7 +298,7 @@ mod tests {
     #[test]
     fn one_certificate_takes_not_all_places() {
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new(GATEWAY_NAME).unwrap() };
-        let site = Site::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
+        let site = SiteGateway::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
         let enter = |certificate: u8, id: usize| {
             let client = ClientKey { certificate: [certificate; 32], id: id.to_string().into() };
             site.enter_client(&client, ([10, 0, 0, 1], 1).into()).unwrap().0

@@ -27,13 +27,13 @@ const SHARE: usize = 8;
 
 /// All of them. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Unauthenticated(Arc<All>);
+pub(crate) struct PreLoginLimiter(Arc<PreLoginLimiterInner>);
 
 #[derive(Debug)]
-struct All {
+struct PreLoginLimiterInner {
     max: usize,
     waiting_max: usize,
-    kept: Mutex<Kept>,
+    kept: Mutex<PreLoginTable>,
     /// There is a place again.
     left: Notify,
     /// There is room in the line again.
@@ -43,15 +43,15 @@ struct All {
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct PreLoginTable {
     last: u64,
-    by_age: BTreeMap<u64, Connection>,
-    by_source: Sources,
-    waiting: Sources,
+    by_age: BTreeMap<u64, PreLoginEntry>,
+    by_source: SourceCounts,
+    waiting: SourceCounts,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct PreLoginEntry {
     source: IpAddr,
     since: Instant,
     evicted: CancellationToken,
@@ -59,12 +59,12 @@ struct Connection {
 
 /// How many connections each source has.
 #[derive(Debug, Default)]
-struct Sources {
+struct SourceCounts {
     all: usize,
     each: HashMap<IpAddr, usize>,
 }
 
-impl Sources {
+impl SourceCounts {
     fn add(&mut self, source: IpAddr) {
         self.all += 1;
         *self.each.entry(source).or_default() += 1;
@@ -89,8 +89,8 @@ impl Sources {
     }
 }
 
-impl Kept {
-    fn remove(&mut self, number: u64) -> Option<Connection> {
+impl PreLoginTable {
+    fn remove(&mut self, number: u64) -> Option<PreLoginEntry> {
         let gone = self.by_age.remove(&number)?;
         self.by_source.remove(gone.source);
         Some(gone)
@@ -106,31 +106,31 @@ impl Kept {
 
 /// A place, until dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct PreLoginSlot {
     number: u64,
-    all: Unauthenticated,
+    all: PreLoginLimiter,
     evicted: CancellationToken,
 }
 
 /// A new connection that may stay.
 #[derive(Debug)]
-pub(crate) enum Coming {
+pub(crate) enum PreLoginAdmission {
     /// The connection got a slot.
-    In(Place),
+    In(PreLoginSlot),
     /// The connection must wait for a slot.
-    Waits(Waiting),
+    Waits(PreLoginQueueTicket),
 }
 
 /// In the line, until dropped.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PreLoginQueueTicket {
     source: IpAddr,
-    all: Unauthenticated,
+    all: PreLoginLimiter,
 }
 
-impl Coming {
+impl PreLoginAdmission {
     /// Resolves as soon as there is room, or another connection has had its time.
-    pub(crate) async fn place(self) -> Place {
+    pub(crate) async fn place(self) -> PreLoginSlot {
         let waiting = match self {
             Self::In(place) => return place,
             Self::Waits(waiting) => waiting,
@@ -153,18 +153,25 @@ impl Coming {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PreLoginQueueTicket {
     fn drop(&mut self) {
         self.all.0.kept.lock().waiting.remove(self.source);
         self.all.0.moved.notify_one();
     }
 }
 
-impl Unauthenticated {
+impl PreLoginLimiter {
     /// With so many places, and room for so many in the line.
     pub(crate) fn new(max: usize, waiting_max: usize) -> Self {
         let (kept, first) = (Mutex::default(), tokio::sync::Mutex::default());
-        Self(Arc::new(All { max, waiting_max, kept, left: Notify::new(), moved: Notify::new(), first }))
+        Self(Arc::new(PreLoginLimiterInner {
+            max,
+            waiting_max,
+            kept,
+            left: Notify::new(),
+            moved: Notify::new(),
+            first,
+        }))
     }
 
     /// Half of the places are taken.
@@ -174,7 +181,7 @@ impl Unauthenticated {
 
     /// Sees to a new connection, which waits for room in the line if it must. `None`: it has to go, as the line is full and its source has more
     /// than its share of it.
-    pub(crate) async fn come(&self, from: IpAddr) -> Option<Coming> {
+    pub(crate) async fn come(&self, from: IpAddr) -> Option<PreLoginAdmission> {
         let source = source(from);
         loop {
             let mut moved = pin!(self.0.moved.notified());
@@ -184,11 +191,11 @@ impl Unauthenticated {
                 if (kept.waiting.all == 0 || self.is_beside_a_crowd(&kept, source))
                     && let Ok(place) = self.enter(&mut kept, source)
                 {
-                    return Some(Coming::In(place));
+                    return Some(PreLoginAdmission::In(place));
                 }
                 if kept.waiting.all < self.0.waiting_max {
                     kept.waiting.add(source);
-                    return Some(Coming::Waits(Waiting { source, all: self.clone() }));
+                    return Some(PreLoginAdmission::Waits(PreLoginQueueTicket { source, all: self.clone() }));
                 }
                 if kept.waiting.of(source) > self.0.waiting_max / SHARE {
                     return None;
@@ -199,13 +206,13 @@ impl Unauthenticated {
     }
 
     /// Is there a crowd, and this source none?
-    fn is_beside_a_crowd(&self, kept: &Kept, source: IpAddr) -> bool {
+    fn is_beside_a_crowd(&self, kept: &PreLoginTable, source: IpAddr) -> bool {
         let share = self.0.max / SHARE;
         kept.by_source.most() > share && kept.by_source.of(source) < share
     }
 
     /// Or says when the next one may have to go.
-    fn enter(&self, kept: &mut Kept, source: IpAddr) -> Result<Place, Instant> {
+    fn enter(&self, kept: &mut PreLoginTable, source: IpAddr) -> Result<PreLoginSlot, Instant> {
         let now = Instant::now();
         if kept.by_age.len() >= self.0.max
             && let Some((number, until)) = kept.next_to_go()
@@ -219,20 +226,20 @@ impl Unauthenticated {
         }
         kept.last += 1;
         let (number, evicted) = (kept.last, CancellationToken::new());
-        kept.by_age.insert(number, Connection { source, since: now, evicted: evicted.clone() });
+        kept.by_age.insert(number, PreLoginEntry { source, since: now, evicted: evicted.clone() });
         kept.by_source.add(source);
-        Ok(Place { number, all: self.clone(), evicted })
+        Ok(PreLoginSlot { number, all: self.clone(), evicted })
     }
 }
 
-impl Place {
+impl PreLoginSlot {
     /// Resolves when the connection has to go.
     pub(crate) async fn evicted(&self) {
         self.evicted.cancelled().await;
     }
 }
 
-impl Drop for Place {
+impl Drop for PreLoginSlot {
     fn drop(&mut self) {
         if self.all.0.kept.lock().remove(self.number).is_some() {
             self.all.0.left.notify_one();
@@ -252,13 +259,13 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    async fn enter(all: &Unauthenticated, from: IpAddr) -> Place {
+    async fn enter(all: &PreLoginLimiter, from: IpAddr) -> PreLoginSlot {
         all.come(from).await.unwrap().place().await
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_oldest_of_the_crowd_goes_once_it_has_had_its_time() {
-        let all = Unauthenticated::new(4, 4);
+        let all = PreLoginLimiter::new(4, 4);
         let slow = enter(&all, ip(1)).await;
         let mut crowd = Vec::new();
         for _ in 0..6 {
@@ -278,7 +285,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fleet_that_comes_at_once_is_let_in_in_turn_and_nobody_has_to_come_twice() {
-        let (all, mut fleet, begun) = (Unauthenticated::new(8, 32), JoinSet::new(), Instant::now());
+        let (all, mut fleet, begun) = (PreLoginLimiter::new(8, 32), JoinSet::new(), Instant::now());
         for device in 0..200 {
             // Where the line is full the next ones wait before it.
             let coming = all.come(ip(device)).await.unwrap();
@@ -297,7 +304,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_host_that_connects_without_end_keeps_only_itself_waiting() {
-        let (all, mut flood, mut turned_away) = (Unauthenticated::new(16, 64), JoinSet::new(), 0);
+        let (all, mut flood, mut turned_away) = (PreLoginLimiter::new(16, 64), JoinSet::new(), 0);
         for _ in 0..1000 {
             match all.come(ip(1)).await {
                 Some(coming) => _ = flood.spawn(async move { coming.place().await.evicted().await }),

@@ -8,10 +8,10 @@ use mqtt_proto::Pid;
 use twin_core::numbers::Version;
 
 use crate::limits::UNCONFIRMED_MAX;
-use crate::login::Dialect;
+use crate::login::TopicDialect;
 
 #[derive(Debug)]
-struct Sent {
+struct UnackedPublish {
     packet: Pid,
     /// That `desired` has with it, and with those behind it that are confirmed.
     version: Version,
@@ -19,12 +19,12 @@ struct Sent {
 
 /// In the order in which they were sent.
 #[derive(Debug, Default)]
-pub(crate) struct Unconfirmed {
-    sent: VecDeque<Sent>,
+pub(crate) struct UnackedPublishes {
+    sent: VecDeque<UnackedPublish>,
     last: Pid,
 }
 
-impl Unconfirmed {
+impl UnackedPublishes {
     /// May another one be sent to a client that takes so many?
     pub(crate) fn has_room(&self, receive_max: u16) -> bool {
         self.sent.len() < receive_max.min(UNCONFIRMED_MAX).into()
@@ -36,7 +36,7 @@ impl Unconfirmed {
         while self.sent.iter().any(|sent| sent.packet == self.last) {
             self.last += 1;
         }
-        self.sent.push_back(Sent { packet: self.last, version });
+        self.sent.push_back(UnackedPublish { packet: self.last, version });
         self.last
     }
 
@@ -49,11 +49,11 @@ impl Unconfirmed {
     ///
     /// Over Azure's topics a change is a patch, and counts once all before it are confirmed. Over ours it is the whole section, and takes the
     /// place of all before it.
-    pub(crate) fn confirmed(&mut self, packet: Pid, dialect: Dialect) -> Option<Version> {
+    pub(crate) fn confirmed(&mut self, packet: Pid, dialect: TopicDialect) -> Option<Version> {
         let at = self.sent.iter().position(|sent| sent.packet == packet)?;
-        let Sent { version, .. } = self.sent.remove(at)?;
+        let UnackedPublish { version, .. } = self.sent.remove(at)?;
         match at.checked_sub(1) {
-            Some(before) if dialect == Dialect::Azure => {
+            Some(before) if dialect == TopicDialect::Azure => {
                 self.sent[before].version = version;
                 None
             }
@@ -69,15 +69,16 @@ impl Unconfirmed {
 mod tests {
     use super::*;
 
-    fn sent(versions: impl IntoIterator<Item = u64>) -> (Unconfirmed, Vec<Pid>) {
-        let mut unconfirmed = Unconfirmed::default();
+    fn sent(versions: impl IntoIterator<Item = u64>) -> (UnackedPublishes, Vec<Pid>) {
+        let mut unconfirmed = UnackedPublishes::default();
         let packets = versions.into_iter().map(|version| unconfirmed.add(Version::new(version))).collect();
         (unconfirmed, packets)
     }
 
     #[test]
     fn a_patch_counts_once_those_before_it_are_confirmed_and_a_whole_section_by_itself() {
-        for (dialect, heard) in [(Dialect::Azure, [None, Some(6), Some(7)]), (Dialect::Plain, [Some(6), None, Some(7)])]
+        for (dialect, heard) in
+            [(TopicDialect::Azure, [None, Some(6), Some(7)]), (TopicDialect::Plain, [Some(6), None, Some(7)])]
         {
             let (mut unconfirmed, packets) = sent([5, 6, 7]);
             let confirmed = [1, 0, 2].map(|at: usize| unconfirmed.confirmed(packets[at], dialect));
@@ -92,10 +93,10 @@ mod tests {
         for version in 2..70_000 {
             let packet = unconfirmed.add(Version::new(version));
             assert_ne!(packet, packets[0]);
-            assert_eq!(unconfirmed.confirmed(packet, Dialect::Azure), None);
+            assert_eq!(unconfirmed.confirmed(packet, TopicDialect::Azure), None);
             assert!(unconfirmed.has_room(2));
         }
-        assert_eq!(unconfirmed.confirmed(packets[0], Dialect::Azure), Some(Version::new(69_999)));
+        assert_eq!(unconfirmed.confirmed(packets[0], TopicDialect::Azure), Some(Version::new(69_999)));
         let full = sent(0..u64::from(UNCONFIRMED_MAX)).0;
         assert!(!full.has_room(u16::MAX));
     }

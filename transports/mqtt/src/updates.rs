@@ -13,7 +13,7 @@ use twin_core::op::Op;
 use crate::limits::UPDATES_MAX;
 
 #[derive(Debug)]
-struct Update {
+struct DesiredUpdate {
     /// That `desired` has had since.
     version: Version,
     ops: Vec<Op>,
@@ -22,15 +22,15 @@ struct Update {
 
 /// In their order.
 #[derive(Debug, Default)]
-pub(crate) struct Updates(VecDeque<Update>);
+pub(crate) struct DesiredUpdateQueue(VecDeque<DesiredUpdate>);
 
-impl Updates {
+impl DesiredUpdateQueue {
     /// Keeps an update. Where there is no room, what is kept is of no use any more.
     pub(crate) fn add(&mut self, version: Version, ops: &[Op], room: &Arc<Semaphore>) {
         let bytes = u32::try_from(ops.iter().map(weight).sum::<usize>()).unwrap_or(u32::MAX);
         match room.clone().try_acquire_many_owned(bytes) {
             Ok(room) if self.0.len() < UPDATES_MAX => {
-                self.0.push_back(Update { version, ops: ops.to_vec(), _room: room });
+                self.0.push_back(DesiredUpdate { version, ops: ops.to_vec(), _room: room });
             }
             _ => self.0.clear(),
         }
@@ -81,8 +81,8 @@ mod tests {
 
     #[test]
     fn an_update_follows_the_version_before_it_or_is_forgotten_with_all_behind_it() {
-        let (mut updates, room) = (Updates::default(), Arc::new(Semaphore::new(10_000)));
-        let add = |updates: &mut Updates, version| {
+        let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(10_000)));
+        let add = |updates: &mut DesiredUpdateQueue, version| {
             updates.add(Version::new(version), &removal(&version.to_string()), &room);
             room.available_permits()
         };
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn an_update_weighs_what_its_tree_takes_and_not_its_text() {
-        let (mut updates, room) = (Updates::default(), Arc::new(Semaphore::new(1_000_000)));
+        let (mut updates, room) = (DesiredUpdateQueue::default(), Arc::new(Semaphore::new(1_000_000)));
         let small = || Value::Object([("a".into(), 1.into())].into());
         let value = Value::Object((0..500).map(|number| (number.to_string().into(), small())).collect());
         updates.add(Version::new(1), &[Op::Replace { path: Path::root(), value }], &room);

@@ -7,63 +7,66 @@ use mqtt_proto::v3::{
 use mqtt_proto::{Error, Pid, QoS, QosPid, TopicName, VarBytes};
 
 use crate::frame::FrameError;
-use crate::packet::{Connect, Current, Denial, Packet, Publish, Terms, Wanted, Will};
+use crate::packet::{
+    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttWill, PublishPacket, RetainPolicy,
+    SubscriptionRequest,
+};
 
 /// In a SUBACK: there is nothing to subscribe to.
 const SUBACK_FAILURE: u8 = 0x80;
 
-impl From<Publish3> for Publish {
+impl From<Publish3> for PublishPacket {
     fn from(publish: Publish3) -> Self {
         Self { qos_pid: publish.qos_pid, topic: publish.topic_name, payload: Ok(publish.payload) }
     }
 }
 
 /// A message of which the beginning is here.
-pub(crate) fn publish_head(first: u8, body: &[u8]) -> Result<Publish, FrameError> {
+pub(crate) fn publish_head(first: u8, body: &[u8]) -> Result<PublishPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     Ok(Publish3::decode(body, &mut 0, header)?.into())
 }
 
 /// A CONNECT, and what it says about the connection.
-pub(crate) fn connect(body: &[u8]) -> Result<(Connect, Terms), FrameError> {
+pub(crate) fn connect(body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect3::decode(body, at)?;
     all_of(body, *at)?;
-    let terms = Terms::of_version3(!connect.clean_session);
-    let connect = Connect {
+    let terms = ConnectionParameters::of_version3(!connect.clean_session);
+    let connect = ConnectPacket {
         protocol: connect.protocol,
         client_id: connect.client_id,
         user: connect.username,
         password: connect.password,
         keep_alive_seconds: connect.keep_alive,
         clean: connect.clean_session,
-        will: connect.last_will.map(|will| Will { qos: will.qos, topic: will.topic_name, payload: will.message }),
+        will: connect.last_will.map(|will| MqttWill { qos: will.qos, topic: will.topic_name, payload: will.message }),
     };
     Ok((connect, terms))
 }
 
 /// Any other packet.
-pub(crate) fn decode(first: u8, body: &[u8]) -> Result<Packet, FrameError> {
+pub(crate) fn decode(first: u8, body: &[u8]) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;
     let packet = match header.typ {
-        PacketType::Publish => Packet::Publish(Publish3::decode(body, at, header)?.into()),
+        PacketType::Publish => ClientPacket::Publish(Publish3::decode(body, at, header)?.into()),
         PacketType::Subscribe => {
             let Subscribe { pid, topics } = Subscribe::decode(body, at, header)?;
-            let wanted = |(filter, qos)| Wanted { filter, qos, current: Current::Always };
-            Packet::Subscribe { packet: pid, filters: topics.into_iter().map(wanted).collect() }
+            let wanted = |(filter, qos)| SubscriptionRequest { filter, qos, current: RetainPolicy::Always };
+            ClientPacket::Subscribe { packet: pid, filters: topics.into_iter().map(wanted).collect() }
         }
         PacketType::Unsubscribe => {
             let Unsubscribe { pid, topics } = Unsubscribe::decode(body, at, header)?;
-            Packet::Unsubscribe { packet: pid, filters: topics }
+            ClientPacket::Unsubscribe { packet: pid, filters: topics }
         }
         PacketType::Puback => {
             let Some(&[high, low]) = body.first_chunk() else { return Err(Error::InvalidRemainingLength.into()) };
             *at = 2;
-            Packet::Puback(Pid::try_from(u16::from_be_bytes([high, low]))?)
+            ClientPacket::Puback(Pid::try_from(u16::from_be_bytes([high, low]))?)
         }
-        PacketType::Pingreq => Packet::Pingreq,
-        PacketType::Disconnect => Packet::Disconnect,
+        PacketType::Pingreq => ClientPacket::Pingreq,
+        PacketType::Disconnect => ClientPacket::Disconnect,
         _ => return Err(FrameError::NotForServers),
     };
     all_of(body, *at)?;
@@ -79,12 +82,12 @@ pub(crate) fn connack(is_resumed: bool) -> Result<VarBytes, Error> {
     Written::from(Connack::new(is_resumed, ConnectReturnCode::Accepted)).encode()
 }
 
-pub(crate) fn denied(denial: Denial) -> Result<VarBytes, Error> {
+pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     let code = match denial {
-        Denial::Version => ConnectReturnCode::UnacceptableProtocolVersion,
-        Denial::Identifier => ConnectReturnCode::IdentifierRejected,
-        Denial::Unauthorized | Denial::Exchange => ConnectReturnCode::NotAuthorized,
-        Denial::Unavailable => ConnectReturnCode::ServerUnavailable,
+        ConnackFailure::Version => ConnectReturnCode::UnacceptableProtocolVersion,
+        ConnackFailure::Identifier => ConnectReturnCode::IdentifierRejected,
+        ConnackFailure::Unauthorized | ConnackFailure::Exchange => ConnectReturnCode::NotAuthorized,
+        ConnackFailure::Unavailable => ConnectReturnCode::ServerUnavailable,
     };
     Written::from(Connack::new(false, code)).encode()
 }

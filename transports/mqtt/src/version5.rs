@@ -13,14 +13,17 @@ use mqtt_proto::v5::{
 use mqtt_proto::{Error, Pid, QoS, QosPid, TopicName, VarBytes};
 use twin_core::refusal::Refusal;
 
-use crate::ended::{Ended, REPLACED, STOPPING};
+use crate::ended::{DisconnectReason, REPLACED, STOPPING};
 use crate::frame::FrameError;
 use crate::limits::{KEEP_ALIVE_MAX, REASON_CHARS_MAX};
-use crate::packet::{Connect, Current, Denial, Packet, Publish, SessionState, Terms, Version, Wanted, Will};
+use crate::packet::{
+    ClientPacket, ConnackFailure, ConnectPacket, ConnectionParameters, MqttVersion, MqttWill, PublishPacket,
+    RetainPolicy, SessionState, SubscriptionRequest,
+};
 use crate::version3::all_of;
 
 /// A CONNECT, and what it says about the connection.
-pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(Connect, Terms), FrameError> {
+pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, ConnectionParameters), FrameError> {
     let at = &mut 0;
     let connect = Connect5::decode(body, at, Header::new_with(first, body.len() as u32, 0)?)?;
     all_of(body, *at)?;
@@ -28,8 +31,8 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(Connect, Terms), FrameE
     if asked.receive_max == Some(0) || asked.max_packet_size == Some(0) {
         return Err(FrameError::Forbidden("a receive maximum or maximum packet size of 0"));
     }
-    let terms = Terms {
-        version: Version::Five,
+    let terms = ConnectionParameters {
+        version: MqttVersion::Five,
         session_seconds: asked.session_expiry_interval.unwrap_or_default(),
         packet_bytes_max: asked.max_packet_size.map_or(usize::MAX, |bytes| bytes as usize),
         receive_max: asked.receive_max.unwrap_or(u16::MAX),
@@ -39,20 +42,20 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(Connect, Terms), FrameE
         wants_id: connect.client_id.is_empty(),
         keep_alive_seconds: connect.keep_alive,
     };
-    let connect = Connect {
+    let connect = ConnectPacket {
         protocol: connect.protocol,
         client_id: connect.client_id,
         user: connect.username,
         password: connect.password,
         keep_alive_seconds: connect.keep_alive,
         clean: connect.clean_start,
-        will: connect.last_will.map(|will| Will { qos: will.qos, topic: will.topic_name, payload: will.payload }),
+        will: connect.last_will.map(|will| MqttWill { qos: will.qos, topic: will.topic_name, payload: will.payload }),
     };
     Ok((connect, terms))
 }
 
 /// Any other packet. A DISCONNECT may change what becomes of the session.
-pub(crate) fn decode(first: u8, body: &[u8], terms: &mut Terms) -> Result<Packet, FrameError> {
+pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;
     let packet = match header.typ {
@@ -62,7 +65,7 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut Terms) -> Result<Packet
                 return Err(FrameError::TopicAlias);
             }
             let Publish5 { qos_pid, topic_name, payload, .. } = publish;
-            Packet::Publish(Publish { qos_pid, topic: topic_name, payload: Ok(payload) })
+            ClientPacket::Publish(PublishPacket { qos_pid, topic: topic_name, payload: Ok(payload) })
         }
         PacketType::Subscribe => {
             let Subscribe { pid, properties, topics } = Subscribe::decode(body, at, header)?;
@@ -71,21 +74,21 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut Terms) -> Result<Packet
             }
             let filters = topics.into_iter().map(|(filter, options)| {
                 let current = match options.retain_handling {
-                    RetainHandling::SendAtSubscribe => Current::Always,
-                    RetainHandling::SendAtSubscribeIfNotExist => Current::IfNew,
-                    RetainHandling::DoNotSend => Current::Never,
+                    RetainHandling::SendAtSubscribe => RetainPolicy::Always,
+                    RetainHandling::SendAtSubscribeIfNotExist => RetainPolicy::IfNew,
+                    RetainHandling::DoNotSend => RetainPolicy::Never,
                 };
-                Wanted { filter, qos: options.max_qos, current }
+                SubscriptionRequest { filter, qos: options.max_qos, current }
             });
-            Packet::Subscribe { packet: pid, filters: filters.collect() }
+            ClientPacket::Subscribe { packet: pid, filters: filters.collect() }
         }
         PacketType::Unsubscribe => {
             let Unsubscribe { pid, topics, .. } = Unsubscribe::decode(body, at, header)?;
-            Packet::Unsubscribe { packet: pid, filters: topics }
+            ClientPacket::Unsubscribe { packet: pid, filters: topics }
         }
         // Whatever the client made of the message, it has it.
-        PacketType::Puback => Packet::Puback(Puback::decode(body, at, header)?.pid),
-        PacketType::Pingreq => Packet::Pingreq,
+        PacketType::Puback => ClientPacket::Puback(Puback::decode(body, at, header)?.pid),
+        PacketType::Pingreq => ClientPacket::Pingreq,
         PacketType::Disconnect => {
             let Disconnect { reason_code, properties } = Disconnect::decode(body, at, header)?;
             let asked = properties.session_expiry_interval;
@@ -95,7 +98,7 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut Terms) -> Result<Packet
             terms.session_seconds = asked.unwrap_or(terms.session_seconds);
             // With any other code something is wrong.
             let is_normal = reason_code == DisconnectReasonCode::NormalDisconnect;
-            if is_normal { Packet::Disconnect } else { Packet::DisconnectWithWill }
+            if is_normal { ClientPacket::Disconnect } else { ClientPacket::DisconnectWithWill }
         }
         _ => return Err(FrameError::NotForServers),
     };
@@ -105,7 +108,7 @@ pub(crate) fn decode(first: u8, body: &[u8], terms: &mut Terms) -> Result<Packet
 
 /// Lets a client in. `name` is its id where it has none, and `packet_bytes_max` the largest packet that it may send.
 pub(crate) fn connack(
-    terms: &Terms,
+    terms: &ConnectionParameters,
     state: SessionState,
     name: &str,
     packet_bytes_max: usize,
@@ -129,13 +132,13 @@ pub(crate) fn connack(
 }
 
 /// Says no more than the code: who has not signed in learns nothing about devices and their keys.
-pub(crate) fn denied(denial: Denial) -> Result<VarBytes, Error> {
+pub(crate) fn denied(denial: ConnackFailure) -> Result<VarBytes, Error> {
     let code = match denial {
-        Denial::Version => ConnectReasonCode::UnsupportedProtocolVersion,
-        Denial::Identifier => ConnectReasonCode::ClientIdentifierNotValid,
-        Denial::Unauthorized => ConnectReasonCode::NotAuthorized,
-        Denial::Exchange => ConnectReasonCode::BadAuthMethod,
-        Denial::Unavailable => ConnectReasonCode::ServerUnavailable,
+        ConnackFailure::Version => ConnectReasonCode::UnsupportedProtocolVersion,
+        ConnackFailure::Identifier => ConnectReasonCode::ClientIdentifierNotValid,
+        ConnackFailure::Unauthorized => ConnectReasonCode::NotAuthorized,
+        ConnackFailure::Exchange => ConnectReasonCode::BadAuthMethod,
+        ConnackFailure::Unavailable => ConnectReasonCode::ServerUnavailable,
     };
     Written::from(Connack::new(false, code)).encode()
 }
@@ -145,7 +148,7 @@ pub(crate) fn publish(qos_pid: QosPid, retain: bool, topic: TopicName, payload: 
 }
 
 /// `refusal`: why the message changed nothing.
-pub(crate) fn puback(terms: &Terms, packet: Pid, refusal: Option<&Refusal>) -> Result<VarBytes, Error> {
+pub(crate) fn puback(terms: &ConnectionParameters, packet: Pid, refusal: Option<&Refusal>) -> Result<VarBytes, Error> {
     let Some(refusal) = refusal else { return Written::from(Puback::new_success(packet)).encode() };
     let reason_code = match refusal {
         Refusal::TooLarge { .. } | Refusal::Busy { .. } | Refusal::KeysUsedUp { .. } => PubackReasonCode::QuotaExceeded,
@@ -176,18 +179,18 @@ pub(crate) fn unsuback(packet: Pid, filters: usize) -> Result<VarBytes, Error> {
 }
 
 /// The last packet before the connection is closed; `None`: the client is gone, or ended it.
-pub(crate) fn disconnect(terms: &Terms, ended: &Ended) -> Option<VarBytes> {
+pub(crate) fn disconnect(terms: &ConnectionParameters, ended: &DisconnectReason) -> Option<VarBytes> {
     let reason_code = match ended {
-        Ended::Lost | Ended::Left => return None,
-        Ended::Closed(why) if why == REPLACED => DisconnectReasonCode::SessionTakenOver,
-        Ended::Closed(why) if why == STOPPING => DisconnectReasonCode::ServerShuttingDown,
-        Ended::Closed(_) => DisconnectReasonCode::AdministrativeAction,
-        Ended::Silent(_) => DisconnectReasonCode::KeepAliveTimeout,
-        Ended::Slow => DisconnectReasonCode::UnspecifiedError,
-        Ended::QoS2 => DisconnectReasonCode::QoSNotSupported,
-        Ended::Forbidden(_) => DisconnectReasonCode::NotAuthorized,
-        Ended::NotTaken(_) => DisconnectReasonCode::ServerBusy,
-        Ended::Frame(error) => match error {
+        DisconnectReason::Lost | DisconnectReason::Left => return None,
+        DisconnectReason::Closed(why) if why == REPLACED => DisconnectReasonCode::SessionTakenOver,
+        DisconnectReason::Closed(why) if why == STOPPING => DisconnectReasonCode::ServerShuttingDown,
+        DisconnectReason::Closed(_) => DisconnectReasonCode::AdministrativeAction,
+        DisconnectReason::Silent(_) => DisconnectReasonCode::KeepAliveTimeout,
+        DisconnectReason::Slow => DisconnectReasonCode::UnspecifiedError,
+        DisconnectReason::QoS2 => DisconnectReasonCode::QoSNotSupported,
+        DisconnectReason::Forbidden(_) => DisconnectReasonCode::NotAuthorized,
+        DisconnectReason::NotTaken(_) => DisconnectReasonCode::ServerBusy,
+        DisconnectReason::Frame(error) => match error {
             FrameError::TooLarge { .. } => DisconnectReasonCode::PacketTooLarge,
             FrameError::Malformed(_) | FrameError::Malformed5(_) | FrameError::Trailing => {
                 DisconnectReasonCode::MalformedPacket

@@ -5,34 +5,34 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::ids::TwinId;
 use twin_transports::auth::CertificateKey;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use crate::aws;
-use crate::options::{Nodes, Whose};
-use crate::packet::{Connect, Packet};
-use crate::serve::Door;
-use crate::wire::Wire;
+use crate::options::{ClaimedIdentity, DeviceRouting};
+use crate::packet::{ClientPacket, ConnectPacket};
+use crate::serve::MqttListener;
+use crate::wire::PacketStream;
 
 /// The client as it calls itself; `None`: as nobody who could be registered.
-fn whose(connect: &Connect, certificate: Option<CertificateKey>) -> Option<Whose> {
+fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
     if aws::is_client(connect, certificate) {
-        return certificate.map(|key| Whose::Client(key.sha256));
+        return certificate.map(|key| ClaimedIdentity::Client(key.sha256));
     }
     let user = connect.user.as_deref()?;
     // As in `login`: Azure's have the device behind the host.
     let id = user.split_once('/').map_or(user, |(_, rest)| rest.split_once('/').map_or(rest, |(device, _)| device));
-    TwinId::new(id).ok().map(Whose::Device)
+    TwinId::new(id).ok().map(ClaimedIdentity::Device)
 }
 
-impl<B: Backend> Door<B> {
+impl<B: SessionBackend> MqttListener<B> {
     /// The node that serves the client whose CONNECT is here, and the way there.
     pub(crate) fn nodes_of<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        wire: &Wire<S>,
+        wire: &PacketStream<S>,
         certificate: Option<CertificateKey>,
-    ) -> Arc<dyn Nodes> {
+    ) -> Arc<dyn DeviceRouting> {
         let mut whose = || match wire.peek()? {
-            Packet::Connect(connect) => whose(&connect, certificate),
+            ClientPacket::Connect(connect) => whose(&connect, certificate),
             _ => None,
         };
         self.options.nodes.of_client(&mut whose).unwrap_or_else(|| self.options.nodes.clone())
@@ -50,7 +50,7 @@ mod tests {
     fn each_dialect_says_in_its_own_way_who_comes() {
         let thumbprints = Thumbprints { sha1: [1; 20], sha256: [1; 32] };
         let certificate = Some(CertificateKey { sha256: [7; 32], ends_at: None, thumbprints });
-        let connect = |user: Option<&str>| Connect {
+        let connect = |user: Option<&str>| ConnectPacket {
             protocol: Protocol::V311,
             client_id: "lamp".into(),
             user: user.map(Into::into),
@@ -59,12 +59,12 @@ mod tests {
             clean: true,
             will: None,
         };
-        let lamp = || Some(Whose::Device(TwinId::new("lamp").unwrap()));
+        let lamp = || Some(ClaimedIdentity::Device(TwinId::new("lamp").unwrap()));
         assert_eq!(whose(&connect(Some("lamp")), None), lamp());
         assert_eq!(whose(&connect(Some("lamp")), certificate), lamp());
         assert_eq!(whose(&connect(Some("hub.example/lamp/?api-version=2021-04-12")), None), lamp());
-        assert_eq!(whose(&connect(Some("?SDK=Python")), certificate), Some(Whose::Client([7; 32])));
-        assert_eq!(whose(&connect(None), certificate), Some(Whose::Client([7; 32])));
+        assert_eq!(whose(&connect(Some("?SDK=Python")), certificate), Some(ClaimedIdentity::Client([7; 32])));
+        assert_eq!(whose(&connect(None), certificate), Some(ClaimedIdentity::Client([7; 32])));
         assert_eq!((whose(&connect(None), None), whose(&connect(Some("a b")), None)), (None, None));
     }
 }

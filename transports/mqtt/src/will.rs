@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mqtt_proto::QosPid;
 use tokio::io::{AsyncRead, AsyncWrite};
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::json::parse;
 use twin_core::merge::ops_of_patch;
@@ -14,15 +14,15 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::rules::check_ops;
 use twin_core::section::SectionKind;
-use twin_core::will::{LastMessage, Will as KeptWill, WillChange};
-use twin_transports::server::Backend;
+use twin_core::will::{Will as KeptWill, WillChange, WillMessage};
+use twin_transports::server::SessionBackend;
 
-use crate::asking::Asking;
-use crate::ended::{Ended, REPLACED};
-use crate::link::Link;
-use crate::packet::{Publish, Will};
-use crate::plain::{self, Said};
-use crate::session::Session;
+use crate::asking::TwinCommandSender;
+use crate::ended::{DisconnectReason, REPLACED};
+use crate::link::DeviceMailbox;
+use crate::packet::{MqttWill, PublishPacket};
+use crate::plain::{self, PlainMessageKind};
+use crate::session::DeviceSession;
 
 /// A will in terms of the device's twin.
 pub(crate) fn last_message(
@@ -30,25 +30,27 @@ pub(crate) fn last_message(
     payload: &[u8],
     device: &TwinId,
     now: WallTime,
-) -> Result<LastMessage, Refusal> {
+) -> Result<WillMessage, Refusal> {
     let message = parse(payload, "will").map_err(|error| Refusal::Invalid { message: error.to_string() })?;
     match plain::said(topic, device) {
-        Some(Said::Report) => {
+        Some(PlainMessageKind::Report) => {
             let ops = ops_of_patch(message);
             check_ops(&ops, SectionKind::Reported)?;
-            Ok(LastMessage::Report(ops))
+            Ok(WillMessage::Report(ops))
         }
-        Some(Said::Event(name)) => Ok(LastMessage::Event { name: name.to_owned(), payload: message.into() }),
-        Some(Said::Alarm(name)) => Ok(LastMessage::Alarm(Box::new(plain::alarm(name, message, now)?))),
+        Some(PlainMessageKind::Event(name)) => {
+            Ok(WillMessage::Event { name: name.to_owned(), payload: message.into() })
+        }
+        Some(PlainMessageKind::Alarm(name)) => Ok(WillMessage::Alarm(Box::new(plain::alarm(name, message, now)?))),
         None => Err(Refusal::Invalid { message: format!("the device may not publish to {topic:?}") }),
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     /// Has the cluster keep the device's will, which then outlives this node. `had_will`: one of an earlier connection is kept.
-    pub(crate) async fn keep_will(&mut self, had_will: bool) -> Result<(), Ended> {
+    pub(crate) async fn keep_will(&mut self, had_will: bool) -> Result<(), DisconnectReason> {
         let Some(attachment) = self.asking.link.attachment() else { return Ok(()) };
-        let kept = self.login.will.as_ref().and_then(|Will { topic, payload, .. }| {
+        let kept = self.login.will.as_ref().and_then(|MqttWill { topic, payload, .. }| {
             // One that could never be published is refused when it is due, and the log says so.
             last_message(topic, payload, &self.login.device, self.clock.wall()).ok()?;
             let payload = std::str::from_utf8(payload).ok()?.to_owned();
@@ -61,7 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             None if had_will => WillChange::Forget(attachment),
             None => return Ok(()),
         };
-        change_will(&self.asking, change).await.map_err(Ended::NotTaken)
+        change_will(&self.asking, change).await.map_err(DisconnectReason::NotTaken)
     }
 
     /// The device has left in good order.
@@ -76,20 +78,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Publishes the device's will, if it has one, as if the device did.
-    pub(crate) async fn publish_will(&mut self, ended: &Ended) {
+    pub(crate) async fn publish_will(&mut self, ended: &DisconnectReason) {
         // Of its own accord the node ends connections of devices that have not gone, as when it stops. Their wills are kept for the next active node.
-        let is_replaced = matches!(ended, Ended::Closed(why) if why == REPLACED);
-        if matches!(ended, Ended::Closed(_)) && !is_replaced {
+        let is_replaced = matches!(ended, DisconnectReason::Closed(why) if why == REPLACED);
+        if matches!(ended, DisconnectReason::Closed(_)) && !is_replaced {
             return;
         }
-        let Some(Will { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
+        let Some(MqttWill { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
         // How the device is, its newer connection says. The twin may not know of that one yet, and would take the will for the latest word.
-        let is_event = matches!(plain::said(&topic, &self.login.device), Some(Said::Event(_)));
+        let is_event = matches!(plain::said(&topic, &self.login.device), Some(PlainMessageKind::Event(_)));
         if is_replaced && !is_event {
             return;
         }
         // The connection is over, which is no reason to wait for no answer; and nobody is there to hear of a refusal.
-        let link = Link::new(self.asking.link.number, self.asking.link.peer);
+        let link = DeviceMailbox::new(self.asking.link.number, self.asking.link.peer);
         if let Some(attachment) = self.asking.link.attachment() {
             link.attached_as(attachment);
         }
@@ -103,25 +105,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                 Err(refusal) => return tell_unpublished(&self.login.device, &refusal),
             }
         }
-        let publish = Publish { qos_pid: QosPid::Level0, topic, payload: Ok(payload) };
+        let publish = PublishPacket { qos_pid: QosPid::Level0, topic, payload: Ok(payload) };
         if let Err(why) = self.publish(publish).await {
             tell_unpublished(&self.login.device, &why);
         }
     }
 }
 
-async fn change_will<B: Backend>(asking: &Asking<B>, change: WillChange) -> Result<(), Refusal> {
+async fn change_will<B: SessionBackend>(asking: &TwinCommandSender<B>, change: WillChange) -> Result<(), Refusal> {
     let bytes = if let WillChange::Keep(will) = &change { will.topic.len() + will.payload.len() } else { 0 };
-    match asking.ask(Command::Will(Box::new(change)), bytes).await {
+    match asking.ask(TwinCommand::Will(Box::new(change)), bytes).await {
         Ok(answer) => answer.map(drop),
-        Err(Ended::NotTaken(refusal)) => Err(refusal),
+        Err(DisconnectReason::NotTaken(refusal)) => Err(refusal),
         Err(ended) => Err(Refusal::Unavailable { message: ended.to_string(), retry_after_ms: 100 }),
     }
 }
 
 /// In one commit with the end of what is kept: so no other node publishes it again.
-async fn publish_kept<B: Backend>(
-    asking: &Asking<B>,
+async fn publish_kept<B: SessionBackend>(
+    asking: &TwinCommandSender<B>,
     topic: &str,
     payload: &[u8],
     now: WallTime,
@@ -139,7 +141,7 @@ fn tell_unpublished(device: &TwinId, why: &dyn std::fmt::Display) {
 mod tests {
     use mqtt_proto::{QoS, TopicName};
     use tokio::sync::mpsc::unbounded_channel;
-    use twin_core::command::{Answer, Command};
+    use twin_core::command::{CommandAnswer, TwinCommand};
 
     use super::*;
     use crate::ended::STOPPING;
@@ -148,10 +150,10 @@ mod tests {
     /// How many messages a will for this topic becomes where the node ends the connection for this reason.
     async fn published(topic: &str, why: &str) -> usize {
         let (asked, mut commands) = unbounded_channel();
-        let will = Will { qos: QoS::Level1, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
-        let answer = move |command: Command| {
+        let will = MqttWill { qos: QoS::Level1, topic: TopicName::try_from(topic).unwrap(), payload: "{}".into() };
+        let answer = move |command: TwinCommand| {
             asked.send(command).unwrap();
-            Ok(Answer::Done)
+            Ok(CommandAnswer::Done)
         };
         let (session, _device) = session(answer, Some(will));
         session.asking.link.end(why);

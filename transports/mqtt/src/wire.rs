@@ -9,26 +9,26 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use twin_core::refusal::Refusal;
 
-use crate::ended::Ended;
-use crate::frame::{FrameError, Packets};
+use crate::ended::DisconnectReason;
+use crate::frame::{FrameError, PacketDecoder};
 use crate::limits::{ANSWER_TIMEOUT, MESSAGE_PACKET_BYTES_MAX, PACKET_BYTES_MAX, PACKET_BYTES_MAX_UNAUTHENTICATED};
-use crate::packet::{Denial, Packet, SessionState, Terms, Version};
+use crate::packet::{ClientPacket, ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
 use crate::{version3, version5};
 
 /// A connection that reads and writes packets. Reading is cancel-safe: nothing is lost if a wait for a packet is abandoned.
-pub(crate) struct Wire<S> {
+pub(crate) struct PacketStream<S> {
     stream: S,
-    packets: Packets,
+    packets: PacketDecoder,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
     /// Of a client that has not signed in: its packets are small.
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, packets: Packets::new(PACKET_BYTES_MAX_UNAUTHENTICATED) }
+        Self { stream, packets: PacketDecoder::new(PACKET_BYTES_MAX_UNAUTHENTICATED) }
     }
 
     /// Waits until the client's first packet is here, and leaves it.
-    pub(crate) async fn begun(&mut self) -> Result<(), Ended> {
+    pub(crate) async fn begun(&mut self) -> Result<(), DisconnectReason> {
         while !self.packets.is_whole()? {
             self.fill().await?;
         }
@@ -41,7 +41,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// The next packet, if all of it is here, which stays.
-    pub(crate) fn peek(&self) -> Option<Packet> {
+    pub(crate) fn peek(&self) -> Option<ClientPacket> {
         self.packets.peek()
     }
 
@@ -62,38 +62,38 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// The next packet, if all of it is here.
-    pub(crate) fn take(&mut self) -> Result<Option<Packet>, FrameError> {
+    pub(crate) fn take(&mut self) -> Result<Option<ClientPacket>, FrameError> {
         self.packets.take()
     }
 
     /// Reads on.
-    pub(crate) async fn fill(&mut self) -> Result<(), Ended> {
+    pub(crate) async fn fill(&mut self) -> Result<(), DisconnectReason> {
         match self.packets.fill(&mut self.stream).await {
             Ok(true) => Ok(()),
-            Ok(false) | Err(_) => Err(Ended::Lost),
+            Ok(false) | Err(_) => Err(DisconnectReason::Lost),
         }
     }
 
     /// How the client wants to be spoken to.
-    pub(crate) fn terms(&self) -> &Terms {
+    pub(crate) fn terms(&self) -> &ConnectionParameters {
         self.packets.terms()
     }
 
     fn is_version5(&self) -> bool {
-        self.terms().version == Version::Five
+        self.terms().version == MqttVersion::Five
     }
 
     /// Lets the client in. `name` is its id if it has none.
-    pub(crate) async fn let_in(&mut self, state: SessionState, name: &str) -> Result<(), Ended> {
+    pub(crate) async fn let_in(&mut self, state: SessionState, name: &str) -> Result<(), DisconnectReason> {
         let connack = match self.terms().version {
-            Version::Three => version3::connack(state.is_resumed),
-            Version::Five => version5::connack(self.terms(), state, name, self.packets.max()),
+            MqttVersion::Three => version3::connack(state.is_resumed),
+            MqttVersion::Five => version5::connack(self.terms(), state, name, self.packets.max()),
         };
         self.send(connack).await
     }
 
     /// Says why it is not let in, and closes.
-    pub(crate) async fn deny(&mut self, denial: Denial) {
+    pub(crate) async fn deny(&mut self, denial: ConnackFailure) {
         let connack = if self.is_version5() { version5::denied(denial) } else { version3::denied(denial) };
         // The client may be gone already.
         if self.send(connack).await.is_ok() {
@@ -108,7 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         retain: bool,
         topic: &str,
         payload: Vec<u8>,
-    ) -> Result<bool, Ended> {
+    ) -> Result<bool, DisconnectReason> {
         let topic = TopicName::try_from(topic).map_err(FrameError::from)?;
         let write = if self.is_version5() { version5::publish } else { version3::publish };
         let publish = write(qos_pid, retain, topic, payload).map_err(FrameError::from)?;
@@ -119,34 +119,34 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// The message was taken, or refused for good.
-    pub(crate) async fn puback(&mut self, packet: Pid, refusal: Option<&Refusal>) -> Result<(), Ended> {
+    pub(crate) async fn puback(&mut self, packet: Pid, refusal: Option<&Refusal>) -> Result<(), DisconnectReason> {
         let puback = match self.terms().version {
-            Version::Three => version3::puback(packet),
-            Version::Five => version5::puback(self.terms(), packet, refusal),
+            MqttVersion::Three => version3::puback(packet),
+            MqttVersion::Five => version5::puback(self.terms(), packet, refusal),
         };
         self.send(puback).await
     }
 
     /// Sends a SUBACK with the QoS granted for each filter; `None` refuses a filter.
-    pub(crate) async fn suback(&mut self, packet: Pid, granted: &[Option<QoS>]) -> Result<(), Ended> {
+    pub(crate) async fn suback(&mut self, packet: Pid, granted: &[Option<QoS>]) -> Result<(), DisconnectReason> {
         match self.terms().version {
-            Version::Three => self.write(&version3::suback(packet, granted)).await,
-            Version::Five => self.send(version5::suback(packet, granted)).await,
+            MqttVersion::Three => self.write(&version3::suback(packet, granted)).await,
+            MqttVersion::Five => self.send(version5::suback(packet, granted)).await,
         }
     }
 
     /// Nothing is heard by so many filters any more.
-    pub(crate) async fn unsuback(&mut self, packet: Pid, filters: usize) -> Result<(), Ended> {
+    pub(crate) async fn unsuback(&mut self, packet: Pid, filters: usize) -> Result<(), DisconnectReason> {
         let is_version5 = self.is_version5();
         self.send(if is_version5 { version5::unsuback(packet, filters) } else { version3::unsuback(packet) }).await
     }
 
-    pub(crate) async fn pingresp(&mut self) -> Result<(), Ended> {
+    pub(crate) async fn pingresp(&mut self) -> Result<(), DisconnectReason> {
         self.write(&[0xD0, 0]).await
     }
 
     /// Says why, if the client's version has words for it, and closes.
-    pub(crate) async fn end(&mut self, why: &Ended) {
+    pub(crate) async fn end(&mut self, why: &DisconnectReason) {
         if self.is_version5()
             && let Some(disconnect) = version5::disconnect(self.terms(), why)
         {
@@ -160,25 +160,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         let _ = timeout(Duration::from_secs(1), self.stream.shutdown()).await;
     }
 
-    async fn send(&mut self, packet: Result<VarBytes, Error>) -> Result<(), Ended> {
+    async fn send(&mut self, packet: Result<VarBytes, Error>) -> Result<(), DisconnectReason> {
         let packet = packet.map_err(FrameError::from)?;
         let (bytes, max) = (packet.as_ref().len(), self.terms().packet_bytes_max);
         if bytes > max {
-            return Err(Ended::Forbidden(format!("the client takes {max} bytes at most, and an answer has {bytes}")));
+            return Err(DisconnectReason::Forbidden(format!(
+                "the client takes {max} bytes at most, and an answer has {bytes}"
+            )));
         }
         self.write(packet.as_ref()).await
     }
 
     /// Takes [`ANSWER_TIMEOUT`] at most.
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), Ended> {
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), DisconnectReason> {
         let write = async {
             self.stream.write_all(bytes).await?;
             self.stream.flush().await
         };
         match timeout(ANSWER_TIMEOUT, write).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) => Err(Ended::Lost),
-            Err(_) => Err(Ended::Slow),
+            Ok(Err(_)) => Err(DisconnectReason::Lost),
+            Err(_) => Err(DisconnectReason::Slow),
         }
     }
 }

@@ -19,13 +19,13 @@ use crate::variables::of_exporter;
 
 /// Sends what the exporter makes.
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct OtlpHttpClient {
     /// Made at the first request, and tried again until its files can be read: traces keep no node from starting.
     agent: Arc<OnceLock<Agent>>,
     is_failing: AtomicBool,
 }
 
-impl Client {
+impl OtlpHttpClient {
     pub(crate) fn new() -> Self {
         Self { agent: Arc::default(), is_failing: AtomicBool::new(false) }
     }
@@ -44,7 +44,7 @@ impl Client {
 }
 
 #[async_trait]
-impl HttpClient for Client {
+impl HttpClient for OtlpHttpClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         let to = place(request.uri());
         let agent = Arc::clone(&self.agent);

@@ -9,7 +9,7 @@ use opentelemetry_sdk::runtime::Tokio;
 use opentelemetry_sdk::trace::span_processor_with_async_runtime::BatchSpanProcessor;
 use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
 
-use crate::client::Client;
+use crate::client::OtlpHttpClient;
 use crate::variables::{is_off, variable};
 
 /// Share of the traces begun here that are kept, unless configured.
@@ -42,21 +42,21 @@ pub enum OtlpError {
     Ratio(String),
 }
 
-/// Exports spans. Flush it at the end with [`Exporter::shutdown`].
+/// Exports spans. Flush it at the end with [`SpanExporterHandle::shutdown`].
 #[derive(Debug)]
 #[must_use = "spans that were not sent are lost without shutdown"]
-pub struct Exporter {
+pub struct SpanExporterHandle {
     provider: SdkTracerProvider,
 }
 
-impl Exporter {
+impl SpanExporterHandle {
     /// `None`: no collector is named. To be called on a tokio runtime.
     pub fn start(options: ExporterOptions<'_>) -> Result<Option<Self>, OtlpError> {
         let Some(endpoint) = endpoint(options.endpoint) else { return Ok(None) };
         let exporter = SpanExporter::builder()
             .with_http()
             .with_endpoint(&endpoint)
-            .with_http_client(Client::new())
+            .with_http_client(OtlpHttpClient::new())
             .build()
             .map_err(|cause| OtlpError::Endpoint { endpoint, cause: cause.to_string() })?;
         let mut provider = SdkTracerProvider::builder()

@@ -8,4 +8,4 @@ mod exporter;
 mod limits;
 mod variables;
 
-pub use exporter::{Exporter, ExporterOptions, OtlpError};
+pub use exporter::{ExporterOptions, OtlpError, SpanExporterHandle};

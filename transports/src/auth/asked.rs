@@ -20,15 +20,15 @@ use super::certificate::{CertificateError, check_chain, read_certificate};
 /// shows, over this handshake's transcript: it cannot show another's, on this connection or another. Whose key it is, is not decided here
 /// but when the hello says who the client wants to be (`server/handshake.rs`): a certificate alone opens nothing.
 #[derive(Debug)]
-pub(crate) struct CertificateAsked(WebPkiSupportedAlgorithms);
+pub(crate) struct OptionalClientCertVerifier(WebPkiSupportedAlgorithms);
 
-impl CertificateAsked {
+impl OptionalClientCertVerifier {
     pub(crate) fn new(algorithms: WebPkiSupportedAlgorithms) -> Arc<Self> {
         Arc::new(Self(algorithms))
     }
 }
 
-impl ClientCertVerifier for CertificateAsked {
+impl ClientCertVerifier for OptionalClientCertVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
@@ -75,22 +75,22 @@ impl ClientCertVerifier for CertificateAsked {
 }
 
 /// QUIC carries the text of a TLS error to the other side; rustls shows what it does not know by `Debug`.
-struct Told(CertificateError);
+struct ReadableCertificateError(CertificateError);
 
-impl fmt::Debug for Told {
+impl fmt::Debug for ReadableCertificateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
     }
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for ReadableCertificateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
     }
 }
 
-impl std::error::Error for Told {}
+impl std::error::Error for ReadableCertificateError {}
 
 fn refused(error: CertificateError) -> Error {
-    Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(Told(error)))))
+    Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(ReadableCertificateError(error)))))
 }

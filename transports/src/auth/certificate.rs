@@ -132,8 +132,8 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
         return Err(CertificateError::KeyKind);
     }
     let ends_at = match der::not_after(certificate) {
-        Some(der::End::At(ends_at)) => Some(ends_at),
-        Some(der::End::Never) => None,
+        Some(der::CertificateExpiry::At(ends_at)) => Some(ends_at),
+        Some(der::CertificateExpiry::Never) => None,
         None => return Err(unreadable("its validity cannot be read".into())),
     };
     Ok(CertificateKey { sha256: sha256(&spki), ends_at, thumbprints: Thumbprints::of(certificate) })

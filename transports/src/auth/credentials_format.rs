@@ -62,10 +62,10 @@ impl CredentialsFile {
         let format = |error: serde_json::Error| CredentialsError::Format { message: error.to_string() };
         /// The version is looked at first: another one may look like nothing that is known.
         #[derive(Deserialize)]
-        struct Versioned {
+        struct FormatVersionProbe {
             version: u32,
         }
-        let found = serde_json::from_str::<Versioned>(text).map_err(format)?.version;
+        let found = serde_json::from_str::<FormatVersionProbe>(text).map_err(format)?.version;
         if ![FORMAT_VERSION, FORMAT_VERSION_CERTIFICATE].contains(&found) {
             return Err(CredentialsError::Version { found });
         }

@@ -42,7 +42,7 @@ pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// When a certificate ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum CertificateExpiry {
     /// Then.
     At(WallTime),
     /// The certificate declares that it never expires.
@@ -50,7 +50,7 @@ pub(super) enum End {
 }
 
 /// When a certificate ends; `None`: it cannot be read.
-pub(super) fn not_after(certificate: &[u8]) -> Option<End> {
+pub(super) fn not_after(certificate: &[u8]) -> Option<CertificateExpiry> {
     let (certificate, _) = inside(SEQUENCE, certificate)?;
     let (mut rest, _) = inside(SEQUENCE, certificate)?;
     if let (VERSION, _, after) = element(rest)? {
@@ -64,9 +64,9 @@ pub(super) fn not_after(certificate: &[u8]) -> Option<End> {
     let (_, _, rest) = element(validity)?;
     let (tag, end, _) = element(rest)?;
     if tag == GENERALIZED_TIME && end == NO_END {
-        return Some(End::Never);
+        return Some(CertificateExpiry::Never);
     }
-    time(tag, end).map(End::At)
+    time(tag, end).map(CertificateExpiry::At)
 }
 
 /// `YYMMDDHHMMSSZ` (of 1950 to 2049) or `YYYYMMDDHHMMSSZ`.
@@ -118,7 +118,7 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2030, 5, 6);
         let key = rcgen::KeyPair::generate().unwrap();
         let der = params.self_signed(&key).unwrap().der().to_vec();
-        assert_eq!(not_after(&der), Some(End::At(WallTime::new(1_904_256_000_000))));
+        assert_eq!(not_after(&der), Some(CertificateExpiry::At(WallTime::new(1_904_256_000_000))));
         for cut in 0..der.len() {
             assert_eq!(not_after(&der[..cut]), None);
         }

@@ -20,7 +20,7 @@ mod identity;
 mod proof;
 mod secret;
 
-pub(crate) use asked::CertificateAsked;
+pub(crate) use asked::OptionalClientCertVerifier;
 pub use certificate::{
     CertificateError, CertificateKey, GatewayKey, Thumbprints, hex, read_certificate, read_certificate_pem,
 };

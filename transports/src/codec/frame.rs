@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
-use twin_core::msgpack::Reader;
+use twin_core::msgpack::MsgpackReader;
 
 use super::FrameError;
 use super::skim::{head, skim};
@@ -222,7 +222,7 @@ pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
 
 /// Skips the values that a newer release appends after a frame's body.
 fn skip_behind(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
-    let mut behind = Reader::new(bytes);
+    let mut behind = MsgpackReader::new(bytes);
     while !behind.is_at_end() {
         behind.raw().map_err(|error| FrameError::malformed(format!("behind the body of kind {kind}: {error}")))?;
     }

@@ -9,7 +9,7 @@ use crate::limits::FRAME_DEPTH_MAX;
 
 /// Checks that `bytes` is exactly one well-formed MessagePack value.
 pub(super) fn skim(bytes: &[u8]) -> Result<(), FrameError> {
-    let mut cursor = Cursor { bytes, at: 0 };
+    let mut cursor = SkimCursor { bytes, at: 0 };
     // Elements still to come, per open container; level 0 is the frame itself.
     let mut left = [0u64; FRAME_DEPTH_MAX + 1];
     left[0] = 1;
@@ -38,7 +38,7 @@ pub(super) fn skim(bytes: &[u8]) -> Result<(), FrameError> {
 
 /// Reads the head of a frame: `[kind, body, ...]`; returns the kind and where the body begins.
 pub(super) fn head(bytes: &[u8]) -> Result<(u64, usize), FrameError> {
-    let mut cursor = Cursor { bytes, at: 0 };
+    let mut cursor = SkimCursor { bytes, at: 0 };
     let elements = match cursor.byte()? {
         marker @ 0x90..=0x9f => u64::from(marker & 0x0f),
         0xdc => cursor.uint(2)?,
@@ -61,12 +61,12 @@ pub(super) fn head(bytes: &[u8]) -> Result<(u64, usize), FrameError> {
     Ok((kind, cursor.at))
 }
 
-struct Cursor<'a> {
+struct SkimCursor<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Cursor<'_> {
+impl SkimCursor<'_> {
     fn left(&self) -> u64 {
         (self.bytes.len() - self.at) as u64
     }

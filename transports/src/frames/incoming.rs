@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 use twin_core::ids::TwinId;
-use twin_core::msgpack::{Malformed, Reader};
+use twin_core::msgpack::{Malformed, MsgpackReader};
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::path::Path;
 use twin_core::report::{PackedOps, ReportError};
@@ -60,13 +60,13 @@ pub enum IncomingBody {
 
 /// Reads the body of a frame of this kind, without its kind; says how many bytes it took, too.
 pub(crate) fn read(body: &Bytes) -> Result<(IncomingBatch, usize), FrameError> {
-    Body { bytes: body }
+    BodyDecoder { bytes: body }
         .batch()
         .map_err(|wrong| FrameError::malformed(format!("body of kind {STATE_BATCH_KIND}: {wrong}")))
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Wrong {
+enum BatchDecodeError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
     #[error("{0}")]
@@ -79,13 +79,13 @@ enum Wrong {
     TooMany(usize),
 }
 
-struct Body<'a> {
+struct BodyDecoder<'a> {
     bytes: &'a Bytes,
 }
 
-impl<'a> Body<'a> {
-    fn batch(&self) -> Result<(IncomingBatch, usize), Wrong> {
-        let mut reader = Reader::new(self.bytes);
+impl<'a> BodyDecoder<'a> {
+    fn batch(&self) -> Result<(IncomingBatch, usize), BatchDecodeError> {
+        let mut reader = MsgpackReader::new(self.bytes);
         let fields = fields(&mut reader, 5, "StateBatch")?;
         let batch = reader.unsigned()?;
         let reset = reader.bool()?;
@@ -93,7 +93,7 @@ impl<'a> Body<'a> {
         let paths = serde(&mut reader)?;
         let count = reader.array()?;
         if count > BATCH_MESSAGES_MAX {
-            return Err(Wrong::TooMany(count));
+            return Err(BatchDecodeError::TooMany(count));
         }
         let mut messages = Vec::with_capacity(count);
         for _ in 0..count {
@@ -104,7 +104,7 @@ impl<'a> Body<'a> {
         Ok((IncomingBatch { batch, reset, twins, paths, messages, trace }, reader.at()))
     }
 
-    fn message(&self, reader: &mut Reader<'a>) -> Result<IncomingMessage, Wrong> {
+    fn message(&self, reader: &mut MsgpackReader<'a>) -> Result<IncomingMessage, BatchDecodeError> {
         let fields = fields(reader, 5, "StateMessage")?;
         let twin = small(reader)?;
         if reader.array()? != 2 {
@@ -117,7 +117,7 @@ impl<'a> Body<'a> {
         Ok(IncomingMessage { twin, stay, first, more, body })
     }
 
-    fn body(&self, reader: &mut Reader<'a>) -> Result<IncomingBody, Wrong> {
+    fn body(&self, reader: &mut MsgpackReader<'a>) -> Result<IncomingBody, BatchDecodeError> {
         if reader.pass(&[0x81, 0xa1, b'r']) {
             return Ok(IncomingBody::Report(PackedOps::read(reader, self.bytes)?));
         }
@@ -126,11 +126,11 @@ impl<'a> Body<'a> {
 }
 
 /// A record has at least these fields; what a newer release adds is at its end.
-fn small(reader: &mut Reader<'_>) -> Result<u32, Malformed> {
+fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, Malformed> {
     u32::try_from(reader.unsigned()?).map_err(|_| Malformed::Expected("a number of 32 bits"))
 }
 
-fn serde<'a, T: Deserialize<'a>>(reader: &mut Reader<'a>) -> Result<T, Wrong> {
+fn serde<'a, T: Deserialize<'a>>(reader: &mut MsgpackReader<'a>) -> Result<T, BatchDecodeError> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(reader.raw()?);
     deserializer.set_max_depth(crate::limits::FRAME_DEPTH_MAX + 1);
     Ok(T::deserialize(&mut deserializer)?)

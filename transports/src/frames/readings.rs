@@ -4,7 +4,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
 use twin_core::ids::TwinId;
-use twin_core::msgpack::{Item, Malformed, Reader};
+use twin_core::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 use twin_core::record;
 use twin_core::refusal::Refusal;
 
@@ -91,12 +91,12 @@ pub fn result_bytes(result: &Result<Bytes, Refusal>) -> usize {
 /// Reads the body of a [`Get`], without its kind; says how many bytes it took, too.
 pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
     let read = || {
-        let mut reader = Reader::new(body);
+        let mut reader = MsgpackReader::new(body);
         let fields = fields(&mut reader, 2, "Get")?;
         let request = reader.unsigned()?;
         let count = reader.array()?;
         if count > READ_TWINS_MAX {
-            return Err(Wrong::TooMany(count));
+            return Err(ReadingDecodeError::TooMany(count));
         }
         let mut twins = Vec::with_capacity(count);
         for _ in 0..count {
@@ -106,25 +106,25 @@ pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
         skip(&mut reader, fields - 2)?;
         Ok((Get { request, twins }, reader.at()))
     };
-    read().map_err(|wrong: Wrong| FrameError::malformed(format!("body of kind {GET_KIND}: {wrong}")))
+    read().map_err(|wrong: ReadingDecodeError| FrameError::malformed(format!("body of kind {GET_KIND}: {wrong}")))
 }
 
 /// Reads the body of a [`Views`], whose views stay the frame's bytes; says how many bytes it took, too.
 pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
     let read = || {
-        let mut reader = Reader::new(body);
+        let mut reader = MsgpackReader::new(body);
         let fields = fields(&mut reader, 3, "Views")?;
         let request = reader.unsigned()?;
         let first = u32::try_from(reader.unsigned()?).map_err(|_| Malformed::Expected("a number of 32 bits"))?;
         let count = reader.array()?;
         if count > READ_TWINS_MAX {
-            return Err(Wrong::TooMany(count));
+            return Err(ReadingDecodeError::TooMany(count));
         }
         let mut results = Vec::with_capacity(count);
         for _ in 0..count {
             results.push(if reader.pass(&OK) {
                 match reader.next_item()? {
-                    Item::Binary(view) => Ok(body.slice_ref(view)),
+                    MsgpackToken::Binary(view) => Ok(body.slice_ref(view)),
                     _ => return Err(Malformed::Expected("the bytes of a view").into()),
                 }
             } else {
@@ -136,11 +136,11 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
         skip(&mut reader, fields - 3)?;
         Ok((Views { request, first, results }, reader.at()))
     };
-    read().map_err(|wrong: Wrong| FrameError::malformed(format!("body of kind {VIEWS_KIND}: {wrong}")))
+    read().map_err(|wrong: ReadingDecodeError| FrameError::malformed(format!("body of kind {VIEWS_KIND}: {wrong}")))
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Wrong {
+enum ReadingDecodeError {
     #[error("{0}")]
     Malformed(#[from] Malformed),
     #[error("{0}")]

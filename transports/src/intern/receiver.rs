@@ -58,7 +58,7 @@ pub enum InternError {
 
 /// Body of a message that was received.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Received {
+pub enum ReceivedBody {
     /// A report, checked.
     Report(PackedReport),
     /// Any other of the twin-state class, or that alarms are lost.
@@ -67,7 +67,7 @@ pub enum Received {
     Alarm(Box<Alarm>),
 }
 
-impl From<StateBody> for Received {
+impl From<StateBody> for ReceivedBody {
     fn from(body: StateBody) -> Self {
         Self::Other(body)
     }
@@ -85,7 +85,7 @@ pub struct ReceivedState {
     /// Last number covered.
     pub last: Seq,
     /// The message's content.
-    pub body: Received,
+    pub body: ReceivedBody,
 }
 
 /// The tables of one stream.
@@ -154,13 +154,13 @@ impl InternReceiver {
         let last = first.get().checked_add(more).filter(|_| first.get() > 0);
         let last = last.map(Seq::new).ok_or(InternError::BadRange { first, more })?;
         let body = match body {
-            IncomingBody::Report(ops) => Received::Report(PackedReport::over(self.paths.clone(), ops)?),
+            IncomingBody::Report(ops) => ReceivedBody::Report(PackedReport::over(self.paths.clone(), ops)?),
             IncomingBody::Other(WireBody::DesiredApplied(version)) => StateBody::DesiredApplied(version).into(),
             IncomingBody::Other(WireBody::DesiredRejected(path, version, reason)) => {
                 StateBody::DesiredRejected { path: self.path(path)?.clone(), version, reason }.into()
             }
             IncomingBody::Other(WireBody::Lost) => StateBody::Lost.into(),
-            IncomingBody::Other(WireBody::Alarm(alarm)) => Received::Alarm(alarm),
+            IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm),
             // A report whose map or key is not in its shortest form.
             IncomingBody::Other(WireBody::Report(_)) => {
                 return Err(ReportError::from(Malformed::Expected("a report in its shortest form")).into());

@@ -3,7 +3,7 @@
 //! A sender that keeps messages for long keeps their bodies in the form that goes on the wire, and only copies them into a batch. For
 //! that a body's path indexes must mean the same on every stream: the sender has a dictionary of paths that only grows, and a
 //! stream's table of paths begins with as much of it as the stream's bodies use, in its order. Bodies with paths that the
-//! dictionary has no room for are translated, with entries after all of the dictionary's ([`Splicer::push_translated`]).
+//! dictionary has no room for are translated, with entries after all of the dictionary's ([`BatchEncoder::push_translated`]).
 
 use std::collections::HashMap;
 
@@ -35,7 +35,7 @@ pub enum PushError {
 
 /// A message's twin, stay and numbers.
 #[derive(Clone, Copy, Debug)]
-pub struct Stamp<'a> {
+pub struct BatchMessageStamp<'a> {
     /// The sender's own number for the twin: small, dense, the same for as long as the stream lives.
     pub slot: u32,
     /// The twin.
@@ -50,7 +50,7 @@ pub struct Stamp<'a> {
 
 /// Makes the batches of one stream. A new stream needs a new one: tables and batch numbers begin anew.
 #[derive(Debug)]
-pub struct Splicer {
+pub struct BatchEncoder {
     class: StreamClass,
     sent: u64,
     count: usize,
@@ -71,12 +71,12 @@ pub struct Splicer {
 }
 
 /// The table entries that must be added for a message.
-struct Additions {
+struct InternAdditions {
     new_twin: bool,
     weight_bytes: usize,
 }
 
-impl Splicer {
+impl BatchEncoder {
     /// For a new stream of this class: [`StreamClass::State`], [`StreamClass::Alarms`] or [`StreamClass::Telemetry`].
     pub fn new(class: StreamClass) -> Self {
         Self {
@@ -108,7 +108,7 @@ impl Splicer {
 
     /// Adds a message whose body is encoded: a [`WireBody`], or an event's name and payload one after the other. `dictionary`
     /// is the beginning of the sender's dictionary that the body's indexes point into.
-    pub fn push(&mut self, stamp: &Stamp<'_>, body: &[u8], dictionary: &[Path]) -> Result<(), PushError> {
+    pub fn push(&mut self, stamp: &BatchMessageStamp<'_>, body: &[u8], dictionary: &[Path]) -> Result<(), PushError> {
         check_range(stamp)?;
         let additions = self.make_room(stamp, dictionary, &[], MESSAGE_BYTES + body.len())?;
         self.add(stamp, dictionary, &additions);
@@ -119,7 +119,7 @@ impl Splicer {
     /// Adds a message whose body has paths that are not in the dictionary. `dictionary` is all of it.
     pub fn push_translated(
         &mut self,
-        stamp: &Stamp<'_>,
+        stamp: &BatchMessageStamp<'_>,
         body: &StateBody,
         dictionary: &[Path],
     ) -> Result<(), PushError> {
@@ -143,22 +143,22 @@ impl Splicer {
 
     /// Writes the batch as a frame's MessagePack, if it has any message; returns its number. Acks name the number; refusals
     /// name messages by the order of their pushes.
-    pub fn take(&mut self, trace: Option<&str>) -> Option<Taken<'_>> {
+    pub fn take(&mut self, trace: Option<&str>) -> Option<EncodedBatch<'_>> {
         if self.count == 0 {
             return None;
         }
         self.sent += 1;
-        Some(Taken { trace: trace.map(str::to_owned), splicer: self })
+        Some(EncodedBatch { trace: trace.map(str::to_owned), splicer: self })
     }
 
     /// Is there room for the message with all that it adds? Resets the tables for it at the beginning of a batch.
     fn make_room(
         &mut self,
-        stamp: &Stamp<'_>,
+        stamp: &BatchMessageStamp<'_>,
         dictionary: &[Path],
         extra: &[&Path],
         bytes: usize,
-    ) -> Result<Additions, PushError> {
+    ) -> Result<InternAdditions, PushError> {
         if self.count == BATCH_MESSAGES_MAX {
             return Err(PushError::Full);
         }
@@ -167,7 +167,7 @@ impl Splicer {
             self.reset();
             additions = self.additions(stamp, dictionary, extra);
         }
-        let fits = |additions: &Additions| {
+        let fits = |additions: &InternAdditions| {
             BATCH_BYTES + self.messages.len() + bytes + self.added_bytes + additions.weight_bytes <= FRAME_BYTES_MAX
         };
         match additions {
@@ -178,7 +178,12 @@ impl Splicer {
     }
 
     /// `None`: the tables have no room for it.
-    fn additions(&self, stamp: &Stamp<'_>, dictionary: &[Path], extra: &[&Path]) -> Option<Additions> {
+    fn additions(
+        &self,
+        stamp: &BatchMessageStamp<'_>,
+        dictionary: &[Path],
+        extra: &[&Path],
+    ) -> Option<InternAdditions> {
         let new_twin = self.slots.get(stamp.slot as usize).is_none_or(|index| *index == 0);
         let mut weight_bytes = if new_twin { twin_weight_bytes(stamp.twin) } else { 0 };
         let new_paths = dictionary.get(self.defined..).unwrap_or_default();
@@ -192,10 +197,10 @@ impl Splicer {
         let fits = self.twins + usize::from(new_twin) <= INTERNED_TWINS_MAX
             && paths <= INTERNED_PATHS_MAX
             && self.weight_bytes + weight_bytes <= INTERNED_BYTES_MAX;
-        fits.then_some(Additions { new_twin, weight_bytes })
+        fits.then_some(InternAdditions { new_twin, weight_bytes })
     }
 
-    fn add(&mut self, stamp: &Stamp<'_>, dictionary: &[Path], additions: &Additions) {
+    fn add(&mut self, stamp: &BatchMessageStamp<'_>, dictionary: &[Path], additions: &InternAdditions) {
         if additions.new_twin {
             let slot = stamp.slot as usize;
             if self.slots.len() <= slot {
@@ -213,7 +218,7 @@ impl Splicer {
         self.added_bytes += additions.weight_bytes;
     }
 
-    fn write(&mut self, stamp: &Stamp<'_>, body: &[u8]) {
+    fn write(&mut self, stamp: &BatchMessageStamp<'_>, body: &[u8]) {
         let out = &mut self.messages;
         pack::array(out, 5);
         pack::uint(out, u64::from(self.slots[stamp.slot as usize] - 1));
@@ -247,12 +252,12 @@ impl Splicer {
 
 /// A batch that is ready to be written. It is over when this goes.
 #[derive(Debug)]
-pub struct Taken<'a> {
-    splicer: &'a mut Splicer,
+pub struct EncodedBatch<'a> {
+    splicer: &'a mut BatchEncoder,
     trace: Option<String>,
 }
 
-impl Taken<'_> {
+impl EncodedBatch<'_> {
     /// Messages in it.
     pub fn len(&self) -> usize {
         self.splicer.count
@@ -299,7 +304,7 @@ impl Taken<'_> {
     }
 }
 
-impl Drop for Taken<'_> {
+impl Drop for EncodedBatch<'_> {
     fn drop(&mut self) {
         let splicer = &mut *self.splicer;
         splicer.count = 0;
@@ -314,7 +319,7 @@ impl Drop for Taken<'_> {
     }
 }
 
-fn check_range(stamp: &Stamp<'_>) -> Result<(), PushError> {
+fn check_range(stamp: &BatchMessageStamp<'_>) -> Result<(), PushError> {
     if stamp.first.get() == 0 || stamp.last < stamp.first { Err(PushError::BadRange) } else { Ok(()) }
 }
 

@@ -28,7 +28,7 @@ pub(crate) type BoxedStream = Box<dyn ByteStream>;
 
 /// Traffic and round-trip measurements of a byte stream.
 #[derive(Debug)]
-pub(super) struct Traffic {
+pub(super) struct TrafficMeter {
     begun: Instant,
     sent: AtomicU64,
     received: AtomicU64,
@@ -36,7 +36,7 @@ pub(super) struct Traffic {
     round_trip_us: AtomicU64,
 }
 
-impl Traffic {
+impl TrafficMeter {
     pub(super) fn new() -> Self {
         Self {
             begun: Instant::now(),
@@ -90,24 +90,24 @@ impl Traffic {
 const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// A byte stream that notes what passes.
-pub(super) struct Noted {
+pub(super) struct MeteredStream {
     stream: BoxedStream,
     /// Was read before, and comes first.
     ahead: BytesMut,
-    traffic: Arc<Traffic>,
+    traffic: Arc<TrafficMeter>,
     /// The stream accepts no more writes for now.
     is_full: bool,
     /// Something was written.
     has_begun: bool,
 }
 
-impl Noted {
-    pub(super) fn new(stream: BoxedStream, ahead: BytesMut, traffic: Arc<Traffic>) -> Self {
+impl MeteredStream {
+    pub(super) fn new(stream: BoxedStream, ahead: BytesMut, traffic: Arc<TrafficMeter>) -> Self {
         Self { stream, ahead, traffic, is_full: false, has_begun: false }
     }
 }
 
-impl AsyncRead for Noted {
+impl AsyncRead for MeteredStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if !this.ahead.is_empty() {
@@ -124,7 +124,7 @@ impl AsyncRead for Noted {
     }
 }
 
-impl AsyncWrite for Noted {
+impl AsyncWrite for MeteredStream {
     /// A stream that was full and takes something again has brought what it had to the other side: that is as good as a word from there.
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();

@@ -6,13 +6,13 @@ use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOwned};
 
 use super::LinkError;
-use super::byte_stream::Traffic;
+use super::byte_stream::TrafficMeter;
 use crate::frames::session::Refused;
 
 /// Shared by the link and the task that moves its bytes.
 #[derive(Debug)]
-pub(super) struct Life {
-    pub(super) traffic: Arc<Traffic>,
+pub(super) struct LinkState {
+    pub(super) traffic: Arc<TrafficMeter>,
     error: OnceLock<LinkError>,
     ended: CancellationToken,
     refused: Mutex<Option<Refused>>,
@@ -20,10 +20,10 @@ pub(super) struct Life {
     gone: CancellationToken,
 }
 
-impl Life {
+impl LinkState {
     pub(super) fn new() -> Self {
         Self {
-            traffic: Arc::new(Traffic::new()),
+            traffic: Arc::new(TrafficMeter::new()),
             error: OnceLock::new(),
             ended: CancellationToken::new(),
             refused: Mutex::new(None),
@@ -75,18 +75,18 @@ impl Life {
     }
 
     /// For the task that moves the bytes: however it ends, the link is over.
-    pub(super) fn gone_when_dropped(self: &Arc<Self>) -> Gone {
-        Gone { life: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
+    pub(super) fn gone_when_dropped(self: &Arc<Self>) -> LinkGoneGuard {
+        LinkGoneGuard { life: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
     }
 }
 
-/// See [`Life::gone_when_dropped`].
-pub(super) struct Gone {
-    life: Arc<Life>,
+/// See [`LinkState::gone_when_dropped`].
+pub(super) struct LinkGoneGuard {
+    life: Arc<LinkState>,
     _gone: DropGuard,
 }
 
-impl Drop for Gone {
+impl Drop for LinkGoneGuard {
     fn drop(&mut self) {
         self.life.end(LinkError::Lost("the link's task ended".into()));
     }

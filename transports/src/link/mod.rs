@@ -27,11 +27,11 @@ use twin_core::ids::{GatewayId, GatewayName};
 
 pub(crate) use self::byte_stream::BoxedStream;
 pub use self::byte_stream::ByteStream;
-pub use self::carrier::{Carrier, Passenger};
+pub use self::carrier::{RelayLink, RelayPermit};
 pub use self::halves::{RecvStream, SendStream};
 pub use self::over_tls::HandshakeFailure;
 use self::over_tls::refusal_in;
-use self::own_stream::Message;
+use self::own_stream::LinkControlMessage;
 pub use self::stream_link::StreamLink;
 pub use self::tcp::set_tcp_options;
 use crate::auth::{EXPORTER_BYTES, ExportError, export};
@@ -51,7 +51,7 @@ pub enum Link {
 
 /// The way that a link takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum LinkRoute {
     /// QUIC, from the gateway to its node.
     Direct,
     /// TCP, where QUIC does not get through.
@@ -82,7 +82,7 @@ impl From<ConnectionError> for LinkError {
 
 /// A link's statistics about the network path to the other side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Path {
+pub struct PathStats {
     /// The usual round trip.
     pub round_trip: Duration,
     /// Rises whenever something is sent.
@@ -90,12 +90,12 @@ pub struct Path {
     /// Rises whenever the other side is heard.
     pub received: u64,
     /// Packets, where the link counts them.
-    pub packets: Option<Packets>,
+    pub packets: Option<PacketCounts>,
 }
 
 /// Packets of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Packets {
+pub struct PacketCounts {
     /// Sent.
     pub sent: u64,
     /// Of them, lost.
@@ -166,7 +166,7 @@ impl Link {
                     SendDatagramError::TooLarge | SendDatagramError::UnsupportedByPeer | SendDatagramError::Disabled,
                 ) => Ok(()),
             },
-            Self::Stream(link) => link.send_message(Message { bytes: message, is_answered: true }),
+            Self::Stream(link) => link.send_message(LinkControlMessage { bytes: message, is_answered: true }),
         }
     }
 
@@ -175,7 +175,7 @@ impl Link {
     pub fn send_unanswered(&self, message: Bytes) -> Result<(), LinkError> {
         match self {
             Self::Quic(_) => self.send_message(message),
-            Self::Stream(link) => link.send_message(Message { bytes: message, is_answered: false }),
+            Self::Stream(link) => link.send_message(LinkControlMessage { bytes: message, is_answered: false }),
         }
     }
 
@@ -274,31 +274,31 @@ impl Link {
     }
 
     /// The statistics of the network path.
-    pub fn path(&self) -> Path {
+    pub fn path(&self) -> PathStats {
         match self {
             Self::Quic(connection) => {
                 let stats = connection.stats();
-                Path {
+                PathStats {
                     round_trip: stats.path.rtt,
                     sent: stats.udp_tx.datagrams,
                     received: stats.udp_rx.datagrams,
-                    packets: Some(Packets { sent: stats.path.sent_packets, lost: stats.path.lost_packets }),
+                    packets: Some(PacketCounts { sent: stats.path.sent_packets, lost: stats.path.lost_packets }),
                 }
             }
             Self::Stream(link) => {
                 let traffic = &link.life().traffic;
                 let (round_trip, sent, received) = (traffic.round_trip(), traffic.sent(), traffic.received());
-                Path { round_trip, sent, received, packets: None }
+                PathStats { round_trip, sent, received, packets: None }
             }
         }
     }
 
     /// The way that it takes, as the node sees it.
-    pub fn way(&self) -> Way {
+    pub fn way(&self) -> LinkRoute {
         match (self, self.carried_by()) {
-            (Self::Quic(_), _) => Way::Direct,
-            (Self::Stream(_), Some(gateway)) => Way::Via(gateway.name.clone()),
-            (Self::Stream(_), None) => Way::Tcp,
+            (Self::Quic(_), _) => LinkRoute::Direct,
+            (Self::Stream(_), Some(gateway)) => LinkRoute::Via(gateway.name.clone()),
+            (Self::Stream(_), None) => LinkRoute::Tcp,
         }
     }
 

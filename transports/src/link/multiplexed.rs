@@ -10,18 +10,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
-use super::life::Life;
+use super::life::LinkState;
 
 /// A stream that ends with its link. Yamux by itself wakes nobody who waits for a stream of a connection that this side closes.
-pub(super) struct Multiplexed {
+pub(super) struct MultiplexedStream {
     stream: Compat<yamux::Stream>,
-    life: Arc<Life>,
+    life: Arc<LinkState>,
     /// Resolves when the link is over. Made when it is waited for.
     over: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
-impl Multiplexed {
-    pub(super) fn new(stream: yamux::Stream, life: Arc<Life>) -> Self {
+impl MultiplexedStream {
+    pub(super) fn new(stream: yamux::Stream, life: Arc<LinkState>) -> Self {
         Self { stream: stream.compat(), life, over: None }
     }
 
@@ -39,7 +39,7 @@ impl Multiplexed {
     }
 }
 
-impl AsyncRead for Multiplexed {
+impl AsyncRead for MultiplexedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         match Pin::new(&mut this.stream).poll_read(cx, buf) {
@@ -50,7 +50,7 @@ impl AsyncRead for Multiplexed {
     }
 }
 
-impl AsyncWrite for Multiplexed {
+impl AsyncWrite for MultiplexedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let polled = Pin::new(&mut this.stream).poll_write(cx, bytes);

@@ -17,10 +17,10 @@ use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 use yamux::{Config, Connection, Mode};
 
 use super::LinkError;
-use super::byte_stream::{BoxedStream, Noted};
-use super::life::Life;
-use super::multiplexed::Multiplexed;
-use super::own_stream::{Message, OwnStream, run_own_stream};
+use super::byte_stream::{BoxedStream, MeteredStream};
+use super::life::LinkState;
+use super::multiplexed::MultiplexedStream;
+use super::own_stream::{LinkControlMessage, LinkControlStream, run_own_stream};
 use crate::limits::{
     FAREWELL_TIMEOUT, MULTIPLEXED_BYTES_MAX, MULTIPLEXED_STREAMS_MAX, STREAM_MESSAGES_MAX, STREAM_WINDOW_BYTES,
 };
@@ -36,13 +36,16 @@ const CONTROL: u32 = 3;
 pub(super) struct Multiplexer {
     orders: mpsc::Sender<oneshot::Sender<BoxedStream>>,
     accepted: Mutex<mpsc::Receiver<BoxedStream>>,
-    messages_out: mpsc::Sender<Message>,
+    messages_out: mpsc::Sender<LinkControlMessage>,
     messages_in: Mutex<mpsc::Receiver<Bytes>>,
 }
 
 impl Multiplexer {
     /// Begins on the gateway. Gives the control stream, too.
-    pub(super) async fn of_gateway(stream: Noted, life: Arc<Life>) -> Result<(Self, BoxedStream), LinkError> {
+    pub(super) async fn of_gateway(
+        stream: MeteredStream,
+        life: Arc<LinkState>,
+    ) -> Result<(Self, BoxedStream), LinkError> {
         let mut connection = connection(stream, Mode::Client);
         let mut open = async || {
             let opened = poll_fn(|cx| connection.poll_new_outbound(cx)).await;
@@ -52,14 +55,14 @@ impl Multiplexer {
         let (given, taken) = oneshot::channel();
         // Its receiver is right here.
         drop(given.send(own));
-        Ok((Self::start(connection, Awaited::default(), taken, life), control))
+        Ok((Self::start(connection, ExpectedStreams::default(), taken, life), control))
     }
 
     /// Begins on the node, and waits for the control stream.
-    pub(super) async fn of_node(stream: Noted, life: Arc<Life>) -> Result<(Self, BoxedStream), LinkError> {
+    pub(super) async fn of_node(stream: MeteredStream, life: Arc<LinkState>) -> Result<(Self, BoxedStream), LinkError> {
         let (own, own_taken) = oneshot::channel();
         let (control, control_taken) = oneshot::channel();
-        let first = Awaited { own: Some(own), control: Some(control) };
+        let first = ExpectedStreams { own: Some(own), control: Some(control) };
         let this = Self::start(connection(stream, Mode::Server), first, own_taken, Arc::clone(&life));
         match control_taken.await {
             Ok(control) => Ok((this, control)),
@@ -69,16 +72,16 @@ impl Multiplexer {
 
     fn start(
         connection: MuxConnection,
-        awaited: Awaited,
+        awaited: ExpectedStreams,
         own: oneshot::Receiver<BoxedStream>,
-        life: Arc<Life>,
+        life: Arc<LinkState>,
     ) -> Self {
         let (orders, ordered) = mpsc::channel(MULTIPLEXED_STREAMS_MAX);
         let (accepting, accepted) = mpsc::channel(MULTIPLEXED_STREAMS_MAX);
         let (messages_out, outgoing) = mpsc::channel(STREAM_MESSAGES_MAX);
         let (incoming, messages_in) = mpsc::channel(STREAM_MESSAGES_MAX);
-        let pump = Pump { connection, ordered, accepting, awaited, life: Arc::clone(&life) };
-        let own = OwnStream { stream: own, outgoing, incoming, life: Arc::clone(&life) };
+        let pump = MultiplexerDriver { connection, ordered, accepting, awaited, life: Arc::clone(&life) };
+        let own = LinkControlStream { stream: own, outgoing, incoming, life: Arc::clone(&life) };
         tokio::spawn(drive(pump, own, life));
         Self { orders, accepted: Mutex::new(accepted), messages_out, messages_in: Mutex::new(messages_in) }
     }
@@ -96,7 +99,7 @@ impl Multiplexer {
     }
 
     /// Sends a message, or drops it where others wait already.
-    pub(super) fn send_message(&self, message: Message) {
+    pub(super) fn send_message(&self, message: LinkControlMessage) {
         // The sender knows that it may get lost.
         drop(self.messages_out.try_send(message));
     }
@@ -107,9 +110,9 @@ impl Multiplexer {
     }
 }
 
-type MuxConnection = Connection<Compat<BufWriter<Noted>>>;
+type MuxConnection = Connection<Compat<BufWriter<MeteredStream>>>;
 
-fn connection(stream: Noted, mode: Mode) -> MuxConnection {
+fn connection(stream: MeteredStream, mode: Mode) -> MuxConnection {
     let mut config = Config::default();
     config.set_max_num_streams(MULTIPLEXED_STREAMS_MAX);
     // No more than each stream has from the start: windows do not grow.
@@ -119,27 +122,27 @@ fn connection(stream: Noted, mode: Mode) -> MuxConnection {
     Connection::new(BufWriter::with_capacity(MULTIPLEXED_BYTES_MAX, stream).compat(), config, mode)
 }
 
-fn boxed(stream: yamux::Stream, life: &Arc<Life>) -> BoxedStream {
-    Box::new(Multiplexed::new(stream, Arc::clone(life)))
+fn boxed(stream: yamux::Stream, life: &Arc<LinkState>) -> BoxedStream {
+    Box::new(MultiplexedStream::new(stream, Arc::clone(life)))
 }
 
 /// Streams that the gateway opens first, until they come.
 #[derive(Default)]
-struct Awaited {
+struct ExpectedStreams {
     own: Option<oneshot::Sender<BoxedStream>>,
     control: Option<oneshot::Sender<BoxedStream>>,
 }
 
 /// Moves what the streams have to say, and what comes for them.
-struct Pump {
+struct MultiplexerDriver {
     connection: MuxConnection,
     ordered: mpsc::Receiver<oneshot::Sender<BoxedStream>>,
     accepting: mpsc::Sender<BoxedStream>,
-    awaited: Awaited,
-    life: Arc<Life>,
+    awaited: ExpectedStreams,
+    life: Arc<LinkState>,
 }
 
-impl Pump {
+impl MultiplexerDriver {
     /// Ready when the connection is over, with the reason.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
@@ -176,7 +179,7 @@ impl Pump {
 }
 
 /// Runs until the link is over, and leaves with all that was written before it was closed.
-async fn drive(mut pump: Pump, own: OwnStream, life: Arc<Life>) {
+async fn drive(mut pump: MultiplexerDriver, own: LinkControlStream, life: Arc<LinkState>) {
     let _on_any_way_out = life.gone_when_dropped();
     let mut own = pin!(run_own_stream(own));
     let first = tokio::select! {
@@ -213,8 +216,8 @@ mod tests {
     async fn yamux_does_not_begin_to_ping() {
         const PING: u8 = 2;
         let (here, mut there) = tokio::io::duplex(MULTIPLEXED_BYTES_MAX);
-        let life = Arc::new(Life::new());
-        let noted = Noted::new(Box::new(here), BytesMut::new(), Arc::clone(&life.traffic));
+        let life = Arc::new(LinkState::new());
+        let noted = MeteredStream::new(Box::new(here), BytesMut::new(), Arc::clone(&life.traffic));
         let (_multiplexer, mut control) = Multiplexer::of_gateway(noted, life).await.unwrap();
         control.write_all(b"all that comes first").await.unwrap();
         control.flush().await.unwrap();

@@ -11,7 +11,7 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector, TlsStream};
 use twin_core::ids::GatewayId;
 
 use super::byte_stream::ByteStream;
-use super::stream_link::{Peer, StreamLink};
+use super::stream_link::{LinkPeer, StreamLink};
 use super::{Link, LinkError};
 use crate::auth::{Credentials, EXPORTER_BYTES, ExportError, export_tls};
 use crate::limits::MULTIPLEXED_BYTES_MAX;
@@ -91,7 +91,7 @@ impl Link {
         tls: Arc<ServerConfig>,
     ) -> Result<Self, HandshakeFailure> {
         let mut stream = hello.into_stream(tls).await?;
-        let peer = Peer { carrier, ..peer(address, stream.get_mut().1)? };
+        let peer = LinkPeer { carrier, ..peer(address, stream.get_mut().1)? };
         Ok(over(stream.into(), peer, true))
     }
 
@@ -110,14 +110,14 @@ impl Link {
     }
 }
 
-fn peer<Data>(address: SocketAddr, session: &mut ConnectionCommon<Data>) -> Result<Peer, ExportError> {
+fn peer<Data>(address: SocketAddr, session: &mut ConnectionCommon<Data>) -> Result<LinkPeer, ExportError> {
     // What waits here waits before alarms.
     session.set_buffer_limit(Some(MULTIPLEXED_BYTES_MAX));
     let exporter: [u8; EXPORTER_BYTES] = export_tls(session)?;
     let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
-    Ok(Peer { address, certificate, exporter, carrier: None })
+    Ok(LinkPeer { address, certificate, exporter, carrier: None })
 }
 
-fn over<S: ByteStream>(stream: TlsStream<S>, peer: Peer, is_node: bool) -> Link {
+fn over<S: ByteStream>(stream: TlsStream<S>, peer: LinkPeer, is_node: bool) -> Link {
     Link::Stream(StreamLink::new(Box::new(stream), peer, is_node))
 }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LinkError;
 use super::byte_stream::BoxedStream;
-use super::life::Life;
+use super::life::LinkState;
 use crate::codec::{Frame, FrameReader, FrameWriter, decode};
 use crate::frames::link::{Ping, Pong};
 use crate::limits::{
@@ -20,24 +20,24 @@ use crate::limits::{
 };
 
 /// The channels and state needed to serve the link's own stream.
-pub(super) struct OwnStream {
+pub(super) struct LinkControlStream {
     /// On the node it comes when the gateway has opened it.
     pub(super) stream: oneshot::Receiver<BoxedStream>,
-    pub(super) outgoing: mpsc::Receiver<Message>,
+    pub(super) outgoing: mpsc::Receiver<LinkControlMessage>,
     pub(super) incoming: mpsc::Sender<Bytes>,
-    pub(super) life: Arc<Life>,
+    pub(super) life: Arc<LinkState>,
 }
 
 /// A message to the other side.
-pub(super) struct Message {
+pub(super) struct LinkControlMessage {
     pub(super) bytes: Bytes,
     /// The other side is to say that it is there.
     pub(super) is_answered: bool,
 }
 
 /// Runs until the link is over, and says why.
-pub(super) async fn run_own_stream(own: OwnStream) -> LinkError {
-    let OwnStream { stream, mut outgoing, incoming, life } = own;
+pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
+    let LinkControlStream { stream, mut outgoing, incoming, life } = own;
     let stream = tokio::select! {
         stream = stream => stream,
         _ = life.closing() => return closed(),

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 use twin_core::ids::GatewayId;
 
-use super::byte_stream::{BoxedStream, Noted};
-use super::life::Life;
+use super::byte_stream::{BoxedStream, MeteredStream};
+use super::life::LinkState;
 use super::multiplexer::Multiplexer;
-use super::own_stream::Message;
+use super::own_stream::LinkControlMessage;
 use super::{LinkError, RecvStream, SendStream};
 use crate::auth::EXPORTER_BYTES;
 use crate::codec::{Frame, FrameReader, FrameWriter};
@@ -24,10 +24,10 @@ use crate::limits::FRAME_BYTES_MAX;
 
 /// A link over a byte stream. Cheap to clone; ends with its last clone.
 #[derive(Clone)]
-pub struct StreamLink(Arc<Inner>);
+pub struct StreamLink(Arc<StreamLinkInner>);
 
 /// The other side of a link, as TLS identifies it.
-pub(super) struct Peer {
+pub(super) struct LinkPeer {
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<CertificateDer<'static>>,
     pub(super) exporter: [u8; EXPORTER_BYTES],
@@ -35,16 +35,16 @@ pub(super) struct Peer {
     pub(super) carrier: Option<GatewayId>,
 }
 
-struct Inner {
-    peer: Peer,
+struct StreamLinkInner {
+    peer: LinkPeer,
     is_node: bool,
-    life: Arc<Life>,
+    life: Arc<LinkState>,
     /// TLS, until its only stream is taken.
     tls: Mutex<Option<BoxedStream>>,
     multiplexer: OnceLock<Multiplexer>,
 }
 
-impl Drop for Inner {
+impl Drop for StreamLinkInner {
     fn drop(&mut self) {
         self.life.close(None);
     }
@@ -57,16 +57,22 @@ impl fmt::Debug for StreamLink {
 }
 
 impl StreamLink {
-    pub(super) fn new(tls: BoxedStream, peer: Peer, is_node: bool) -> Self {
+    pub(super) fn new(tls: BoxedStream, peer: LinkPeer, is_node: bool) -> Self {
         let tls = Mutex::new(Some(tls));
-        Self(Arc::new(Inner { peer, is_node, life: Arc::new(Life::new()), tls, multiplexer: OnceLock::new() }))
+        Self(Arc::new(StreamLinkInner {
+            peer,
+            is_node,
+            life: Arc::new(LinkState::new()),
+            tls,
+            multiplexer: OnceLock::new(),
+        }))
     }
 
-    pub(super) fn peer(&self) -> &Peer {
+    pub(super) fn peer(&self) -> &LinkPeer {
         &self.0.peer
     }
 
-    pub(super) fn life(&self) -> &Life {
+    pub(super) fn life(&self) -> &LinkState {
         &self.0.life
     }
 
@@ -114,7 +120,7 @@ impl StreamLink {
             return Err(lost("the streams are those of two links"));
         }
         let life = Arc::clone(&self.0.life);
-        let noted = Noted::new(recv.unsplit(send), ahead, Arc::clone(&life.traffic));
+        let noted = MeteredStream::new(recv.unsplit(send), ahead, Arc::clone(&life.traffic));
         let (multiplexer, control) = if self.0.is_node {
             Multiplexer::of_node(noted, life).await?
         } else {
@@ -138,7 +144,7 @@ impl StreamLink {
         Ok((reader, writer))
     }
 
-    pub(super) fn send_message(&self, message: Message) -> Result<(), LinkError> {
+    pub(super) fn send_message(&self, message: LinkControlMessage) -> Result<(), LinkError> {
         if let Some(error) = self.0.life.error() {
             return Err(error);
         }

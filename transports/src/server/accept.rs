@@ -11,19 +11,19 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
 use twin_core::refusal::Refusal;
 
-use super::backend::{Backend, VerifiedHello};
-use super::carrying::Carrying;
+use super::backend::{SessionBackend, VerifiedHello};
+use super::carrying::RelayedLinkAcceptor;
 use super::crediting::first_credit;
 use super::downlink::SessionDownlink;
-use super::handshake::{HandshakeError, Takes, Verifier};
+use super::handshake::{GatewayFeatures, HandshakeError, ProofVerifier};
 use super::options::ServerOptions;
 use super::outgoing::outgoing;
-use super::places::{Place, Places};
-use super::readings::ViewsWaiting;
-use super::serving::Serving;
-use super::session::{OpenSession, Session, farewell, run_session};
+use super::places::{HandshakeSlot, HandshakeSlots};
+use super::readings::QueuedViewBytes;
+use super::serving::ServingSwitch;
+use super::session::{ServerSession, SessionCloseGuard, farewell, run_session};
 use super::stats::TransportStats;
-use super::tcp::{Arrivals, Arrived, ForGateways, bind};
+use super::tcp::{ConnectionSources, GatewayTcpConnection, IncomingConnection, bind};
 use crate::auth::GatewayKey;
 use crate::codec::{FrameReader, FrameWriter};
 use crate::endpoint::EndpointError;
@@ -49,23 +49,23 @@ pub enum ServerError {
     Entropy(#[from] EntropyError),
 }
 
-/// Accepts gateways. Bind it, keep a [`ServerHandle`], and [`run`](Server::run) it.
-pub struct Server<B: Backend> {
+/// Accepts gateways. Bind it, keep a [`ServerHandle`], and [`run`](GatewayServer::run) it.
+pub struct GatewayServer<B: SessionBackend> {
     options: ServerOptions,
     backend: Arc<B>,
     endpoint: Endpoint,
-    arrivals: tokio::sync::Mutex<Arrivals>,
+    arrivals: tokio::sync::Mutex<ConnectionSources>,
     /// To them, from sessions.
-    carried: mpsc::Sender<Arrived>,
-    verifier: Verifier,
+    carried: mpsc::Sender<IncomingConnection>,
+    verifier: ProofVerifier,
     handle: ServerHandle,
-    views_waiting: Arc<ViewsWaiting>,
+    views_waiting: Arc<QueuedViewBytes>,
 }
 
 /// The slots that a connection occupies.
-pub(super) struct ConnectionPlace {
+pub(super) struct ConnectionSlots {
     /// Until it has authenticated.
-    pub(super) unauthenticated: Place,
+    pub(super) unauthenticated: HandshakeSlot,
     _all: OwnedSemaphorePermit,
 }
 
@@ -74,8 +74,8 @@ pub(super) struct ConnectionPlace {
 pub struct ServerHandle {
     local_addr: SocketAddr,
     stats: Arc<TransportStats>,
-    serving: Arc<Serving>,
-    handed_over: mpsc::Sender<ForGateways>,
+    serving: Arc<ServingSwitch>,
+    handed_over: mpsc::Sender<GatewayTcpConnection>,
     stop: CancellationToken,
     stopped: CancellationToken,
 }
@@ -108,7 +108,7 @@ impl ServerHandle {
     }
 
     /// Takes a gateway's connection that another listener has accepted, where REST has the same port. What is too much is closed.
-    pub fn hand_over(&self, connection: ForGateways) {
+    pub fn hand_over(&self, connection: GatewayTcpConnection) {
         drop(self.handed_over.try_send(connection));
     }
 
@@ -120,7 +120,7 @@ impl ServerHandle {
     }
 }
 
-impl<B: Backend> Server<B> {
+impl<B: SessionBackend> GatewayServer<B> {
     /// Binds the endpoint. Connections wait (within QUIC's bound) until it runs.
     pub fn bind(options: ServerOptions, backend: Arc<B>) -> Result<Self, ServerError> {
         let quic = match &options.reset_key {
@@ -129,15 +129,15 @@ impl<B: Backend> Server<B> {
         };
         let stats = Arc::<TransportStats>::default();
         let stop = CancellationToken::new();
-        let serving = Arc::new(Serving::new(&options.tls, stats.clone(), stop.clone())?);
+        let serving = Arc::new(ServingSwitch::new(&options.tls, stats.clone(), stop.clone())?);
         serving.set(options.serves_gateways);
         let (endpoint, tcp) = bind(&options, &quic, &stats)?;
         let local_addr = endpoint.local_addr().map_err(ServerError::Address)?;
-        let verifier = Verifier::new(&*options.entropy)?;
+        let verifier = ProofVerifier::new(&*options.entropy)?;
         serving.bound(endpoint.clone());
         let (handed_over, arriving) = mpsc::channel(HANDED_OVER_MAX);
         let (carried, carried_arriving) = mpsc::channel(HANDED_OVER_MAX);
-        let arrivals = Arrivals::new(tcp, arriving, carried_arriving).into();
+        let arrivals = ConnectionSources::new(tcp, arriving, carried_arriving).into();
         let handle = ServerHandle { local_addr, stats, serving, handed_over, stop, stopped: CancellationToken::new() };
         Ok(Self { options, backend, endpoint, arrivals, carried, verifier, handle, views_waiting: Arc::default() })
     }
@@ -147,7 +147,7 @@ impl<B: Backend> Server<B> {
         self.handle.clone()
     }
 
-    pub(super) fn serving(&self) -> &Serving {
+    pub(super) fn serving(&self) -> &ServingSwitch {
         &self.handle.serving
     }
 
@@ -163,7 +163,7 @@ impl<B: Backend> Server<B> {
     pub async fn run(self) {
         let stopped = self.handle.stopped.clone();
         let _on_any_way_out = stopped.drop_guard();
-        let places = Places::new(self.options.unauthenticated_max);
+        let places = HandshakeSlots::new(self.options.unauthenticated_max);
         let connections = Arc::new(Semaphore::new(self.options.connections_max));
         let tasks = TaskTracker::new();
         let endpoint = self.endpoint.clone();
@@ -204,16 +204,16 @@ impl<B: Backend> Server<B> {
     }
 
     /// A place for a connection from there, if there is one.
-    fn place(&self, from: IpAddr, places: &Places, connections: &Arc<Semaphore>) -> Option<ConnectionPlace> {
+    fn place(&self, from: IpAddr, places: &HandshakeSlots, connections: &Arc<Semaphore>) -> Option<ConnectionSlots> {
         let place = (places.take(from), connections.clone().try_acquire_owned());
         let (Some(unauthenticated), Ok(all)) = place else {
             self.handle.stats.count_refusal(RefusalCode::Busy);
             return None;
         };
-        Some(ConnectionPlace { unauthenticated, _all: all })
+        Some(ConnectionSlots { unauthenticated, _all: all })
     }
 
-    async fn connection(self: Arc<Self>, incoming: Incoming, place: ConnectionPlace) {
+    async fn connection(self: Arc<Self>, incoming: Incoming, place: ConnectionSlots) {
         let stats = self.handle.stats.clone();
         let peer = incoming.remote_address();
         self.handle.serving.taken_over(&place.unauthenticated).await;
@@ -248,7 +248,7 @@ impl<B: Backend> Server<B> {
         .await;
     }
 
-    pub(super) async fn serve(&self, link: &Link, unauthenticated: Place, period: &CancellationToken) {
+    pub(super) async fn serve(&self, link: &Link, unauthenticated: HandshakeSlot, period: &CancellationToken) {
         let stats = &self.handle.stats;
         let deadline = tokio::time::Instant::now() + self.options.handshake_timeout;
         let too_late = || SessionRefusal::new(RefusalCode::HandshakeTimeout, "the handshake took too long");
@@ -283,8 +283,8 @@ impl<B: Backend> Server<B> {
                 self.verifier.handshake(&*self.backend, &*self.options.entropy, link, &mut reader, &mut writer).await?;
             downlink.takes(&takes);
             let by_certificate = matches!(hello.key, GatewayKey::Certificate(_));
-            let carrying =
-                (hello.lan.is_some() && link.carried_by().is_none()).then(|| Carrying::new(link, &self.carried));
+            let carrying = (hello.lan.is_some() && link.carried_by().is_none())
+                .then(|| RelayedLinkAcceptor::new(link, &self.carried));
             let (session, open) = self.open(hello, downlink.clone(), &takes, carrying).await?;
             Ok((session, open, by_certificate))
         };
@@ -355,9 +355,9 @@ impl<B: Backend> Server<B> {
         &self,
         hello: VerifiedHello,
         downlink: Arc<SessionDownlink>,
-        takes: &Takes,
-        carrying: Option<Carrying>,
-    ) -> Result<(Arc<Session<B>>, OpenSession<B>), HandshakeError> {
+        takes: &GatewayFeatures,
+        carrying: Option<RelayedLinkAcceptor>,
+    ) -> Result<(Arc<ServerSession<B>>, SessionCloseGuard<B>), HandshakeError> {
         let gateway = hello.gateway.clone();
         let backend = self.backend.serving(&gateway.site).unwrap_or_else(|| self.backend.clone());
         let (outbox, boot) = (hello.outbox, hello.boot);
@@ -365,7 +365,7 @@ impl<B: Backend> Server<B> {
         let opening = tokio::spawn(async move {
             let gateway = hello.gateway.clone();
             let grant = backend.open_session(hello, told).await?;
-            Ok(OpenSession { backend, gateway, grant })
+            Ok(SessionCloseGuard { backend, gateway, grant })
         });
         let open = match opening.await {
             Ok(Ok(open)) => open,
@@ -377,7 +377,7 @@ impl<B: Backend> Server<B> {
         };
         downlink.granted(&open.grant);
         let first_credit = takes.credit.then(|| first_credit(&*open.backend, &self.handle.stats));
-        let session = Session {
+        let session = ServerSession {
             backend: open.backend.clone(),
             gateway,
             outbox,
@@ -393,7 +393,7 @@ impl<B: Backend> Server<B> {
     }
 }
 
-impl<B: Backend> Drop for Server<B> {
+impl<B: SessionBackend> Drop for GatewayServer<B> {
     fn drop(&mut self) {
         // Handles may live on; the socket is not theirs.
         self.handle.serving.closed();

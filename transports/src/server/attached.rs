@@ -12,7 +12,7 @@ use twin_core::numbers::{Stay, Version};
 
 /// A fetch to be made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fetch {
+pub(super) struct DesiredFetch {
     pub(super) twin: TwinId,
     /// The version that the gateway has, or will have once everything sent has arrived.
     pub(super) since: Version,
@@ -21,7 +21,7 @@ pub(super) struct Fetch {
 
 /// The action that a desired change requires of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
+pub(super) enum DesiredAction {
     /// The session does not serve the twin.
     Nothing,
     /// The change directly follows the last version sent.
@@ -34,7 +34,7 @@ pub(super) enum News {
 }
 
 #[derive(Debug, Default)]
-struct Entry {
+struct AttachedTwin {
     /// The stay that is attached; `None` while the first attach is under way.
     stay: Option<Stay>,
     /// Attaches under way.
@@ -51,7 +51,7 @@ struct Entry {
 
 #[derive(Debug)]
 pub(super) struct AttachedTwins {
-    entries: HashMap<TwinId, Entry>,
+    entries: HashMap<TwinId, AttachedTwin>,
     queue: VecDeque<(TwinId, u64)>,
     tickets: u64,
     max: usize,
@@ -59,7 +59,7 @@ pub(super) struct AttachedTwins {
 
 /// The session serves as many twins as it may.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct TooMany;
+pub(super) struct TooManyAttachedTwins;
 
 impl AttachedTwins {
     pub(super) fn new(max: usize) -> Self {
@@ -76,9 +76,9 @@ impl AttachedTwins {
     }
 
     /// Before the attach is submitted, so that a change right after its commit is not missed.
-    pub(super) fn begin_attach(&mut self, twin: &TwinId) -> Result<(), TooMany> {
+    pub(super) fn begin_attach(&mut self, twin: &TwinId) -> Result<(), TooManyAttachedTwins> {
         if self.entries.len() >= self.max && !self.entries.contains_key(twin) {
-            return Err(TooMany);
+            return Err(TooManyAttachedTwins);
         }
         self.entries.entry(twin.clone()).or_default().attaching += 1;
         Ok(())
@@ -131,8 +131,8 @@ impl AttachedTwins {
 
     /// `desired` became this version, one above what it was: what that means here. Nothing is changed yet; the caller says
     /// [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
-    pub(super) fn became(&self, twin: &TwinId, version: Version) -> News {
-        let Some(entry) = self.entries.get(twin) else { return News::Nothing };
+    pub(super) fn became(&self, twin: &TwinId, version: Version) -> DesiredAction {
+        let Some(entry) = self.entries.get(twin) else { return DesiredAction::Nothing };
         let is_quiet = entry.stay.is_some()
             && entry.attaching == 0
             && entry.queued.is_none()
@@ -141,9 +141,9 @@ impl AttachedTwins {
             && !entry.waiting;
         // A version that no change led to (0, or one that the gateway made up) is followed by none.
         if is_quiet && entry.sent.get() > 0 && entry.sent.next() == version {
-            News::Follows { from: entry.sent }
+            DesiredAction::Follows { from: entry.sent }
         } else {
-            News::Fetch
+            DesiredAction::Fetch
         }
     }
 
@@ -155,7 +155,7 @@ impl AttachedTwins {
     }
 
     /// The next fetch to make.
-    pub(super) fn next_fetch(&mut self) -> Option<Fetch> {
+    pub(super) fn next_fetch(&mut self) -> Option<DesiredFetch> {
         while let Some((twin, ticket)) = self.queue.pop_front() {
             let Some(entry) = self.entries.get_mut(&twin).filter(|entry| entry.queued == Some(ticket)) else {
                 continue;
@@ -166,18 +166,18 @@ impl AttachedTwins {
             }
             entry.dirty = false;
             entry.fetching = Some(ticket);
-            return Some(Fetch { since: entry.sent, ticket, twin });
+            return Some(DesiredFetch { since: entry.sent, ticket, twin });
         }
         None
     }
 
     /// Is the fetch's delta still wanted?
-    pub(super) fn wants(&self, fetch: &Fetch) -> bool {
+    pub(super) fn wants(&self, fetch: &DesiredFetch) -> bool {
         self.entries.get(&fetch.twin).is_some_and(|entry| entry.fetching == Some(fetch.ticket))
     }
 
     /// The delta is too large to be sent: another fetch brings a snapshot, unless this was one.
-    pub(super) fn unsendable(&mut self, fetch: &Fetch, is_snapshot: bool) {
+    pub(super) fn unsendable(&mut self, fetch: &DesiredFetch, is_snapshot: bool) {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return;
         };
@@ -190,7 +190,7 @@ impl AttachedTwins {
     }
 
     /// The fetch brought the twin to `to`. True: the delta was still wanted, and is sent now, before the next one.
-    pub(super) fn fetched(&mut self, fetch: &Fetch, to: Version) -> bool {
+    pub(super) fn fetched(&mut self, fetch: &DesiredFetch, to: Version) -> bool {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return false;
         };
@@ -201,7 +201,7 @@ impl AttachedTwins {
     }
 
     /// The fetch failed; with `again` it is tried after the next tick.
-    pub(super) fn failed(&mut self, fetch: &Fetch, again: bool) {
+    pub(super) fn failed(&mut self, fetch: &DesiredFetch, again: bool) {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return;
         };
@@ -310,20 +310,20 @@ mod tests {
     #[test]
     fn a_change_follows_only_what_was_sent_last_and_only_while_nothing_is_under_way() {
         let mut twins = AttachedTwins::new(4);
-        assert_eq!(twins.became(&twin("a"), v(3)), News::Nothing);
+        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Nothing);
         twins.begin_attach(&twin("a")).unwrap();
-        assert_eq!(twins.became(&twin("a"), v(3)), News::Fetch, "not attached yet");
+        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Fetch, "not attached yet");
         twins.attached(&twin("a"), Stay::default(), v(2), v(2));
-        assert_eq!(twins.became(&twin("a"), v(3)), News::Follows { from: v(2) });
+        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Follows { from: v(2) });
         twins.sent(&twin("a"), v(3));
-        assert_eq!(twins.became(&twin("a"), v(3)), News::Fetch);
-        assert_eq!(twins.became(&twin("a"), v(5)), News::Fetch, "4 is missing");
+        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Fetch);
+        assert_eq!(twins.became(&twin("a"), v(5)), DesiredAction::Fetch, "4 is missing");
         assert!(twins.changed(&twin("a")));
-        assert_eq!(twins.became(&twin("a"), v(4)), News::Fetch, "a fetch is to be made");
+        assert_eq!(twins.became(&twin("a"), v(4)), DesiredAction::Fetch, "a fetch is to be made");
         let fetch = twins.next_fetch().unwrap();
-        assert_eq!((fetch.since, twins.became(&twin("a"), v(4))), (v(3), News::Fetch));
+        assert_eq!((fetch.since, twins.became(&twin("a"), v(4))), (v(3), DesiredAction::Fetch));
         twins.fetched(&fetch, v(5));
-        assert_eq!(twins.became(&twin("a"), v(6)), News::Follows { from: v(5) });
+        assert_eq!(twins.became(&twin("a"), v(6)), DesiredAction::Follows { from: v(5) });
     }
 
     #[test]
@@ -342,7 +342,7 @@ mod tests {
     fn a_detached_twin_is_forgotten_and_a_failed_fetch_waits_for_the_tick() {
         let mut twins = AttachedTwins::new(1);
         attached(&mut twins, "a", 1, 2);
-        assert_eq!(twins.begin_attach(&twin("b")), Err(TooMany));
+        assert_eq!(twins.begin_attach(&twin("b")), Err(TooManyAttachedTwins));
         let fetch = twins.next_fetch().unwrap();
         twins.failed(&fetch, true);
         assert!(!twins.changed(&twin("a")));

@@ -4,8 +4,8 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use twin_core::command::{Command, Held};
-use twin_core::grain::Reply;
+use twin_core::command::{LatestAttachment, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::limits::{ADMITTED_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use twin_core::numbers::{Boot, OutboxId, OwnerOrder, Version, WallTime};
@@ -13,12 +13,12 @@ use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 
 use crate::auth::GatewayKey;
-use crate::credit::Load;
+use crate::credit::NodeLoad;
 use crate::frames::device::Call;
 use crate::frames::session::Heartbeat;
 use crate::frames::survey::{Survey, SurveyAnswer};
 use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, Release, Uplink};
-use crate::link::Way;
+use crate::link::LinkRoute;
 
 /// The message to gateways whose node is no longer the active one.
 pub(super) const HANDED_ON: &str = "the active node changed: connect again";
@@ -53,7 +53,7 @@ pub struct VerifiedHello {
     /// The gateway's remote address, for display.
     pub peer: String,
     /// The way that it comes by.
-    pub way: Way,
+    pub way: LinkRoute,
     /// The LAN address that the gateway announces for other gateways of its site.
     pub lan: Option<String>,
     /// The key that its proof was made with.
@@ -77,16 +77,16 @@ pub struct SessionGrant {
 pub struct Submission {
     /// The twin that the command is for.
     pub twin: TwinId,
-    /// A [`Command::State`] or [`Command::Event`].
-    pub command: Command,
+    /// A [`TwinCommand::State`] or [`TwinCommand::Event`].
+    pub command: TwinCommand,
     /// The command's weight for admission, in bytes.
     pub bytes: usize,
     /// The destination of the answer.
-    pub reply: Reply,
+    pub reply: ReplyHandle,
 }
 
 /// The node's side of things, as a session sees it. Implemented by the cluster.
-pub trait Backend: Send + Sync + 'static {
+pub trait SessionBackend: Send + Sync + 'static {
     /// The backend that serves the gateways of this site, where that is not this one.
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         let _ = site;
@@ -140,18 +140,18 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Gives a command to a twin. `bytes` is what it weighs for admission (its encoded size); past the budget the answer is
     /// `Busy` at once. The commands that one session submits for one twin are carried out in the order of these calls.
-    fn submit(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply);
+    fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle);
 
-    /// As [`Backend::submit`], for what alarms wait for: it may use the share of the budgets that is kept for them.
-    fn submit_urgent(&self, twin: &TwinId, command: Command, bytes: usize, reply: Reply) {
+    /// As [`SessionBackend::submit`], for what alarms wait for: it may use the share of the budgets that is kept for them.
+    fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit(twin, command, bytes, reply);
     }
 
-    /// Gives the messages of one batch to their twins, in their order: [`Backend::submit`] for each, at less cost.
+    /// Gives the messages of one batch to their twins, in their order: [`SessionBackend::submit`] for each, at less cost.
     fn submit_all(&self, batch: Vec<Submission>);
 
     /// Calls `watcher` at each committed change of a twin, until what this gives is dropped. `None`: as many watch as may.
-    fn watch(&self, twin: &TwinId, watcher: Arc<dyn Watcher>) -> Option<Watching> {
+    fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
         let _ = (twin, watcher);
         None
     }
@@ -160,8 +160,8 @@ pub trait Backend: Send + Sync + 'static {
     fn call_answered(&self, gateway: &GatewayId, result: crate::frames::device::CallResult);
 
     /// How full the node is: what credit goes by. Asked for every batch, so it must be cheap.
-    fn load(&self) -> Load {
-        Load { budget_bytes: ADMITTED_BYTES_MAX as u64, fill_permille: 0 }
+    fn load(&self) -> NodeLoad {
+        NodeLoad { budget_bytes: ADMITTED_BYTES_MAX as u64, fill_permille: 0 }
     }
 
     /// The `host:port` addresses at which gateways reach the cluster's nodes, this one included. Gateways get them when a session begins,
@@ -195,17 +195,17 @@ pub trait Backend: Send + Sync + 'static {
 }
 
 /// Hears that twins changed, and looks for itself what did. Called with locks held: it only takes a note.
-pub trait Watcher: Send + Sync {
+pub trait TwinWatcher: Send + Sync {
     /// Notes that `twin` changed.
     fn changed(&self, twin: &TwinId);
 }
 
-/// Keeps a [`Watcher`] in its place until it is dropped.
-pub type Watching = Box<dyn Send + Sync>;
+/// Keeps a [`TwinWatcher`] in its place until it is dropped.
+pub type WatchGuard = Box<dyn Send + Sync>;
 
 /// Payloads of method calls that a session's devices take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CallPayloads {
+pub struct CallPayloadLimits {
     /// Largest, in bytes of JSON.
     pub bytes_max: usize,
     /// As they were written, also where no value stands for them.
@@ -228,7 +228,7 @@ pub trait Downlink: Send + Sync {
     }
 
     /// The twin is no longer attached through this session, but as `held` says. The gateway hears of it.
-    fn roamed(&self, twin: &TwinId, held: Held);
+    fn roamed(&self, twin: &TwinId, held: LatestAttachment);
 
     /// The twin was deleted while it was attached through this session. A gateway learns it from the refusal of what it sends next.
     fn deleted(&self, twin: &TwinId) {
@@ -242,8 +242,8 @@ pub trait Downlink: Send + Sync {
     }
 
     /// Payloads of calls that the session's devices take.
-    fn call_payloads(&self) -> CallPayloads {
-        CallPayloads { bytes_max: PAYLOAD_BYTES_MAX, any_json: false }
+    fn call_payloads(&self) -> CallPayloadLimits {
+        CallPayloadLimits { bytes_max: PAYLOAD_BYTES_MAX, any_json: false }
     }
 
     /// Sends a method call now; `false` if the session is closing or its queue of calls is full (then it was not sent).

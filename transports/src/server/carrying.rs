@@ -8,19 +8,19 @@ use tokio::io::{AsyncReadExt as _, join};
 use tokio::sync::mpsc;
 use twin_core::ids::GatewayId;
 
-use super::tcp::{Arrived, Carried};
+use super::tcp::{IncomingConnection, RelayOrigin};
 use crate::codec::FrameReader;
-use crate::link::{Carrier, Link, RecvStream, SendStream};
+use crate::link::{Link, RecvStream, RelayLink, SendStream};
 
 /// Takes the streams of one session that are other gateways' links.
-pub(super) struct Carrying {
-    carrier: Carrier,
-    arriving: mpsc::Sender<Arrived>,
+pub(super) struct RelayedLinkAcceptor {
+    carrier: RelayLink,
+    arriving: mpsc::Sender<IncomingConnection>,
 }
 
-impl Carrying {
-    pub(super) fn new(link: &Link, arriving: &mpsc::Sender<Arrived>) -> Self {
-        Self { carrier: Carrier::of_node(link.clone()), arriving: arriving.clone() }
+impl RelayedLinkAcceptor {
+    pub(super) fn new(link: &Link, arriving: &mpsc::Sender<IncomingConnection>) -> Self {
+        Self { carrier: RelayLink::of_node(link.clone()), arriving: arriving.clone() }
     }
 
     /// How many others the link carries.
@@ -28,7 +28,7 @@ impl Carrying {
         self.carrier.passengers()
     }
 
-    /// See [`Carrier::until_left`].
+    /// See [`RelayLink::until_left`].
     pub(super) async fn until_left(&self) {
         self.carrier.until_left().await;
     }
@@ -38,8 +38,8 @@ impl Carrying {
         let Some(place) = self.carrier.board() else { return };
         let (recv, ahead) = reader.into_parts();
         let stream = Box::new(join(Cursor::new(ahead).chain(recv), send));
-        let carried = Some(Carried { by: by.clone(), _place: place });
+        let carried = Some(RelayOrigin { by: by.clone(), _place: place });
         let peer = self.carrier.link().remote_address();
-        drop(self.arriving.try_send(Arrived { stream, peer, hello: None, carried }));
+        drop(self.arriving.try_send(IncomingConnection { stream, peer, hello: None, carried }));
     }
 }

@@ -3,38 +3,38 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use twin_core::command::Answer;
-use twin_core::grain::{Answers, Reply};
+use twin_core::command::CommandAnswer;
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::refusal::Refusal;
 
 /// A consumer of the collected answers. Called from any thread; must not block.
-pub(super) trait Gather: Send + Sync + 'static {
+pub(super) trait AnswerSink: Send + Sync + 'static {
     /// The answer to command `index`.
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>);
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>);
     /// All are settled; called once, after the last `settle`.
     fn finish(&self);
 }
 
 /// Counts the commands that are still open; one allocation for a whole batch.
-pub(super) struct Collector<G: Gather> {
+pub(super) struct AnswerCollector<G: AnswerSink> {
     gather: G,
     open: AtomicUsize,
 }
 
-impl<G: Gather> Collector<G> {
-    /// Open until [`Collector::seal`], so that answers which come at once do not finish it too early.
+impl<G: AnswerSink> AnswerCollector<G> {
+    /// Open until [`AnswerCollector::seal`], so that answers which come at once do not finish it too early.
     pub(super) fn new(gather: G) -> Arc<Self> {
         Arc::new(Self { gather, open: AtomicUsize::new(1) })
     }
 
     /// A reply for one more command.
-    pub(super) fn reply(self: &Arc<Self>, index: usize) -> Reply {
+    pub(super) fn reply(self: &Arc<Self>, index: usize) -> ReplyHandle {
         self.open.fetch_add(1, Ordering::Relaxed);
-        Reply::shared(self.clone(), index as u32)
+        ReplyHandle::shared(self.clone(), index as u32)
     }
 
     /// Settles a command that is not submitted at all.
-    pub(super) fn settle_now(&self, index: usize, result: Result<Answer, Refusal>) {
+    pub(super) fn settle_now(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         self.gather.settle(index, result);
     }
 
@@ -52,9 +52,9 @@ impl<G: Gather> Collector<G> {
 }
 
 /// **Invariant:** every command is settled exactly once, also when its reply is dropped unanswered (a grain that died; see
-/// [`Reply`]): a batch without an ack would block its stream for ever.
-impl<G: Gather> Answers for Collector<G> {
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
+/// [`ReplyHandle`]): a batch without an ack would block its stream for ever.
+impl<G: AnswerSink> AnswerReceiver for AnswerCollector<G> {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.gather.settle(index as usize, answer);
         self.close_one();
     }

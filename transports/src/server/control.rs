@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use twin_core::command::{Answer, Command, Held};
+use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Stay, Version};
 use twin_core::refusal::Refusal;
 
-use super::backend::Backend;
+use super::backend::SessionBackend;
 use super::clip::clipped;
-use super::collector::{Collector, Gather};
+use super::collector::{AnswerCollector, AnswerSink};
 use super::downlink::SessionDownlink;
-use super::session::Session;
+use super::session::ServerSession;
 use super::weight;
 use crate::codec::{Frame, FrameReader};
 use crate::frames::device::{Attach, AttachResults, Detach, DetachResults};
@@ -22,7 +22,10 @@ use crate::link::RecvStream;
 use crate::refuse::{RefusalCode, SessionRefusal};
 
 /// Reads the control stream until it or the session ends. As on the other streams, a frame is read only with a permit in hand.
-pub(super) async fn read_control<B: Backend>(session: Arc<Session<B>>, mut reader: FrameReader<RecvStream>) {
+pub(super) async fn read_control<B: SessionBackend>(
+    session: Arc<ServerSession<B>>,
+    mut reader: FrameReader<RecvStream>,
+) {
     let permits = Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX));
     let downlink = &session.downlink;
     let read = async {
@@ -48,7 +51,7 @@ pub(super) async fn read_control<B: Backend>(session: Arc<Session<B>>, mut reade
     downlink.stats.frames_skipped.add(reader.skipped());
 }
 
-impl<B: Backend> Session<B> {
+impl<B: SessionBackend> ServerSession<B> {
     fn control_frame(&self, frame: Frame, permit: OwnedSemaphorePermit) -> Result<(), SessionRefusal> {
         match frame {
             Frame::Attach(attach) => self.attach(attach, permit),
@@ -74,14 +77,15 @@ impl<B: Backend> Session<B> {
     fn attach(&self, attach: Attach, permit: OwnedSemaphorePermit) {
         let outcomes = attach.items.iter().map(|item| (item.twin.clone(), item.stay, item.knows, None)).collect();
         let open = Mutex::new((outcomes, Some(permit)));
-        let collector = Collector::new(AttachGather { request: attach.request, open, downlink: self.downlink.clone() });
+        let collector =
+            AnswerCollector::new(AttachAnswerSink { request: attach.request, open, downlink: self.downlink.clone() });
         for (index, item) in attach.items.into_iter().enumerate() {
             if self.downlink.twins.lock().begin_attach(&item.twin).is_err() {
                 let what = format!("devices attached through one session (at most {SESSION_TWINS_MAX})");
                 collector.settle_now(index, Err(Refusal::Busy { what, retry_after_ms: 60_000 }));
                 continue;
             }
-            let command = Command::Attach {
+            let command = TwinCommand::Attach {
                 sender: self.sender(item.stay),
                 saw: item.saw,
                 may_create: self.grant.enrolment_open,
@@ -101,41 +105,41 @@ impl<B: Backend> Session<B> {
         let results = vec![None; detach.items.len()];
         let open = Mutex::new((results, Some(permit)));
         let gather =
-            DetachGather { request: detach.request, items: detach.items, open, downlink: self.downlink.clone() };
+            DetachAnswerSink { request: detach.request, items: detach.items, open, downlink: self.downlink.clone() };
         let items = gather.items.clone();
-        let collector = Collector::new(gather);
+        let collector = AnswerCollector::new(gather);
         for (index, (twin, stay)) in items.into_iter().enumerate() {
-            let command = Command::Detach { sender: self.sender(stay) };
+            let command = TwinCommand::Detach { sender: self.sender(stay) };
             self.backend.submit(&twin, command, weight::command_bytes(), collector.reply(index));
         }
         collector.seal();
     }
 }
 
-fn unexpected(answer: &Answer) -> Refusal {
+fn unexpected(answer: &CommandAnswer) -> Refusal {
     Refusal::Invalid { message: format!("unexpected answer: {answer:?}") }
 }
 
 /// Outcomes in the order of the items, and the request's permit, until the last outcome is in.
-type Open<T> = Mutex<(Vec<T>, Option<OwnedSemaphorePermit>)>;
+type PendingOutcomes<T> = Mutex<(Vec<T>, Option<OwnedSemaphorePermit>)>;
 
 /// Number and version of `desired`, and whose the device is if it is another gateway's.
-type Attached = (Result<(AttachmentNo, Version), Refusal>, Option<Box<Held>>);
+type AttachOutcome = (Result<(AttachmentNo, Version), Refusal>, Option<Box<LatestAttachment>>);
 
-struct AttachGather {
+struct AttachAnswerSink {
     request: u64,
     /// Twin, stay, the version that the gateway knows, and what came of it.
-    open: Open<(TwinId, Stay, Version, Option<Attached>)>,
+    open: PendingOutcomes<(TwinId, Stay, Version, Option<AttachOutcome>)>,
     downlink: Arc<SessionDownlink>,
 }
 
-impl Gather for AttachGather {
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+impl AnswerSink for AttachAnswerSink {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let outcome = match result {
-            Ok(Answer::Attached { attachment, desired_version, lost_to }) => {
+            Ok(CommandAnswer::Attached { attachment, desired_version, lost_to }) => {
                 (Ok((attachment, desired_version)), lost_to)
             }
-            Ok(Answer::Held(held)) => (Err(Refusal::Conflict { last: held.last }), Some(held)),
+            Ok(CommandAnswer::Held(held)) => (Err(Refusal::Conflict { last: held.last }), Some(held)),
             Ok(other) => (Err(unexpected(&other)), None),
             Err(refusal) => (Err(clipped(refusal)), None),
         };
@@ -147,7 +151,7 @@ impl Gather for AttachGather {
     fn finish(&self) {
         let (items, permit) = std::mem::take(&mut *self.open.lock());
         let Some(permit) = permit else { return };
-        let settled: Vec<(TwinId, Stay, Version, Attached)> = items
+        let settled: Vec<(TwinId, Stay, Version, AttachOutcome)> = items
             .into_iter()
             .map(|(twin, stay, knows, outcome)| {
                 let never = || (Err(Refusal::Invalid { message: "the attach was not carried out".into() }), None);
@@ -177,17 +181,17 @@ impl Gather for AttachGather {
     }
 }
 
-struct DetachGather {
+struct DetachAnswerSink {
     request: u64,
     items: Vec<(TwinId, Stay)>,
-    open: Open<Option<Result<(), Refusal>>>,
+    open: PendingOutcomes<Option<Result<(), Refusal>>>,
     downlink: Arc<SessionDownlink>,
 }
 
-impl Gather for DetachGather {
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+impl AnswerSink for DetachAnswerSink {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let outcome = match result {
-            Ok(Answer::Done | Answer::Duplicate) => Ok(()),
+            Ok(CommandAnswer::Done | CommandAnswer::Duplicate) => Ok(()),
             Ok(other) => Err(unexpected(&other)),
             Err(refusal) => Err(clipped(refusal)),
         };

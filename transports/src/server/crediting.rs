@@ -7,14 +7,14 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 use twin_core::limits::ALARM_RESERVE_PART;
 
-use super::backend::Backend;
+use super::backend::SessionBackend;
 use super::stats::TransportStats;
-use crate::credit::{Granter, Load, Overdrawn};
+use crate::credit::{CreditExceeded, CreditGranter, NodeLoad};
 use crate::frames::session::{FirstCredit, StreamClass};
 use crate::limits::CREDIT_LOOK_INTERVAL;
 
 /// The initial credit of a new session's streams: their windows, or a few messages if the node is full.
-pub(super) fn first_credit<B: Backend>(backend: &B, stats: &TransportStats) -> FirstCredit {
+pub(super) fn first_credit<B: SessionBackend>(backend: &B, stats: &TransportStats) -> FirstCredit {
     let window = |class| window_bytes(class, backend.load(), stats).max(1);
     FirstCredit {
         state: window(StreamClass::State),
@@ -24,9 +24,9 @@ pub(super) fn first_credit<B: Backend>(backend: &B, stats: &TransportStats) -> F
 }
 
 /// **Invariant:** no fill of the node shrinks the window of alarms: it is of the share of the budget that only they may use.
-fn window_bytes(class: StreamClass, load: Load, stats: &TransportStats) -> u64 {
+fn window_bytes(class: StreamClass, load: NodeLoad, stats: &TransportStats) -> u64 {
     let load = match class {
-        StreamClass::Alarms => Load { budget_bytes: load.budget_bytes / ALARM_RESERVE_PART, fill_permille: 0 },
+        StreamClass::Alarms => NodeLoad { budget_bytes: load.budget_bytes / ALARM_RESERVE_PART, fill_permille: 0 },
         StreamClass::Telemetry => load.of_events(),
         _ => load,
     };
@@ -34,7 +34,7 @@ fn window_bytes(class: StreamClass, load: Load, stats: &TransportStats) -> u64 {
 }
 
 /// The result of checking the node's load again for a starved stream.
-enum Look {
+enum CreditCheck {
     /// The node is still full.
     Starves,
     /// An answer gave credit meanwhile.
@@ -46,15 +46,15 @@ enum Look {
 /// Credit of one stream.
 pub(super) struct StreamCredit {
     class: StreamClass,
-    granter: Mutex<Granter>,
-    load: Box<dyn Fn() -> Load + Send + Sync>,
+    granter: Mutex<CreditGranter>,
+    load: Box<dyn Fn() -> NodeLoad + Send + Sync>,
     stats: Arc<TransportStats>,
     starved: Notify,
     begun: Instant,
 }
 
 impl StreamCredit {
-    pub(super) fn new<B: Backend>(
+    pub(super) fn new<B: SessionBackend>(
         class: StreamClass,
         first: FirstCredit,
         backend: &Arc<B>,
@@ -68,7 +68,7 @@ impl StreamCredit {
         let backend = backend.clone();
         Arc::new(Self {
             class,
-            granter: Mutex::new(Granter::new(first)),
+            granter: Mutex::new(CreditGranter::new(first)),
             load: Box::new(move || backend.load()),
             stats: stats.clone(),
             starved: Notify::new(),
@@ -77,7 +77,7 @@ impl StreamCredit {
     }
 
     /// A batch came.
-    pub(super) fn receive(&self, cost: u64) -> Result<(), Overdrawn> {
+    pub(super) fn receive(&self, cost: u64) -> Result<(), CreditExceeded> {
         self.granter.lock().receive(cost)
     }
 
@@ -95,14 +95,14 @@ impl StreamCredit {
     }
 
     /// Checks whether a starved stream can be granted credit now.
-    fn look_again(&self) -> Look {
+    fn look_again(&self) -> CreditCheck {
         let window_bytes = window_bytes(self.class, (self.load)(), &self.stats);
         let mut granter = self.granter.lock();
         if !granter.is_starved() {
-            return Look::Goes;
+            return CreditCheck::Goes;
         }
         let total = granter.grant(window_bytes, self.begun.elapsed());
-        if granter.is_starved() { Look::Starves } else { Look::Credit(total) }
+        if granter.is_starved() { CreditCheck::Starves } else { CreditCheck::Credit(total) }
     }
 
     /// While nothing is under way no answer brings credit: looks for it until there is some. Ends with its receiver.
@@ -112,9 +112,9 @@ impl StreamCredit {
             let total = loop {
                 sleep_until(Instant::now() + CREDIT_LOOK_INTERVAL).await;
                 match self.look_again() {
-                    Look::Starves => {}
-                    Look::Goes => break None,
-                    Look::Credit(total) => break Some(total),
+                    CreditCheck::Starves => {}
+                    CreditCheck::Goes => break None,
+                    CreditCheck::Credit(total) => break Some(total),
                 }
             };
             let Some(total) = total else { continue };

@@ -8,19 +8,19 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 
-use super::backend::{Backend, Submission};
-use super::collector::{Collector, Gather};
+use super::backend::{SessionBackend, Submission};
+use super::collector::{AnswerCollector, AnswerSink};
 use super::downlink::SessionDownlink;
-use super::session::Session;
+use super::session::ServerSession;
 use super::weight;
 use crate::limits::{ATTACH_ITEMS_MAX, SESSION_TWINS_MAX};
 
-type Notes = HashMap<TwinId, Version>;
+type DeliveredVersions = HashMap<TwinId, Version>;
 
 /// All that a session may serve, in both generations. Only a gateway that attaches and detaches faster than the notes go out gets here;
 /// what is left out it says again after the next attach.
@@ -28,17 +28,17 @@ const NOTES_MAX: usize = 2 * SESSION_TWINS_MAX;
 
 /// Deliveries that are not yet noted in their twins, for at most [`NOTES_MAX`] twins.
 #[derive(Default)]
-pub(super) struct Undelivered(Mutex<Generations>);
+pub(super) struct UnrecordedDeliveries(Mutex<DeliveryGenerations>);
 
 #[derive(Default)]
-struct Generations {
+struct DeliveryGenerations {
     /// Noted since the last tick that had nothing else to send.
-    fresh: Notes,
+    fresh: DeliveredVersions,
     /// Noted before.
-    due: Notes,
+    due: DeliveredVersions,
 }
 
-impl Undelivered {
+impl UnrecordedDeliveries {
     /// The gateway has these. The twins are attached.
     pub(super) fn note(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
         let mut notes = self.0.lock();
@@ -54,7 +54,7 @@ impl Undelivered {
     /// The twin knows, as it took an `applied` of this version.
     pub(super) fn forget(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
         let mut notes = self.0.lock();
-        let Generations { fresh, due } = &mut *notes;
+        let DeliveryGenerations { fresh, due } = &mut *notes;
         for (twin, version) in items {
             for notes in [&mut *fresh, &mut *due] {
                 if notes.get(&twin).is_some_and(|noted| *noted <= version) {
@@ -81,17 +81,17 @@ impl Undelivered {
 }
 
 /// Sends the notes to their twins.
-pub(super) fn deliver<B: Backend>(session: &Session<B>, items: Vec<(TwinId, Version)>) {
+pub(super) fn deliver<B: SessionBackend>(session: &ServerSession<B>, items: Vec<(TwinId, Version)>) {
     if items.is_empty() {
         return;
     }
-    let commands: Vec<(TwinId, Command)> = items
+    let commands: Vec<(TwinId, TwinCommand)> = items
         .iter()
         .map(|(twin, version)| {
-            (twin.clone(), Command::DesiredDelivered { gateway: session.gateway.clone(), version: *version })
+            (twin.clone(), TwinCommand::DesiredDelivered { gateway: session.gateway.clone(), version: *version })
         })
         .collect();
-    let collector = Collector::new(DeliveryGather { downlink: session.downlink.clone(), items });
+    let collector = AnswerCollector::new(DeliveryAnswerSink { downlink: session.downlink.clone(), items });
     let submission = |(index, (twin, command))| {
         let reply = collector.reply(index);
         Submission { twin, command, bytes: weight::command_bytes(), reply }
@@ -100,14 +100,14 @@ pub(super) fn deliver<B: Backend>(session: &Session<B>, items: Vec<(TwinId, Vers
     collector.seal();
 }
 
-struct DeliveryGather {
+struct DeliveryAnswerSink {
     downlink: Arc<SessionDownlink>,
     items: Vec<(TwinId, Version)>,
 }
 
-impl Gather for DeliveryGather {
+impl AnswerSink for DeliveryAnswerSink {
     /// Queues a note again if its twin was too busy to take it.
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let (Err(refusal), Some((twin, version))) = (result, self.items.get(index)) else { return };
         if refusal.retry_after().is_none() {
             tracing::debug!(%refusal, "delivered was not taken");
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_note_waits_for_one_tick_and_the_highest_counts() {
-        let notes = Undelivered::default();
+        let notes = UnrecordedDeliveries::default();
         notes.note([(twin(1), v(3)), (twin(1), v(2))]);
         assert_eq!(notes.take(), []);
         assert_eq!(notes.take(), [(twin(1), v(3))]);
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn what_is_applied_meanwhile_is_not_told() {
-        let notes = Undelivered::default();
+        let notes = UnrecordedDeliveries::default();
         notes.note([(twin(1), v(3)), (twin(2), v(3))]);
         notes.take();
         notes.note([(twin(2), v(4))]);
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn notes_have_a_bound_and_known_twins_go_on() {
-        let notes = Undelivered::default();
+        let notes = UnrecordedDeliveries::default();
         notes.note((0..NOTES_MAX + 100).map(|number| (twin(number), v(1))));
         notes.note([(twin(0), v(2)), (twin(NOTES_MAX + 200), v(2))]);
         let notes = notes.0.lock();
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn many_are_told_in_parts_and_none_is_left() {
-        let notes = Undelivered::default();
+        let notes = UnrecordedDeliveries::default();
         notes.note((0..1000).map(|number| (twin(number), v(1))));
         assert_eq!(notes.take(), []);
         let mut told = std::collections::HashSet::new();

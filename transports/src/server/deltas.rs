@@ -21,7 +21,7 @@ const DESIRED_MANY_KIND: u64 = 28;
 
 /// A borrowed delta: the fields of a [`Desired`](crate::frames::device::Desired).
 #[derive(Clone, Copy)]
-pub(super) struct Delta<'a> {
+pub(super) struct DesiredDeltaRef<'a> {
     pub(super) twin: &'a TwinId,
     pub(super) owner: OwnerOrder,
     pub(super) from: Version,
@@ -56,14 +56,14 @@ impl DeltaFrame {
 
 /// The deltas queued for the writer, in the order in which they must arrive.
 #[derive(Debug, Default)]
-pub(super) struct Deltas {
+pub(super) struct DeltaQueue {
     frames: VecDeque<DeltaFrame>,
     waiting_bytes: usize,
     /// The gateway takes many deltas in a frame.
     pub(super) is_many: bool,
 }
 
-impl Deltas {
+impl DeltaQueue {
     /// May changes be sent as they come, and further ones be fetched?
     pub(super) fn has_room(&self) -> bool {
         self.waiting_bytes < DELTAS_WAITING_BYTES
@@ -74,14 +74,14 @@ impl Deltas {
     }
 
     /// Appends a delta. `false`: it is larger than any frame should be, and nothing was appended.
-    pub(super) fn push(&mut self, delta: &Delta<'_>) -> bool {
+    pub(super) fn push(&mut self, delta: &DesiredDeltaRef<'_>) -> bool {
         let per_frame = if self.is_many { DESIRED_ITEMS_MAX } else { 1 };
         if self.frames.back().is_none_or(|last| last.count >= per_frame || last.items.len() >= WRITE_BYTES) {
             self.frames.push_back(DeltaFrame { is_many: self.is_many, ..DeltaFrame::default() });
         }
         let Some(frame) = self.frames.back_mut() else { return false };
         let before = frame.items.len();
-        let Delta { twin, owner, from, to, snapshot, ops } = *delta;
+        let DesiredDeltaRef { twin, owner, from, to, snapshot, ops } = *delta;
         let encoded = (twin, owner, from, to, snapshot, ops)
             .serialize(&mut rmp_serde::Serializer::new((&mut frame.items).writer()))
             .is_ok();
@@ -125,12 +125,12 @@ mod tests {
         }
     }
 
-    fn push(deltas: &mut Deltas, desired: &Desired) -> bool {
+    fn push(deltas: &mut DeltaQueue, desired: &Desired) -> bool {
         let Desired { twin, owner, from, to, snapshot, ops } = desired;
-        deltas.push(&Delta { twin, owner: *owner, from: *from, to: *to, snapshot: *snapshot, ops })
+        deltas.push(&DesiredDeltaRef { twin, owner: *owner, from: *from, to: *to, snapshot: *snapshot, ops })
     }
 
-    fn frames(deltas: &mut Deltas) -> Vec<Frame> {
+    fn frames(deltas: &mut DeltaQueue) -> Vec<Frame> {
         let read = |frame: DeltaFrame| {
             let mut out = BytesMut::new();
             frame.write(&mut out);
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn many_deltas_are_few_frames_and_read_back_in_their_order() {
-        let mut deltas = Deltas { is_many: true, ..Deltas::default() };
+        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let all: Vec<Desired> = (0..1000).map(desired).collect();
         assert!(all.iter().all(|one| push(&mut deltas, one)));
         let frames = frames(&mut deltas);
@@ -159,14 +159,14 @@ mod tests {
 
     #[test]
     fn a_gateway_that_takes_one_at_a_time_gets_one_at_a_time() {
-        let mut deltas = Deltas::default();
+        let mut deltas = DeltaQueue::default();
         assert!((0..3).all(|number| push(&mut deltas, &desired(number))));
         assert_eq!(frames(&mut deltas), (0..3).map(|number| desired(number).into()).collect::<Vec<Frame>>());
     }
 
     #[test]
     fn what_is_too_large_leaves_nothing_behind() {
-        let mut deltas = Deltas { is_many: true, ..Deltas::default() };
+        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let text = Value::String("x".repeat(DELTA_BYTES_MAX).into());
         let large = Desired { ops: vec![Op::Set { path: Path::from_keys(["x"]), value: text }], ..desired(1) };
         assert!(!push(&mut deltas, &large));
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn it_is_full_by_bytes() {
-        let mut deltas = Deltas { is_many: true, ..Deltas::default() };
+        let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let mut number = 0;
         while deltas.has_room() {
             number += 1;

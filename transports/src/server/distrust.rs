@@ -14,9 +14,9 @@ use crate::source::source;
 
 /// The addresses from which handshakes were ended so lately.
 #[derive(Debug, Default)]
-pub struct Distrust(Mutex<HashMap<IpAddr, Instant>>);
+pub struct DistrustingAddresses(Mutex<HashMap<IpAddr, Instant>>);
 
-impl Distrust {
+impl DistrustingAddresses {
     /// How many there are.
     pub fn sources(&self) -> usize {
         self.sources_at(Instant::now())
@@ -55,7 +55,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_is_counted_once_and_forgotten_when_it_is_quiet() {
-        let (distrust, begun) = (Distrust::default(), Instant::now());
+        let (distrust, begun) = (DistrustingAddresses::default(), Instant::now());
         let ip = |n: u32| IpAddr::from(n.to_be_bytes());
         for _ in 0..3 {
             distrust.seen_at(ip(1), begun);
@@ -68,7 +68,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_crowd_takes_no_more_than_its_bound() {
-        let (distrust, now) = (Distrust::default(), Instant::now());
+        let (distrust, now) = (DistrustingAddresses::default(), Instant::now());
         for n in 0..2 * DISTRUSTING_MAX as u32 {
             distrust.seen_at(IpAddr::from(n.to_be_bytes()), now);
         }

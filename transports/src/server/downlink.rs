@@ -13,25 +13,25 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::MissedTickBehavior;
-use twin_core::command::{Answer, Command, Held};
+use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{OwnerOrder, Version};
 use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 
-use super::attached::{AttachedTwins, Fetch, News};
-use super::backend::{Backend, Downlink, HANDED_ON, SessionGrant, Submission};
-use super::collector::{Collector, Gather};
-use super::delivered::{Undelivered, deliver};
-use super::deltas::{Delta, DeltaFrame, Deltas};
-use super::ending::Ending;
-use super::handshake::Takes;
+use super::attached::{AttachedTwins, DesiredAction, DesiredFetch};
+use super::backend::{Downlink, HANDED_ON, SessionBackend, SessionGrant, Submission};
+use super::collector::{AnswerCollector, AnswerSink};
+use super::delivered::{UnrecordedDeliveries, deliver};
+use super::deltas::{DeltaFrame, DeltaQueue, DesiredDeltaRef};
+use super::ending::SessionShutdown;
+use super::handshake::GatewayFeatures;
 use super::outgoing::OutgoingSender;
 use super::roamed::RoamedTwins;
 use super::serving::{next_node_after, turn};
-use super::session::Session;
+use super::session::ServerSession;
 use super::stats::TransportStats;
-use super::uplink_news::UplinkNews;
+use super::uplink_news::UplinkNotices;
 use super::weight;
 use crate::frames::device::Call;
 use crate::frames::session::Notice;
@@ -44,15 +44,15 @@ use crate::refuse::{RefusalCode, SessionRefusal};
 
 /// The part of a session that the backend sees.
 pub(super) struct SessionDownlink {
-    pub(super) ending: Ending,
+    pub(super) ending: SessionShutdown,
     pub(super) twins: Mutex<AttachedTwins>,
-    pub(super) undelivered: Undelivered,
+    pub(super) undelivered: UnrecordedDeliveries,
     pub(super) roamed: RoamedTwins,
-    pub(super) uplink_news: UplinkNews,
+    pub(super) uplink_news: UplinkNotices,
     pub(super) out: OutgoingSender,
     pub(super) stats: Arc<TransportStats>,
     /// Taken after the lock of the twins, never before.
-    deltas: Mutex<Deltas>,
+    deltas: Mutex<DeltaQueue>,
     /// Deltas wait for the writer.
     deltas_wake: Notify,
     /// Number of the session; 0 until it is open.
@@ -67,11 +67,11 @@ pub(super) struct SessionDownlink {
 impl SessionDownlink {
     pub(super) fn new(out: OutgoingSender, stats: Arc<TransportStats>) -> Self {
         Self {
-            ending: Ending::new(),
+            ending: SessionShutdown::new(),
             twins: Mutex::new(AttachedTwins::new(SESSION_TWINS_MAX)),
-            undelivered: Undelivered::default(),
+            undelivered: UnrecordedDeliveries::default(),
             roamed: RoamedTwins::default(),
-            uplink_news: UplinkNews::default(),
+            uplink_news: UplinkNotices::default(),
             out,
             stats,
             deltas: Mutex::default(),
@@ -85,7 +85,7 @@ impl SessionDownlink {
     }
 
     /// Records the features that the gateway's release supports.
-    pub(super) fn takes(&self, takes: &Takes) {
+    pub(super) fn takes(&self, takes: &GatewayFeatures) {
         self.deltas.lock().is_many = takes.desired_many;
     }
 
@@ -123,7 +123,7 @@ impl SessionDownlink {
         let owner = *self.owner.lock();
         let mut deltas = self.deltas.lock();
         let is_first = deltas.is_empty();
-        let pushed = deltas.push(&Delta { twin, owner, from, to, snapshot, ops });
+        let pushed = deltas.push(&DesiredDeltaRef { twin, owner, from, to, snapshot, ops });
         drop(deltas);
         if pushed {
             self.stats.desired_sent.add(1);
@@ -135,13 +135,13 @@ impl SessionDownlink {
     }
 
     /// As many fetches as may be under way besides those that are.
-    async fn next_fetches(&self) -> Vec<Fetch> {
+    async fn next_fetches(&self) -> Vec<DesiredFetch> {
         loop {
             let under_way = self.fetching.load(Ordering::Acquire);
             if under_way < DESIRED_IN_FLIGHT_MAX && self.deltas.lock().has_room() {
                 let mut twins = self.twins.lock();
                 let next = std::iter::from_fn(|| twins.next_fetch());
-                let fetches: Vec<Fetch> = next.take(DESIRED_IN_FLIGHT_MAX - under_way).collect();
+                let fetches: Vec<DesiredFetch> = next.take(DESIRED_IN_FLIGHT_MAX - under_way).collect();
                 if !fetches.is_empty() {
                     self.fetching.fetch_add(fetches.len(), Ordering::AcqRel);
                     return fetches;
@@ -152,10 +152,10 @@ impl SessionDownlink {
     }
 
     /// The backend answered a fetch.
-    fn fetched(&self, fetch: &Fetch, result: Result<Answer, Refusal>) {
+    fn fetched(&self, fetch: &DesiredFetch, result: Result<CommandAnswer, Refusal>) {
         let mut twins = self.twins.lock();
         match result {
-            Ok(Answer::Delta(delta)) => {
+            Ok(CommandAnswer::Delta(delta)) => {
                 let news = delta.snapshot || delta.to != delta.from;
                 let sent = !news || !twins.wants(fetch) || {
                     self.push(&fetch.twin, delta.from, delta.to, delta.snapshot, &delta.ops)
@@ -188,15 +188,15 @@ impl Downlink for SessionDownlink {
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         let mut twins = self.twins.lock();
         let due = match twins.became(twin, version) {
-            News::Nothing => false,
-            News::Follows { from } => {
+            DesiredAction::Nothing => false,
+            DesiredAction::Follows { from } => {
                 if self.deltas.lock().has_room() && self.push(twin, from, version, false, ops) {
                     twins.sent(twin, version);
                     return;
                 }
                 twins.changed(twin)
             }
-            News::Fetch => twins.changed(twin),
+            DesiredAction::Fetch => twins.changed(twin),
         };
         drop(twins);
         if due {
@@ -204,7 +204,7 @@ impl Downlink for SessionDownlink {
         }
     }
 
-    fn roamed(&self, twin: &TwinId, held: Held) {
+    fn roamed(&self, twin: &TwinId, held: LatestAttachment) {
         self.twins.lock().lost(twin);
         self.roamed.note(twin, held);
     }
@@ -258,13 +258,13 @@ impl Downlink for SessionDownlink {
 }
 
 /// Fetches that were submitted together. Their answers, and replies that were dropped unanswered, all come here.
-struct FetchGather {
+struct FetchAnswerSink {
     downlink: Arc<SessionDownlink>,
-    fetches: Vec<Fetch>,
+    fetches: Vec<DesiredFetch>,
 }
 
-impl Gather for FetchGather {
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+impl AnswerSink for FetchAnswerSink {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         if let Some(fetch) = self.fetches.get(index) {
             self.downlink.fetched(fetch, result);
             self.downlink.fetching.fetch_sub(1, Ordering::AcqRel);
@@ -277,7 +277,7 @@ impl Gather for FetchGather {
 }
 
 /// Fetches what changed, a bounded number of twins at a time, and passes on what was delivered, until the session is over.
-pub(super) async fn fetch_desired<B: Backend>(session: &Session<B>) {
+pub(super) async fn fetch_desired<B: SessionBackend>(session: &ServerSession<B>) {
     let (downlink, backend) = (&session.downlink, &session.backend);
     let mut retries = tokio::time::interval(FETCH_RETRY_INTERVAL);
     let mut deliveries = tokio::time::interval(DELIVERED_INTERVAL);
@@ -299,9 +299,9 @@ pub(super) async fn fetch_desired<B: Backend>(session: &Session<B>) {
             // May be dropped by a tick while it waits: fetches are taken only in the step that returns them.
             fetches = downlink.next_fetches() => fetches,
         };
-        let commands: Vec<(TwinId, Command)> =
-            fetches.iter().map(|fetch| (fetch.twin.clone(), Command::ReadDelta { since: fetch.since })).collect();
-        let collector = Collector::new(FetchGather { downlink: downlink.clone(), fetches });
+        let commands: Vec<(TwinId, TwinCommand)> =
+            fetches.iter().map(|fetch| (fetch.twin.clone(), TwinCommand::ReadDelta { since: fetch.since })).collect();
+        let collector = AnswerCollector::new(FetchAnswerSink { downlink: downlink.clone(), fetches });
         let submission = |(index, (twin, command))| {
             let reply = collector.reply(index);
             Submission { twin, command, bytes: weight::command_bytes(), reply }

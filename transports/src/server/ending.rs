@@ -7,12 +7,12 @@ use crate::codec::FrameError;
 use crate::refuse::SessionRefusal;
 
 /// Shared by all tasks of a session.
-pub(super) struct Ending {
+pub(super) struct SessionShutdown {
     token: CancellationToken,
     refusal: Mutex<Option<SessionRefusal>>,
 }
 
-impl Ending {
+impl SessionShutdown {
     pub(super) fn new() -> Self {
         Self { token: CancellationToken::new(), refusal: Mutex::new(None) }
     }

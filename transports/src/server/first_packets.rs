@@ -25,7 +25,7 @@ const EACH: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
 
 /// The allowances of all sources.
 #[derive(Debug)]
-pub struct FirstPackets {
+pub struct InitialPacketLimiter {
     begun: Instant,
     hasher: RandomState,
     /// When a source will have its whole allowance again, in microseconds since it begun.
@@ -33,14 +33,14 @@ pub struct FirstPackets {
     dropped: Counter,
 }
 
-impl Default for FirstPackets {
+impl Default for InitialPacketLimiter {
     fn default() -> Self {
         let whole_again = std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect();
         Self { begun: Instant::now(), hasher: RandomState::new(), whole_again, dropped: Counter::default() }
     }
 }
 
-impl FirstPackets {
+impl InitialPacketLimiter {
     /// How many were dropped unread, because their source sent more than it may.
     pub fn dropped(&self) -> u64 {
         self.dropped.get()
@@ -81,7 +81,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_source_has_so_many_at_once_and_so_many_a_second_and_others_have_theirs() {
-        let packets = FirstPackets::default();
+        let packets = InitialPacketLimiter::default();
         let flood = IpAddr::from([10, 0, 0, 1]);
         let elsewhere = |ip: &IpAddr| !std::ptr::eq(packets.slot(*ip), packets.slot(flood));
         let other = (0..=255).map(|last| IpAddr::from([10, 0, 1, last])).find(elsewhere).unwrap();

@@ -4,7 +4,7 @@ use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
 
 use super::accept::not_opened;
-use super::backend::{Backend, VerifiedHello};
+use super::backend::{SessionBackend, VerifiedHello};
 use crate::auth::{GatewayKey, GatewaySecret, hex, proof_input, read_certificate, verify};
 use crate::codec::{Frame, FrameError, FrameReader, FrameWriter};
 use crate::entropy::{Entropy, EntropyError, random_array};
@@ -40,7 +40,7 @@ impl From<EntropyError> for HandshakeError {
 }
 
 /// The features that the gateway's release supports, according to its hello.
-pub(super) struct Takes {
+pub(super) struct GatewayFeatures {
     /// [`DesiredMany`](crate::frames::device::DesiredMany).
     pub(super) desired_many: bool,
     /// [`crate::credit`].
@@ -48,25 +48,25 @@ pub(super) struct Takes {
 }
 
 /// Verifies proofs.
-pub(super) struct Verifier {
+pub(super) struct ProofVerifier {
     /// A public key that belongs to nobody, for gateways that do not exist.
     dummy_key: [u8; 32],
 }
 
-impl Verifier {
+impl ProofVerifier {
     pub(super) fn new(entropy: &dyn Entropy) -> Result<Self, EntropyError> {
         Ok(Self { dummy_key: GatewaySecret::generate(entropy)?.public_key() })
     }
 
     /// Reads the hello, challenges it and verifies the proof. The control stream's `Open` comes first.
-    pub(super) async fn handshake<B: Backend>(
+    pub(super) async fn handshake<B: SessionBackend>(
         &self,
         backend: &B,
         entropy: &dyn Entropy,
         link: &Link,
         reader: &mut FrameReader<RecvStream>,
         writer: &mut FrameWriter<SendStream>,
-    ) -> Result<(VerifiedHello, Takes), HandshakeError> {
+    ) -> Result<(VerifiedHello, GatewayFeatures), HandshakeError> {
         match next(reader).await? {
             Frame::Open(Open { class: StreamClass::Control }) => {}
             Frame::Open(Open { class }) => {
@@ -102,7 +102,7 @@ impl Verifier {
             };
             (self.verify(backend, link, &gateway, &hello, &challenge, &proof).await?, None)
         };
-        let takes = Takes { desired_many: hello.desired_many, credit: hello.credit };
+        let takes = GatewayFeatures { desired_many: hello.desired_many, credit: hello.credit };
         let verified = VerifiedHello {
             gateway,
             outbox: hello.outbox,
@@ -120,7 +120,7 @@ impl Verifier {
 
     /// An unknown gateway costs the same signature checks as a known one and gets the same words, and so does one that has a certificate:
     /// there are always two, as a gateway may have two keys. Gives the key that the proof was made with.
-    async fn verify<B: Backend>(
+    async fn verify<B: SessionBackend>(
         &self,
         backend: &B,
         link: &Link,
@@ -157,7 +157,7 @@ impl Verifier {
 ///
 /// A gateway that is unknown, revoked or has a secret gets the words of one that has another certificate, so that nobody learns which
 /// gateways exist. They name the key that was shown, which the client knows.
-async fn by_certificate<B: Backend>(
+async fn by_certificate<B: SessionBackend>(
     backend: &B,
     link: &Link,
     gateway: &GatewayId,

@@ -1,6 +1,6 @@
-//! The node's side: accepts connections, authenticates gateways and runs their sessions over a [`Backend`].
+//! The node's side: accepts connections, authenticates gateways and runs their sessions over a [`SessionBackend`].
 //!
-//! [`ServerOptions`] -> [`Server`] -> [`ServerHandle`]. A connection has [`crate::limits::HANDSHAKE_TIMEOUT`] to become a session; until the
+//! [`ServerOptions`] -> [`GatewayServer`] -> [`ServerHandle`]. A connection has [`crate::limits::HANDSHAKE_TIMEOUT`] to become a session; until the
 //! proof is verified it may send frames of 4 KiB on one stream and nothing else. A session is a handful of tasks: the control stream's
 //! reader and writer, one task per further stream, the heartbeats, and the fetching of desired changes. They share an ending, which is reached
 //! once, for the first reason given; every reason has a code, is sent to the gateway, and is counted. A standby serves no gateways
@@ -36,13 +36,14 @@ mod uplink;
 mod uplink_news;
 mod weight;
 
-pub use accept::{Server, ServerError, ServerHandle};
+pub use accept::{GatewayServer, ServerError, ServerHandle};
 pub use backend::{
-    Backend, CallPayloads, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello, Watcher, Watching,
+    CallPayloadLimits, Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher,
+    VerifiedHello, WatchGuard,
 };
-pub use distrust::Distrust;
-pub use first_packets::FirstPackets;
+pub use distrust::DistrustingAddresses;
+pub use first_packets::InitialPacketLimiter;
 pub(crate) use guarded_socket::GuardedSocket;
 pub use options::{OnTraceparent, ServerOptions};
 pub use stats::{Counter, Gauge, TransportStats};
-pub use tcp::{ForGateways, is_for_gateways};
+pub use tcp::{GatewayTcpConnection, is_for_gateways};

@@ -11,7 +11,7 @@ use crate::reset::ResetKey;
 /// Called with the span of a sampled batch and the `traceparent` that the gateway sent, so that the node can link the two.
 pub type OnTraceparent = fn(&tracing::Span, &str);
 
-/// Options of a [`Server`](super::Server).
+/// Options of a [`GatewayServer`](super::GatewayServer).
 #[derive(Clone)]
 pub struct ServerOptions {
     /// The address to listen on; port 0 lets the system choose.

@@ -4,14 +4,14 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until};
 
 use super::downlink::SessionDownlink;
-use super::ending::Ending;
+use super::ending::SessionShutdown;
 use super::stats::TransportStats;
 use crate::codec::{Frame, FrameWriter};
 use crate::limits::{CALLS_QUEUED_MAX, DELTAS_BUSY, DELTAS_LINGER, REQUESTS_IN_FLIGHT_MAX, WRITE_BYTES};
 use crate::link::SendStream;
 
 /// A frame with the permit that made room for it in the queue; the permit is free again when the frame is written.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingFrame {
     pub(super) frame: Frame,
     _permit: OwnedSemaphorePermit,
 }
@@ -21,9 +21,9 @@ const QUEUE_MAX: usize = REQUESTS_IN_FLIGHT_MAX + CALLS_QUEUED_MAX;
 
 /// The sending end; cheap to clone, never blocks.
 #[derive(Clone)]
-pub(super) struct OutgoingSender(mpsc::Sender<Outgoing>);
+pub(super) struct OutgoingSender(mpsc::Sender<OutgoingFrame>);
 
-pub(super) fn outgoing() -> (OutgoingSender, mpsc::Receiver<Outgoing>) {
+pub(super) fn outgoing() -> (OutgoingSender, mpsc::Receiver<OutgoingFrame>) {
     let (sender, receiver) = mpsc::channel(QUEUE_MAX);
     (OutgoingSender(sender), receiver)
 }
@@ -31,7 +31,7 @@ pub(super) fn outgoing() -> (OutgoingSender, mpsc::Receiver<Outgoing>) {
 impl OutgoingSender {
     /// `false`: the session is over.
     pub(super) fn send(&self, frame: impl Into<Frame>, permit: OwnedSemaphorePermit) -> bool {
-        self.0.try_send(Outgoing { frame: frame.into(), _permit: permit }).is_ok()
+        self.0.try_send(OutgoingFrame { frame: frame.into(), _permit: permit }).is_ok()
     }
 }
 
@@ -41,7 +41,7 @@ impl OutgoingSender {
 /// answer to the attach of its twin) was queued before the delta was made, so it goes first.
 pub(super) async fn write_outgoing(
     mut writer: FrameWriter<SendStream>,
-    mut queue: mpsc::Receiver<Outgoing>,
+    mut queue: mpsc::Receiver<OutgoingFrame>,
     downlink: &SessionDownlink,
 ) -> FrameWriter<SendStream> {
     let ending = &downlink.ending;
@@ -107,7 +107,7 @@ pub(super) async fn write_outgoing(
 }
 
 /// `false`: the session is over.
-async fn flush(writer: &mut FrameWriter<SendStream>, ending: &Ending) -> bool {
+async fn flush(writer: &mut FrameWriter<SendStream>, ending: &SessionShutdown) -> bool {
     tokio::select! {
         biased;
         () = ending.over() => false,

@@ -14,30 +14,30 @@ use crate::source::source;
 
 /// The places. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Places(Arc<Inner>);
+pub(super) struct HandshakeSlots(Arc<HandshakeSlotsInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct HandshakeSlotsInner {
     max: usize,
-    taken: Mutex<Taken>,
+    taken: Mutex<SlotCounts>,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
+struct SlotCounts {
     all: usize,
     by_source: HashMap<IpAddr, usize>,
 }
 
 /// A connection slot, held until dropped.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct HandshakeSlot {
     source: IpAddr,
-    places: Places,
+    places: HandshakeSlots,
 }
 
-impl Places {
+impl HandshakeSlots {
     pub(super) fn new(max: usize) -> Self {
-        Self(Arc::new(Inner { max, taken: Mutex::default() }))
+        Self(Arc::new(HandshakeSlotsInner { max, taken: Mutex::default() }))
     }
 
     /// Half are taken: a client that cannot receive at its source address is not let in.
@@ -46,7 +46,7 @@ impl Places {
     }
 
     /// A place for a connection from there, if there is one.
-    pub(super) fn take(&self, from: IpAddr) -> Option<Place> {
+    pub(super) fn take(&self, from: IpAddr) -> Option<HandshakeSlot> {
         let source = source(from);
         let mut taken = self.0.taken.lock();
         let has = taken.by_source.get(&source).copied().unwrap_or(0);
@@ -56,18 +56,18 @@ impl Places {
         }
         taken.all += 1;
         taken.by_source.insert(source, has + 1);
-        Some(Place { source, places: self.clone() })
+        Some(HandshakeSlot { source, places: self.clone() })
     }
 }
 
-impl Place {
+impl HandshakeSlot {
     /// Is it one of so many that the next connections may find none?
     pub(super) fn is_crowded(&self) -> bool {
         self.places.are_crowded()
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut taken = self.places.0.taken.lock();
         taken.all -= 1;
@@ -90,8 +90,8 @@ mod tests {
 
     #[test]
     fn no_source_takes_all() {
-        let places = Places::new(8);
-        let of_one: Vec<Place> = std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect();
+        let places = HandshakeSlots::new(8);
+        let of_one: Vec<HandshakeSlot> = std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect();
         assert_eq!(of_one.len(), 6);
         assert!(places.are_crowded());
         let of_others = [places.take(ip("10.0.0.2")).unwrap(), places.take(ip("10.0.0.3")).unwrap()];

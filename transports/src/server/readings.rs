@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::view::Audience;
 
-use super::backend::{Backend, Submission};
+use super::backend::{SessionBackend, Submission};
 use super::clip::clipped;
-use super::collector::{Collector, Gather};
-use super::ending::Ending;
-use super::session::Session;
+use super::collector::{AnswerCollector, AnswerSink};
+use super::ending::SessionShutdown;
+use super::session::ServerSession;
 use super::stats::TransportStats;
 use super::weight;
 use crate::codec::{Frame, FrameReader, FrameWriter};
@@ -31,8 +31,8 @@ use crate::refuse::{RefusalCode, SessionRefusal};
 /// **Back-pressure:** a frame is read only with a permit in hand, which is free again when its answer is written, so that a
 /// stream has at most [`READS_IN_FLIGHT_MAX`] answers of [`READ_BYTES_MAX`] waiting; all streams of the node together
 /// [`VIEWS_WAITING_BYTES_MAX`].
-pub(super) async fn readings<B: Backend>(
-    session: Arc<Session<B>>,
+pub(super) async fn readings<B: SessionBackend>(
+    session: Arc<ServerSession<B>>,
     mut reader: FrameReader<RecvStream>,
     send: SendStream,
 ) {
@@ -70,18 +70,23 @@ pub(super) async fn readings<B: Backend>(
 }
 
 /// **Invariant:** a gateway reads twins of its own site only; of others it does not learn whether they exist.
-fn submit<B: Backend>(session: &Session<B>, get: Get, permit: OwnedSemaphorePermit, answers: mpsc::Sender<Answered>) {
+fn submit<B: SessionBackend>(
+    session: &ServerSession<B>,
+    get: Get,
+    permit: OwnedSemaphorePermit,
+    answers: mpsc::Sender<AnsweredRead>,
+) {
     let audience = Audience::Site(session.gateway.site.clone());
     let results = vec![None; get.twins.len()];
-    let collector = Collector::new(ViewGather {
+    let collector = AnswerCollector::new(ViewAnswerSink {
         request: get.request,
-        open: Mutex::new(Some(Open { results, bytes: 0, permit })),
+        open: Mutex::new(Some(PendingViews { results, bytes: 0, permit })),
         answers,
         waiting: session.views_waiting.clone(),
     });
     let submissions = get.twins.into_iter().enumerate().map(|(index, twin)| Submission {
         twin,
-        command: Command::View { audience: audience.clone() },
+        command: TwinCommand::View { audience: audience.clone() },
         bytes: weight::command_bytes(),
         reply: collector.reply(index),
     });
@@ -89,46 +94,48 @@ fn submit<B: Backend>(session: &Session<B>, get: Get, permit: OwnedSemaphorePerm
     collector.seal();
 }
 
-type Viewed = Result<Bytes, Refusal>;
+type ViewResult = Result<Bytes, Refusal>;
 
 /// A request that is answered, on its way to the stream.
-struct Answered {
+struct AnsweredRead {
     request: u64,
-    results: Vec<Viewed>,
-    _waiting: Waiting,
+    results: Vec<ViewResult>,
+    _waiting: QueuedViewBytesGuard,
     _permit: OwnedSemaphorePermit,
 }
 
-struct Open {
+struct PendingViews {
     /// In the order of the request.
-    results: Vec<Option<Viewed>>,
+    results: Vec<Option<ViewResult>>,
     /// Of views so far.
     bytes: usize,
     permit: OwnedSemaphorePermit,
 }
 
-struct ViewGather {
+struct ViewAnswerSink {
     request: u64,
-    open: Mutex<Option<Open>>,
-    answers: mpsc::Sender<Answered>,
-    waiting: Arc<ViewsWaiting>,
+    open: Mutex<Option<PendingViews>>,
+    answers: mpsc::Sender<AnsweredRead>,
+    waiting: Arc<QueuedViewBytes>,
 }
 
 fn busy() -> Refusal {
     Refusal::Busy { what: "the memory for readings".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
 }
 
-impl Gather for ViewGather {
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+impl AnswerSink for ViewAnswerSink {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let mut open = self.open.lock();
         let Some(open) = open.as_mut() else { return };
         let result = match result {
             // One always fits, so that each new request gets further.
-            Ok(Answer::View { view, .. }) if open.bytes == 0 || open.bytes + view.packed().len() <= READ_BYTES_MAX => {
+            Ok(CommandAnswer::View { view, .. })
+                if open.bytes == 0 || open.bytes + view.packed().len() <= READ_BYTES_MAX =>
+            {
                 open.bytes += view.packed().len();
                 Ok(view.packed().clone())
             }
-            Ok(Answer::View { .. }) => Err(busy()),
+            Ok(CommandAnswer::View { .. }) => Err(busy()),
             Ok(other) => Err(Refusal::Invalid { message: format!("unexpected answer to a reading: {other:?}") }),
             Err(refusal) => Err(clipped(refusal)),
         };
@@ -138,9 +145,9 @@ impl Gather for ViewGather {
     }
 
     fn finish(&self) {
-        let Some(Open { results, bytes, permit }) = self.open.lock().take() else { return };
-        let waiting = ViewsWaiting::take(&self.waiting, bytes);
-        let settle = |result: Option<Viewed>| match (result, &waiting) {
+        let Some(PendingViews { results, bytes, permit }) = self.open.lock().take() else { return };
+        let waiting = QueuedViewBytes::take(&self.waiting, bytes);
+        let settle = |result: Option<ViewResult>| match (result, &waiting) {
             (Some(Ok(_)), None) => Err(busy()),
             (Some(result), _) => result,
             (None, _) => Err(Refusal::Invalid { message: "the reading was not carried out".into() }),
@@ -148,29 +155,29 @@ impl Gather for ViewGather {
         let results = results.into_iter().map(settle).collect();
         let waiting = waiting.unwrap_or_default();
         // Never full: there is a place per permit. Closed: the session is over and the gateway will ask again.
-        let answered = Answered { request: self.request, results, _waiting: waiting, _permit: permit };
+        let answered = AnsweredRead { request: self.request, results, _waiting: waiting, _permit: permit };
         let _over = self.answers.try_send(answered);
     }
 }
 
 /// Bytes of all views of a node that wait to be written.
 #[derive(Debug, Default)]
-pub(super) struct ViewsWaiting(AtomicUsize);
+pub(super) struct QueuedViewBytes(AtomicUsize);
 
 /// So many of them; given back when dropped.
 #[derive(Debug, Default)]
-struct Waiting(Option<(Arc<ViewsWaiting>, usize)>);
+struct QueuedViewBytesGuard(Option<(Arc<QueuedViewBytes>, usize)>);
 
-impl ViewsWaiting {
+impl QueuedViewBytes {
     /// `None`: there is no room for so many more.
-    fn take(all: &Arc<Self>, bytes: usize) -> Option<Waiting> {
+    fn take(all: &Arc<Self>, bytes: usize) -> Option<QueuedViewBytesGuard> {
         let before = all.0.fetch_add(bytes, Ordering::Relaxed);
-        let waiting = Waiting(Some((all.clone(), bytes)));
+        let waiting = QueuedViewBytesGuard(Some((all.clone(), bytes)));
         (before.saturating_add(bytes) <= VIEWS_WAITING_BYTES_MAX).then_some(waiting)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for QueuedViewBytesGuard {
     fn drop(&mut self) {
         if let Some((all, bytes)) = &self.0 {
             all.0.fetch_sub(*bytes, Ordering::Relaxed);
@@ -180,8 +187,8 @@ impl Drop for Waiting {
 
 async fn write_answers(
     send: SendStream,
-    mut answers: mpsc::Receiver<Answered>,
-    ending: &Ending,
+    mut answers: mpsc::Receiver<AnsweredRead>,
+    ending: &SessionShutdown,
     stats: &TransportStats,
 ) {
     let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX);
@@ -212,7 +219,7 @@ async fn write_answers(
 }
 
 /// How many of them go into one frame.
-fn fitting(results: &[Viewed]) -> usize {
+fn fitting(results: &[ViewResult]) -> usize {
     let mut bytes = 0;
     results
         .iter()
@@ -239,12 +246,12 @@ mod tests {
 
     #[test]
     fn views_of_all_sessions_that_wait_have_a_bound_and_are_given_back() {
-        let all = Arc::<ViewsWaiting>::default();
-        let most = ViewsWaiting::take(&all, VIEWS_WAITING_BYTES_MAX - 10).unwrap();
-        let rest = ViewsWaiting::take(&all, 10).unwrap();
-        assert!(ViewsWaiting::take(&all, 1).is_none());
+        let all = Arc::<QueuedViewBytes>::default();
+        let most = QueuedViewBytes::take(&all, VIEWS_WAITING_BYTES_MAX - 10).unwrap();
+        let rest = QueuedViewBytes::take(&all, 10).unwrap();
+        assert!(QueuedViewBytes::take(&all, 1).is_none());
         drop(rest);
-        assert!(ViewsWaiting::take(&all, 10).is_some());
+        assert!(QueuedViewBytes::take(&all, 10).is_some());
         drop(most);
         assert_eq!(all.0.load(Ordering::Relaxed), 0);
     }

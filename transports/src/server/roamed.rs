@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use twin_core::command::Held;
+use twin_core::command::LatestAttachment;
 use twin_core::ids::TwinId;
 
 use crate::frames::device::{Roamed, RoamedTwin};
@@ -17,18 +17,18 @@ const WAITING_MAX: usize = 2 * SESSION_TWINS_MAX;
 /// Notices of roamed devices not yet sent to the gateway: the latest for each device.
 #[derive(Default)]
 pub(super) struct RoamedTwins {
-    waiting: Mutex<HashMap<TwinId, Held>>,
+    waiting: Mutex<HashMap<TwinId, LatestAttachment>>,
     wake: Notify,
 }
 
 impl RoamedTwins {
     /// The device is another gateway's.
-    pub(super) fn note(&self, twin: &TwinId, held: Held) {
+    pub(super) fn note(&self, twin: &TwinId, held: LatestAttachment) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX && !waiting.contains_key(twin) {
             return;
         }
-        let is_older = |noted: &Held| noted.last > held.last;
+        let is_older = |noted: &LatestAttachment| noted.last > held.last;
         if !waiting.get(twin).is_some_and(is_older) {
             waiting.insert(twin.clone(), held);
         }
@@ -62,9 +62,9 @@ mod tests {
 
     use super::*;
 
-    fn held(last: u64) -> Held {
+    fn held(last: u64) -> LatestAttachment {
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("other").unwrap() };
-        Held { last: AttachmentNo::new(last), gateway }
+        LatestAttachment { last: AttachmentNo::new(last), gateway }
     }
 
     fn twin(number: usize) -> TwinId {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::places::Place;
+use super::places::HandshakeSlot;
 use super::stats::TransportStats;
 use crate::endpoint::{EndpointError, server_config};
 use crate::limits::{STANDBY_RETRIES_PER_SECOND, STANDBY_RETRIES_WITHIN, STANDBY_RETRY_AFTER, TAKE_OVER_WAIT_MAX};
@@ -20,7 +20,7 @@ use crate::refuse::{RefusalCode, SessionRefusal};
 use crate::tls::STANDBY_ALPN;
 
 /// Switches an endpoint between gateways and none.
-pub(super) struct Serving {
+pub(super) struct ServingSwitch {
     as_active: quinn::ServerConfig,
     as_standby: quinn::ServerConfig,
     /// The active node's TLS configuration for TCP.
@@ -28,12 +28,12 @@ pub(super) struct Serving {
     tls_as_standby: Arc<rustls::ServerConfig>,
     stats: Arc<TransportStats>,
     stop: CancellationToken,
-    state: Mutex<State>,
+    state: Mutex<ServingState>,
     /// Whether the node is about to serve.
     takes_over: watch::Sender<bool>,
 }
 
-struct State {
+struct ServingState {
     /// `None`: not yet bound, or closed.
     endpoint: Option<Endpoint>,
     /// Cancelled when the period is over.
@@ -42,13 +42,13 @@ struct State {
     sessions_ended: u64,
 }
 
-impl State {
+impl ServingState {
     fn serves(&self) -> bool {
         !self.period.is_cancelled()
     }
 }
 
-impl Serving {
+impl ServingSwitch {
     /// Serves nobody yet. `stop` ends every period.
     pub(super) fn new(
         tls: &rustls::ServerConfig,
@@ -63,7 +63,7 @@ impl Serving {
         as_standby.crypto = server_config(standby_tls.clone())?.crypto;
         let period = stop.child_token();
         period.cancel();
-        let state = State { endpoint: None, period, sessions_ended: 0 };
+        let state = ServingState { endpoint: None, period, sessions_ended: 0 };
         let (tls_as_active, tls_as_standby) = (Arc::new(tls.clone()), Arc::new(standby_tls));
         let (state, takes_over) = (Mutex::new(state), watch::Sender::new(false));
         Ok(Self { as_active, as_standby, tls_as_active, tls_as_standby, stats, stop, state, takes_over })
@@ -113,7 +113,7 @@ impl Serving {
 
     /// Waits for that moment with a place, unless so many do that others would find none: a gateway that finds no place stays away for longer
     /// than one that finds a standby.
-    pub(super) async fn taken_over(&self, place: &Place) {
+    pub(super) async fn taken_over(&self, place: &HandshakeSlot) {
         if *self.takes_over.borrow() && !place.is_crowded() {
             let mut takes_over = self.takes_over.subscribe();
             // Where it takes long, the gateway hears that this is a standby.
@@ -151,7 +151,7 @@ impl Serving {
     }
 }
 
-impl std::fmt::Debug for Serving {
+impl std::fmt::Debug for ServingSwitch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Serving").field("serves", &self.state.lock().serves()).finish_non_exhaustive()
     }

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
-use twin_core::command::Sender;
+use twin_core::command::MessageSender;
 use twin_core::ids::GatewayId;
 use twin_core::numbers::{Boot, OutboxId, Stay};
 
-use super::backend::{Backend, SessionGrant};
-use super::carrying::Carrying;
+use super::backend::{SessionBackend, SessionGrant};
+use super::carrying::RelayedLinkAcceptor;
 use super::control::read_control;
 use super::downlink::{SessionDownlink, fetch_desired};
 use super::options::OnTraceparent;
-use super::outgoing::{Outgoing, write_outgoing};
-use super::readings::{ViewsWaiting, readings};
+use super::outgoing::{OutgoingFrame, write_outgoing};
+use super::readings::{QueuedViewBytes, readings};
 use super::silence::silence;
 use super::uplink::uplink;
 use crate::codec::{Frame, FrameReader, FrameWriter, decode_datagram};
@@ -25,7 +25,7 @@ use crate::link::{Link, RecvStream, SendStream};
 use crate::refuse::{RefusalCode, SessionRefusal};
 
 /// Shared by the tasks of one session.
-pub(super) struct Session<B: Backend> {
+pub(super) struct ServerSession<B: SessionBackend> {
     pub(super) backend: Arc<B>,
     pub(super) gateway: GatewayId,
     pub(super) outbox: OutboxId,
@@ -34,17 +34,17 @@ pub(super) struct Session<B: Backend> {
     pub(super) grant: SessionGrant,
     pub(super) downlink: Arc<SessionDownlink>,
     pub(super) on_traceparent: Option<OnTraceparent>,
-    pub(super) views_waiting: Arc<ViewsWaiting>,
+    pub(super) views_waiting: Arc<QueuedViewBytes>,
     /// The credit that the welcome grants each stream; `None` if the gateway does not support credit.
     pub(super) first_credit: Option<FirstCredit>,
     /// Others may go through this gateway.
-    pub(super) carrying: Option<Carrying>,
+    pub(super) carrying: Option<RelayedLinkAcceptor>,
 }
 
-impl<B: Backend> Session<B> {
+impl<B: SessionBackend> ServerSession<B> {
     /// **Invariant:** gateway and outbox of every message are those of the proof, whatever the frames say.
-    pub(super) fn sender(&self, stay: Stay) -> Sender {
-        Sender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
+    pub(super) fn sender(&self, stay: Stay) -> MessageSender {
+        MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
     }
 
     /// A span for a sampled batch; the others cost nothing.
@@ -65,26 +65,26 @@ impl<B: Backend> Session<B> {
 }
 
 /// Ends the session in the backend when dropped, however that came about.
-pub(super) struct OpenSession<B: Backend> {
+pub(super) struct SessionCloseGuard<B: SessionBackend> {
     pub(super) backend: Arc<B>,
     pub(super) gateway: GatewayId,
     pub(super) grant: SessionGrant,
 }
 
-impl<B: Backend> Drop for OpenSession<B> {
+impl<B: SessionBackend> Drop for SessionCloseGuard<B> {
     fn drop(&mut self) {
         self.backend.close_session(&self.gateway, self.grant.session);
     }
 }
 
 /// Runs the session until it ends, and takes leave of the gateway.
-pub(super) async fn run_session<B: Backend>(
-    session: Arc<Session<B>>,
-    open: OpenSession<B>,
+pub(super) async fn run_session<B: SessionBackend>(
+    session: Arc<ServerSession<B>>,
+    open: SessionCloseGuard<B>,
     link: &Link,
     reader: FrameReader<RecvStream>,
     writer: FrameWriter<SendStream>,
-    queue: mpsc::Receiver<Outgoing>,
+    queue: mpsc::Receiver<OutgoingFrame>,
 ) {
     let ending = &session.downlink.ending;
     let mut tasks = JoinSet::new();
@@ -157,7 +157,7 @@ pub(super) async fn farewell(mut writer: FrameWriter<SendStream>, refusal: &Sess
 }
 
 /// Takes the streams that the gateway opens. Their number is bounded by the link ([`crate::limits::STREAMS_MAX`]).
-async fn accept_streams<B: Backend>(session: Arc<Session<B>>, link: Link) {
+async fn accept_streams<B: SessionBackend>(session: Arc<ServerSession<B>>, link: Link) {
     let mut streams = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -172,7 +172,7 @@ async fn accept_streams<B: Backend>(session: Arc<Session<B>>, link: Link) {
     }
 }
 
-async fn open_stream<B: Backend>(session: Arc<Session<B>>, send: SendStream, recv: RecvStream) {
+async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: SendStream, recv: RecvStream) {
     let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let first = tokio::select! {
         biased;
@@ -208,7 +208,7 @@ async fn open_stream<B: Backend>(session: Arc<Session<B>>, send: SendStream, rec
 }
 
 /// Ends with the link, when all that came was read.
-async fn read_heartbeats<B: Backend>(session: Arc<Session<B>>, link: Link) {
+async fn read_heartbeats<B: SessionBackend>(session: Arc<ServerSession<B>>, link: Link) {
     let mut last = 0;
     loop {
         let Ok(message) = link.read_message().await else { return session.downlink.ending.gone() };

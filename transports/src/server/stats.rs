@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::distrust::Distrust;
-use super::first_packets::FirstPackets;
+use super::distrust::DistrustingAddresses;
+use super::first_packets::InitialPacketLimiter;
 use crate::refuse::RefusalCode;
 
 /// A number that only rises.
@@ -26,9 +26,9 @@ impl Counter {
 pub struct Gauge(AtomicU64);
 
 impl Gauge {
-    pub(super) fn enter(&self) -> Inside<'_> {
+    pub(super) fn enter(&self) -> GaugeGuard<'_> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Inside(self)
+        GaugeGuard(self)
     }
 
     /// The gauge's current value.
@@ -38,9 +38,9 @@ impl Gauge {
 }
 
 /// Counted by a gauge until dropped.
-pub(super) struct Inside<'a>(&'a Gauge);
+pub(super) struct GaugeGuard<'a>(&'a Gauge);
 
-impl Drop for Inside<'_> {
+impl Drop for GaugeGuard<'_> {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -56,7 +56,7 @@ pub struct TransportStats {
     /// Gateways refused in their TLS handshake, as the node is a standby.
     pub standby_refusals: Counter,
     /// First packets of connections, and what each source may send of them.
-    pub first_packets: FirstPackets,
+    pub first_packets: InitialPacketLimiter,
     /// Connections by QUIC open now.
     pub connections_open: Gauge,
     /// Gateways' connections by TCP, authenticated or not.
@@ -68,7 +68,7 @@ pub struct TransportStats {
     /// Of them, those open now.
     pub carried_links_open: Gauge,
     /// The clients that ended handshakes because the node's certificate is not from a CA that they trust.
-    pub distrust: Distrust,
+    pub distrust: DistrustingAddresses,
     /// Sessions opened.
     pub sessions: Counter,
     /// Of them, those that were opened by a certificate.

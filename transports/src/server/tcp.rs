@@ -16,20 +16,20 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tracing::Instrument as _;
 use twin_core::ids::GatewayId;
 
-use super::accept::{ConnectionPlace, Server, ServerError};
-use super::backend::Backend;
+use super::accept::{ConnectionSlots, GatewayServer, ServerError};
+use super::backend::SessionBackend;
 use super::handshake::and_through;
 use super::options::ServerOptions;
 use super::stats::TransportStats;
 use crate::endpoint::server_endpoint;
 use crate::limits::{ACCEPT_PAUSE, PORT_TRIES, TCP_BACKLOG};
-use crate::link::{BoxedStream, HandshakeFailure, Link, Passenger, set_tcp_options};
+use crate::link::{BoxedStream, HandshakeFailure, Link, RelayPermit, set_tcp_options};
 use crate::open_files;
 use crate::refuse::RefusalCode;
 use crate::tls::ALPN;
 
 /// A TCP connection that another listener of the port has accepted, as its first words name the gateways' protocol.
-pub struct ForGateways {
+pub struct GatewayTcpConnection {
     /// These words.
     pub hello: Accepted,
     /// The connection.
@@ -42,21 +42,21 @@ pub fn is_for_gateways(hello: &ClientHello<'_>) -> bool {
 }
 
 /// A connection that is to become a link.
-pub(super) struct Arrived {
+pub(super) struct IncomingConnection {
     pub(super) stream: BoxedStream,
     pub(super) peer: SocketAddr,
     pub(super) hello: Option<Accepted>,
     /// `None`: it came by TCP.
-    pub(super) carried: Option<Carried>,
+    pub(super) carried: Option<RelayOrigin>,
 }
 
 /// On whose link a byte stream came.
-pub(super) struct Carried {
+pub(super) struct RelayOrigin {
     pub(super) by: GatewayId,
-    pub(super) _place: Passenger,
+    pub(super) _place: RelayPermit,
 }
 
-impl Arrived {
+impl IncomingConnection {
     /// `None`: it has gone already.
     fn by_tcp(stream: TcpStream, peer: SocketAddr, hello: Option<Accepted>) -> Option<Self> {
         set_tcp_options(&stream).ok()?;
@@ -65,32 +65,32 @@ impl Arrived {
 }
 
 /// The sources of incoming byte-stream connections.
-pub(super) struct Arrivals {
+pub(super) struct ConnectionSources {
     /// `None`: another listener has the port, or gateways come by UDP only.
     listener: Option<TcpListener>,
-    handed_over: mpsc::Receiver<ForGateways>,
+    handed_over: mpsc::Receiver<GatewayTcpConnection>,
     /// From the sessions of those who carry others.
-    carried: mpsc::Receiver<Arrived>,
+    carried: mpsc::Receiver<IncomingConnection>,
 }
 
-impl Arrivals {
+impl ConnectionSources {
     pub(super) fn new(
         listener: Option<TcpListener>,
-        handed_over: mpsc::Receiver<ForGateways>,
-        carried: mpsc::Receiver<Arrived>,
+        handed_over: mpsc::Receiver<GatewayTcpConnection>,
+        carried: mpsc::Receiver<IncomingConnection>,
     ) -> Self {
         Self { listener, handed_over, carried }
     }
 
     /// The next one.
-    pub(super) async fn next(&mut self) -> Arrived {
+    pub(super) async fn next(&mut self) -> IncomingConnection {
         loop {
             let arrived = tokio::select! {
-                (stream, peer) = accepted(self.listener.as_ref()) => Arrived::by_tcp(stream, peer, None),
+                (stream, peer) = accepted(self.listener.as_ref()) => IncomingConnection::by_tcp(stream, peer, None),
                 Some(handed_over) = self.handed_over.recv() => TcpStream::from_std(handed_over.stream)
                     .and_then(|stream| Ok((stream.peer_addr()?, stream)))
                     .ok()
-                    .and_then(|(peer, stream)| Arrived::by_tcp(stream, peer, Some(handed_over.hello))),
+                    .and_then(|(peer, stream)| IncomingConnection::by_tcp(stream, peer, Some(handed_over.hello))),
                 Some(carried) = self.carried.recv() => Some(carried),
             };
             if let Some(arrived) = arrived {
@@ -149,10 +149,10 @@ async fn accepted(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
     }
 }
 
-impl<B: Backend> Server<B> {
+impl<B: SessionBackend> GatewayServer<B> {
     /// Makes a session of it, if it can become one.
-    pub(super) async fn on_byte_stream(self: Arc<Self>, arrived: Arrived, place: ConnectionPlace) {
-        let Arrived { stream, peer, hello, carried } = arrived;
+    pub(super) async fn on_byte_stream(self: Arc<Self>, arrived: IncomingConnection, place: ConnectionSlots) {
+        let IncomingConnection { stream, peer, hello, carried } = arrived;
         let stats = self.handle().stats().clone();
         let serving = self.serving();
         serving.taken_over(&place.unauthenticated).await;

@@ -5,31 +5,31 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::Span;
-use twin_core::command::{Answer, Command, StateBody};
+use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 
-use super::backend::{Backend, Submission};
+use super::backend::{SessionBackend, Submission};
 use super::clip::clipped;
-use super::collector::{Collector, Gather};
+use super::collector::{AnswerCollector, AnswerSink};
 use super::crediting::StreamCredit;
-use super::ending::Ending;
-use super::session::Session;
+use super::ending::SessionShutdown;
+use super::session::ServerSession;
 use super::stats::TransportStats;
 use super::weight;
 use crate::codec::{Frame, FrameReader, FrameWriter, UplinkFrame, decode_uplink};
-use crate::credit::{Overdrawn, cost};
+use crate::credit::{CreditExceeded, cost};
 use crate::frames::batch::{BatchAck, EventBatch};
 use crate::frames::incoming::IncomingBatch;
 use crate::frames::session::{Credit, StreamClass};
-use crate::intern::{InternError, InternReceiver, Received, ReceivedState};
+use crate::intern::{InternError, InternReceiver, ReceivedBody, ReceivedState};
 use crate::limits::{BATCHES_IN_FLIGHT_MAX, FRAME_BYTES_MAX};
 use crate::link::{RecvStream, SendStream};
 use crate::refuse::{RefusalCode, SessionRefusal};
 
 /// A frame that the node sends back on a stream.
-enum Written {
+enum UplinkReply {
     /// An ack with the permit of its batch, free again when the ack is written.
     Ack(BatchAck, OwnedSemaphorePermit),
     /// Credit that came later.
@@ -41,8 +41,8 @@ enum Written {
 /// **Back-pressure:** a frame is read only with a permit in hand, so that a stream has at most
 /// [`BATCHES_IN_FLIGHT_MAX`] batches between its first byte read and its ack written. Beyond, bytes stay in QUIC's window and
 /// the gateway cannot send.
-pub(super) async fn uplink<B: Backend>(
-    session: Arc<Session<B>>,
+pub(super) async fn uplink<B: SessionBackend>(
+    session: Arc<ServerSession<B>>,
     class: StreamClass,
     mut reader: FrameReader<RecvStream>,
     send: SendStream,
@@ -53,7 +53,8 @@ pub(super) async fn uplink<B: Backend>(
     let credit =
         session.first_credit.map(|first| StreamCredit::new(class, first, &session.backend, &session.downlink.stats));
     let later = acks.downgrade();
-    let mut stream = Stream { class, tables: InternReceiver::new(), last_batch: None, acks, credit: credit.clone() };
+    let mut stream =
+        UplinkStream { class, tables: InternReceiver::new(), last_batch: None, acks, credit: credit.clone() };
     let ending = &session.downlink.ending;
     let read = async {
         while let Ok(permit) = permits.clone().acquire_owned().await {
@@ -76,7 +77,7 @@ pub(super) async fn uplink<B: Backend>(
     let both = async { tokio::join!(read, write_acks(send, acks_out, ending, &session.downlink.stats)) };
     let watch = async {
         if let Some(credit) = credit {
-            credit.watch(later, |total| Written::Credit(Credit { total })).await;
+            credit.watch(later, |total| UplinkReply::Credit(Credit { total })).await;
         }
         std::future::pending::<()>().await;
     };
@@ -88,20 +89,20 @@ pub(super) async fn uplink<B: Backend>(
     }
 }
 
-struct Stream {
+struct UplinkStream {
     class: StreamClass,
     tables: InternReceiver,
     last_batch: Option<u64>,
-    acks: mpsc::Sender<Written>,
+    acks: mpsc::Sender<UplinkReply>,
     /// `None`: the gateway knows no credit.
     credit: Option<Arc<StreamCredit>>,
 }
 
-impl Stream {
+impl UplinkStream {
     /// Resolves the whole batch first, so that a batch which breaks the protocol changes nothing; then submits in order.
-    fn submit<B: Backend>(
+    fn submit<B: SessionBackend>(
         &mut self,
-        session: &Arc<Session<B>>,
+        session: &Arc<ServerSession<B>>,
         frame: UplinkFrame,
         frame_bytes: usize,
         permit: OwnedSemaphorePermit,
@@ -113,10 +114,10 @@ impl Stream {
         };
         let cost = cost(frame_bytes, messages);
         if let Some(credit) = &self.credit {
-            let overdrawn = |error: Overdrawn| SessionRefusal::new(RefusalCode::CreditExceeded, error.to_string());
+            let overdrawn = |error: CreditExceeded| SessionRefusal::new(RefusalCode::CreditExceeded, error.to_string());
             credit.receive(cost).map_err(overdrawn)?;
         }
-        let permit = Paid { permit, cost };
+        let permit = BatchPermit { permit, cost };
         match (self.class, frame) {
             (StreamClass::State | StreamClass::Alarms, UplinkFrame::State(batch)) => {
                 self.submit_state(session, batch, permit)
@@ -133,11 +134,11 @@ impl Stream {
         }
     }
 
-    fn submit_state<B: Backend>(
+    fn submit_state<B: SessionBackend>(
         &mut self,
-        session: &Arc<Session<B>>,
+        session: &Arc<ServerSession<B>>,
         batch: IncomingBatch,
-        permit: Paid,
+        permit: BatchPermit,
     ) -> Result<(), SessionRefusal> {
         self.check_number(batch.batch)?;
         let (number, trace) = (batch.batch, batch.trace.clone());
@@ -148,7 +149,9 @@ impl Stream {
         }
         let span = session.batch_span(self.class, number, messages.len(), trace.as_deref());
         let applied = messages.iter().enumerate().filter_map(|(index, message)| match &message.body {
-            Received::Other(StateBody::DesiredApplied(version)) => Some((index as u32, message.twin.clone(), *version)),
+            ReceivedBody::Other(StateBody::DesiredApplied(version)) => {
+                Some((index as u32, message.twin.clone(), *version))
+            }
             _ => None,
         });
         let applied = applied.collect();
@@ -163,10 +166,10 @@ impl Stream {
             let bytes = weight::message_bytes(&body);
             let sender = session.sender(stay);
             let command = match body {
-                Received::Alarm(alarm) => Command::Alarm { sender, first, last, alarm: Some(alarm) },
-                Received::Other(_) if alarms => Command::Alarm { sender, first, last, alarm: None },
-                Received::Report(report) => Command::Report { sender, first, last, report },
-                Received::Other(body) => Command::State { sender, first, last, body },
+                ReceivedBody::Alarm(alarm) => TwinCommand::Alarm { sender, first, last, alarm: Some(alarm) },
+                ReceivedBody::Other(_) if alarms => TwinCommand::Alarm { sender, first, last, alarm: None },
+                ReceivedBody::Report(report) => TwinCommand::Report { sender, first, last, report },
+                ReceivedBody::Other(body) => TwinCommand::State { sender, first, last, body },
             };
             Submission { twin, command, bytes, reply: collector.reply(index) }
         });
@@ -175,11 +178,11 @@ impl Stream {
         Ok(())
     }
 
-    fn submit_events<B: Backend>(
+    fn submit_events<B: SessionBackend>(
         &mut self,
-        session: &Arc<Session<B>>,
+        session: &Arc<ServerSession<B>>,
         batch: EventBatch,
-        permit: Paid,
+        permit: BatchPermit,
     ) -> Result<(), SessionRefusal> {
         self.check_number(batch.batch)?;
         self.tables.add(batch.reset, batch.twins, Vec::new()).map_err(bad_index)?;
@@ -194,7 +197,7 @@ impl Stream {
             submissions.push(Submission {
                 twin: self.tables.twin(message.twin).map_err(bad_index)?.clone(),
                 bytes: weight::event_bytes(&message.name, &message.payload),
-                command: Command::Event {
+                command: TwinCommand::Event {
                     sender: session.sender(twin_core::numbers::Stay::default()),
                     boot: message.boot,
                     seq: message.seq,
@@ -217,19 +220,19 @@ impl Stream {
         Ok(())
     }
 
-    fn collector<B: Backend>(
+    fn collector<B: SessionBackend>(
         &self,
-        session: &Arc<Session<B>>,
+        session: &Arc<ServerSession<B>>,
         batch: u64,
         messages: usize,
-        applied: Vec<Applied>,
-        permit: Paid,
+        applied: Vec<AppliedVersion>,
+        permit: BatchPermit,
         span: Option<Span>,
-    ) -> Arc<Collector<BatchGather<B>>> {
+    ) -> Arc<AnswerCollector<BatchAnswerSink<B>>> {
         session.downlink.stats.batches.add(1);
         session.downlink.stats.messages.add(messages as u64);
         let open = Mutex::new((Vec::new(), Some(permit)));
-        Collector::new(BatchGather {
+        AnswerCollector::new(BatchAnswerSink {
             batch,
             open,
             applied,
@@ -242,11 +245,11 @@ impl Stream {
 }
 
 /// May a stream of this class carry it? A class is what its messages are numbered in.
-fn belongs(class: StreamClass, body: &Received) -> bool {
+fn belongs(class: StreamClass, body: &ReceivedBody) -> bool {
     match body {
-        Received::Alarm(_) => class == StreamClass::Alarms,
-        Received::Other(StateBody::Lost) => true,
-        Received::Report(_) | Received::Other(_) => class == StreamClass::State,
+        ReceivedBody::Alarm(_) => class == StreamClass::Alarms,
+        ReceivedBody::Other(StateBody::Lost) => true,
+        ReceivedBody::Report(_) | ReceivedBody::Other(_) => class == StreamClass::State,
     }
 }
 
@@ -259,36 +262,36 @@ fn bad_index(error: InternError) -> SessionRefusal {
 }
 
 /// A message of the batch that says up to which version its device followed.
-type Applied = (u32, TwinId, Version);
+type AppliedVersion = (u32, TwinId, Version);
 
 /// Refusals so far, and the batch's permit until the last answer is in.
-type OpenBatch = (Vec<(u32, Refusal)>, Option<Paid>);
+type OpenBatch = (Vec<(u32, Refusal)>, Option<BatchPermit>);
 
 /// The permit and credit that a batch holds until it is answered.
-struct Paid {
+struct BatchPermit {
     permit: OwnedSemaphorePermit,
     /// Of the stream's credit.
     cost: u64,
 }
 
 /// Collects a batch's refusals; what is taken needs no note.
-struct BatchGather<B: Backend> {
+struct BatchAnswerSink<B: SessionBackend> {
     batch: u64,
     open: Mutex<OpenBatch>,
     /// By their place in the batch, rising.
-    applied: Vec<Applied>,
-    acks: mpsc::Sender<Written>,
+    applied: Vec<AppliedVersion>,
+    acks: mpsc::Sender<UplinkReply>,
     credit: Option<Arc<StreamCredit>>,
-    session: Arc<Session<B>>,
+    session: Arc<ServerSession<B>>,
     /// Ends when the last answer is in.
     span: Option<Span>,
 }
 
-impl<B: Backend> Gather for BatchGather<B> {
-    fn settle(&self, index: usize, result: Result<Answer, Refusal>) {
+impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
+    fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>) {
         let refusal = match result {
-            Ok(Answer::Done) => return,
-            Ok(Answer::Duplicate) => return self.session.downlink.stats.messages_duplicate.add(1),
+            Ok(CommandAnswer::Done) => return,
+            Ok(CommandAnswer::Duplicate) => return self.session.downlink.stats.messages_duplicate.add(1),
             Ok(other) => Refusal::Invalid { message: format!("unexpected answer to a message: {other:?}") },
             Err(refusal) => refusal,
         };
@@ -300,21 +303,22 @@ impl<B: Backend> Gather for BatchGather<B> {
         let _inside = self.span.as_ref().map(Span::enter);
         let (mut refused, permit) = std::mem::take(&mut *self.open.lock());
         refused.sort_by_key(|(index, _)| *index);
-        let Session { backend, gateway, downlink, .. } = &*self.session;
+        let ServerSession { backend, gateway, downlink, .. } = &*self.session;
         downlink.stats.messages_refused.add(refused.len() as u64);
         let mut not_its_own = refused.iter().filter(|(_, refusal)| is_not_its_own(refusal));
         if let Some((_, first)) = not_its_own.next() {
             backend.messages_refused(gateway, 1 + not_its_own.count() as u64, &first.to_string());
         }
         if !self.applied.is_empty() {
-            let taken = |(index, ..): &&Applied| refused.binary_search_by_key(index, |(refused, _)| *refused).is_err();
+            let taken =
+                |(index, ..): &&AppliedVersion| refused.binary_search_by_key(index, |(refused, _)| *refused).is_err();
             let known = self.applied.iter().filter(taken).map(|(_, twin, version)| (twin.clone(), *version));
             downlink.undelivered.forget(known);
         }
-        let Some(Paid { permit, cost }) = permit else { return };
+        let Some(BatchPermit { permit, cost }) = permit else { return };
         let credit = self.credit.as_ref().map_or(0, |credit| credit.answer(cost));
         // Never full: there is a place per permit. Closed: the session is over and the gateway will send again.
-        let _over = self.acks.try_send(Written::Ack(BatchAck { batch: self.batch, refused, credit }, permit));
+        let _over = self.acks.try_send(UplinkReply::Ack(BatchAck { batch: self.batch, refused, credit }, permit));
     }
 }
 
@@ -324,7 +328,12 @@ fn is_not_its_own(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::NotAttached | Refusal::OtherSite { .. })
 }
 
-async fn write_acks(send: SendStream, mut acks: mpsc::Receiver<Written>, ending: &Ending, stats: &TransportStats) {
+async fn write_acks(
+    send: SendStream,
+    mut acks: mpsc::Receiver<UplinkReply>,
+    ending: &SessionShutdown,
+    stats: &TransportStats,
+) {
     let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX);
     while let Some(first) = acks.recv().await {
         let mut written = vec![first];
@@ -337,12 +346,12 @@ async fn write_acks(send: SendStream, mut acks: mpsc::Receiver<Written>, ending:
         let mut permits = Vec::with_capacity(written.len());
         for answer in written {
             let frame = match answer {
-                Written::Ack(ack, permit) => {
+                UplinkReply::Ack(ack, permit) => {
                     permits.push(permit);
                     stats.acks.add(1);
                     ack.into()
                 }
-                Written::Credit(credit) => credit.into(),
+                UplinkReply::Credit(credit) => credit.into(),
             };
             if let Err(error) = writer.put(&frame) {
                 // Refusals are clipped so that this cannot be; an ack that never comes would block the stream for ever.

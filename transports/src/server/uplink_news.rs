@@ -11,18 +11,18 @@ use crate::frames::uplink::{HolderAsked, Uplink};
 
 /// The uplink notices not yet sent to the gateway.
 #[derive(Default)]
-pub(super) struct UplinkNews {
-    waiting: Mutex<Waiting>,
+pub(super) struct UplinkNotices {
+    waiting: Mutex<PendingUplinkNotices>,
     wake: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct PendingUplinkNotices {
     state: Option<Uplink>,
     question: Option<HolderAsked>,
 }
 
-impl UplinkNews {
+impl UplinkNotices {
     /// The uplink is like this from now on.
     pub(super) fn state(&self, uplink: Uplink) {
         self.waiting.lock().state = Some(uplink);
@@ -42,7 +42,7 @@ impl UplinkNews {
 
     /// Takes the pending notices as frames.
     pub(super) fn take(&self) -> impl Iterator<Item = Frame> + use<> {
-        let Waiting { state, question } = std::mem::take(&mut *self.waiting.lock());
+        let PendingUplinkNotices { state, question } = std::mem::take(&mut *self.waiting.lock());
         state.map(Frame::from).into_iter().chain(question.map(Frame::from))
     }
 }

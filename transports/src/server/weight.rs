@@ -5,7 +5,7 @@ use twin_core::command::StateBody;
 use twin_core::path::Path;
 use twin_core::value::Value;
 
-use crate::intern::Received;
+use crate::intern::ReceivedBody;
 
 /// A command with its sender, reply and place among those that wait.
 const COMMAND_BYTES: usize = 256;
@@ -16,12 +16,12 @@ pub(super) fn command_bytes() -> usize {
     COMMAND_BYTES
 }
 
-pub(super) fn message_bytes(body: &Received) -> usize {
+pub(super) fn message_bytes(body: &ReceivedBody) -> usize {
     match body {
         // Stays as it came until it is applied.
-        Received::Report(report) => COMMAND_BYTES + report.size_bytes(),
-        Received::Other(body) => state_bytes(body),
-        Received::Alarm(alarm) => event_bytes(&alarm.name, &alarm.payload),
+        ReceivedBody::Report(report) => COMMAND_BYTES + report.size_bytes(),
+        ReceivedBody::Other(body) => state_bytes(body),
+        ReceivedBody::Alarm(alarm) => event_bytes(&alarm.name, &alarm.payload),
     }
 }
 

@@ -13,7 +13,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use twin_small_file::read_small_text;
 
 use super::error::TlsError;
-use super::sealed_key::{KeySeal, is_sealed, opened};
+use super::sealed_key::{CaKeyCipher, is_sealed, opened};
 use super::{CA_FILE, CA_KEY_FILE, named, never_ending, provider};
 use crate::auth::hex;
 use crate::limits::NODE_PEM_BYTES_MAX;
@@ -23,7 +23,7 @@ const CA_NAME: &str = "Twinmesh node CA";
 
 /// The policy for a CA that is missing from the directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AbsentCa {
+pub enum MissingCaPolicy {
     /// A new CA is created: nobody trusts another one yet.
     IsMade,
     /// The directory is refused: gateways trust the one that was there.
@@ -34,7 +34,7 @@ pub enum AbsentCa {
 }
 
 /// The record of which CA is a directory's own. It is kept apart from the CA's files, which look just as valid when they are another node's.
-pub trait OwnCa: Send + Sync {
+pub trait OwnCaRecord: Send + Sync {
     /// SHA-256 of its public key, in hexadecimal; `None`: the directory has none yet.
     fn known(&self) -> Result<Option<String>, TlsError>;
     /// Durably records the CA with this fingerprint as the directory's own.
@@ -45,11 +45,11 @@ pub trait OwnCa: Send + Sync {
 #[derive(Clone)]
 pub struct CaOptions {
     /// The policy if the directory has no CA.
-    pub absent: AbsentCa,
+    pub absent: MissingCaPolicy,
     /// Seals its key in the file, also one that was not sealed before.
-    pub seal: Option<KeySeal>,
+    pub seal: Option<CaKeyCipher>,
     /// The record of the directory's own CA; with `None`, any CA found there is accepted.
-    pub own: Option<Arc<dyn OwnCa>>,
+    pub own: Option<Arc<dyn OwnCaRecord>>,
 }
 
 impl CaOptions {
@@ -60,7 +60,7 @@ impl CaOptions {
 
 /// The policy for a CA that is not the directory's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AnotherCa {
+pub(super) enum ForeignCaPolicy {
     /// The CA is refused as a mistake: gateways trust the directory's own.
     IsRefused,
     /// The CA is accepted: its files were put there on purpose.
@@ -68,16 +68,20 @@ pub(super) enum AnotherCa {
 }
 
 /// **Invariant:** where gateways may trust a CA, no other one takes its place without a word.
-pub(super) fn open_ca(dir: &Path, options: &CaOptions, another: AnotherCa) -> Result<(KeyPair, String), TlsError> {
+pub(super) fn open_ca(
+    dir: &Path,
+    options: &CaOptions,
+    another: ForeignCaPolicy,
+) -> Result<(KeyPair, String), TlsError> {
     let (key_path, pem_path) = (dir.join(CA_KEY_FILE), dir.join(CA_FILE));
     let (pem, text) = (read_if_there(&pem_path)?, read_if_there(&key_path)?);
     let (absent, seal) = (options.absent, options.seal.as_ref());
     let Some(text) = text else {
         return match (pem, absent) {
-            (Some(_), AbsentCa::IsGivenUp) => Err(TlsError::CaKeyLost { pem: pem_path, key: key_path }),
+            (Some(_), MissingCaPolicy::IsGivenUp) => Err(TlsError::CaKeyLost { pem: pem_path, key: key_path }),
             (Some(_), _) => Err(TlsError::KeyMissing { path: key_path }),
-            (None, AbsentCa::IsRefused) => Err(TlsError::CaLost { pem: pem_path, key: key_path }),
-            (None, AbsentCa::IsMade | AbsentCa::IsGivenUp) => make_ca(&pem_path, &key_path, options),
+            (None, MissingCaPolicy::IsRefused) => Err(TlsError::CaLost { pem: pem_path, key: key_path }),
+            (None, MissingCaPolicy::IsMade | MissingCaPolicy::IsGivenUp) => make_ca(&pem_path, &key_path, options),
         };
     };
     let key = read_key(&key_path, &text, seal)?;
@@ -89,12 +93,12 @@ pub(super) fn open_ca(dir: &Path, options: &CaOptions, another: AnotherCa) -> Re
     let (found, known) = (sha256_of(&key), options.own.as_ref().map_or(Ok(None), |own| own.known())?);
     match known {
         Some(known) if known != found => {
-            if absent != AbsentCa::IsGivenUp && another == AnotherCa::IsRefused {
+            if absent != MissingCaPolicy::IsGivenUp && another == ForeignCaPolicy::IsRefused {
                 return Err(TlsError::CaOfAnother { pem: pem_path, key: key_path, found, known });
             }
             options.remember(&found)?;
         }
-        _ if absent == AbsentCa::IsGivenUp => {
+        _ if absent == MissingCaPolicy::IsGivenUp => {
             return Err(TlsError::CaPresent { present: if pem.is_some() { pem_path } else { key_path } });
         }
         Some(_) => {}
@@ -118,7 +122,7 @@ pub(super) fn open_ca(dir: &Path, options: &CaOptions, another: AnotherCa) -> Re
     }
     // Also after a crash between the two files: the same key and name make an equally good certificate.
     let pem = write_pem(&pem_path, &key)?;
-    if absent == AbsentCa::IsRefused {
+    if absent == MissingCaPolicy::IsRefused {
         tracing::warn!(
             path = %pem_path.display(),
             "the CA's certificate was missing and is made again of its key: gateways trust it as before"
@@ -140,7 +144,7 @@ fn make_ca(pem_path: &Path, key_path: &Path, options: &CaOptions) -> Result<(Key
 pub type CaFiles = [(&'static str, String); 2];
 
 /// The key, and both files as a backup has them. The key is PEM text where all of the backup is sealed, and as sealed as here where it is not.
-pub(super) fn read_ca(dir: &Path, seal: Option<&KeySeal>, in_clear: bool) -> Result<(KeyPair, CaFiles), TlsError> {
+pub(super) fn read_ca(dir: &Path, seal: Option<&CaKeyCipher>, in_clear: bool) -> Result<(KeyPair, CaFiles), TlsError> {
     let read = |name: &'static str| {
         let path = dir.join(name);
         let text = read_small_text(&path, NODE_PEM_BYTES_MAX).map_err(io::Error::from);
@@ -158,11 +162,11 @@ pub(super) fn read_ca(dir: &Path, seal: Option<&KeySeal>, in_clear: bool) -> Res
     Ok((key, [(CA_FILE, pem), (CA_KEY_FILE, written)]))
 }
 
-fn unsealed(path: &Path, text: &str, seal: Option<&KeySeal>) -> Result<String, TlsError> {
+fn unsealed(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<String, TlsError> {
     opened(text, seal).map_err(|why| TlsError::KeySealed { path: path.to_owned(), why })
 }
 
-fn read_key(path: &Path, text: &str, seal: Option<&KeySeal>) -> Result<KeyPair, TlsError> {
+fn read_key(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<KeyPair, TlsError> {
     let pem = unsealed(path, text, seal)?;
     KeyPair::from_pem(&pem).map_err(|error| {
         let why = match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
@@ -186,7 +190,7 @@ fn sha256_of(key: &KeyPair) -> String {
     hex(digest(&SHA256, &key.subject_public_key_info()).as_ref())
 }
 
-fn write_key(path: &Path, key: &KeyPair, seal: Option<&KeySeal>) -> Result<(), TlsError> {
+fn write_key(path: &Path, key: &KeyPair, seal: Option<&CaKeyCipher>) -> Result<(), TlsError> {
     let pem = key.serialize_pem();
     let text = seal.map_or(Ok(pem.clone()), |seal| seal.seal(&pem))?;
     // Where a link leads: the key that stands there must not stay beside its sealed copy.

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use super::sealed_key::NotOpened;
+use super::sealed_key::UnsealError;
 use crate::entropy::EntropyError;
 
 /// Why certificates could not be had.
@@ -124,7 +124,7 @@ pub enum TlsError {
         /// The key's file.
         path: PathBuf,
         /// Why it is not opened.
-        why: NotOpened,
+        why: UnsealError,
     },
     /// A certificate and key that do not go together, or are none.
     #[error("{path} {message}; the certificate in use stays")]

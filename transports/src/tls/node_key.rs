@@ -15,9 +15,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 
 use super::ca::{ca_params, read_ca, read_if_there};
 use super::error::TlsError;
-use super::sealed_key::{KeySeal, is_sealed, opened};
+use super::sealed_key::{CaKeyCipher, is_sealed, opened};
 use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, named, never_ending, provider, roots_of};
-use crate::auth::CertificateAsked;
+use crate::auth::OptionalClientCertVerifier;
 use crate::private_file;
 
 /// File name of the node's own key in the data directory.
@@ -39,7 +39,7 @@ impl std::fmt::Debug for NodeKey {
 
 impl NodeKey {
     /// Reads the key of a data directory, or makes one there. With a `seal` it is sealed in its file.
-    pub fn load_or_create(dir: &Path, seal: Option<&KeySeal>) -> Result<Self, TlsError> {
+    pub fn load_or_create(dir: &Path, seal: Option<&CaKeyCipher>) -> Result<Self, TlsError> {
         let path = dir.join(NODE_KEY_FILE);
         let failed = |source| TlsError::File { path: path.clone(), source };
         let write = |pem: &str| {
@@ -129,7 +129,7 @@ impl PeerTls {
     /// A client's certificate is asked for; whose key it is, is looked at once the connection stands.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
-        let asked = CertificateAsked::new(provider.signature_verification_algorithms);
+        let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(asked)
@@ -173,7 +173,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let made = NodeKey::load_or_create(dir.path(), None).unwrap().sha256();
         assert_eq!(NodeKey::load_or_create(dir.path(), None).unwrap().sha256(), made);
-        let seal = KeySeal::new(|_| [7; 32]);
+        let seal = CaKeyCipher::new(|_| [7; 32]);
         assert_eq!(NodeKey::load_or_create(dir.path(), Some(&seal)).unwrap().sha256(), made);
         assert!(is_sealed(&std::fs::read_to_string(dir.path().join(NODE_KEY_FILE)).unwrap()));
         assert_eq!(NodeKey::load_or_create(dir.path(), Some(&seal)).unwrap().sha256(), made);

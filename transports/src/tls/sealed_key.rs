@@ -21,13 +21,13 @@ const SALT_BYTES: usize = 32;
 const CHECK_BYTES: usize = 32;
 const KEY_BYTES: usize = 32;
 
-type Derive = dyn Fn(&[u8]) -> [u8; KEY_BYTES] + Send + Sync;
+type DeriveKeyFn = dyn Fn(&[u8]) -> [u8; KEY_BYTES] + Send + Sync;
 
 /// Seals the CA's key, and opens it.
 #[derive(Clone)]
-pub struct KeySeal(Arc<Derive>);
+pub struct CaKeyCipher(Arc<DeriveKeyFn>);
 
-impl fmt::Debug for KeySeal {
+impl fmt::Debug for CaKeyCipher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("KeySeal(..)")
     }
@@ -35,7 +35,7 @@ impl fmt::Debug for KeySeal {
 
 /// Why a sealed key is not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotOpened {
+pub enum UnsealError {
     /// There is no key to open it with.
     #[error(
         "is sealed, and no state key was given: give the one that it was sealed with (--state-key-file FILE, TWIND_STATE_KEY in the \
@@ -57,7 +57,7 @@ pub enum NotOpened {
     Damaged,
 }
 
-impl KeySeal {
+impl CaKeyCipher {
     /// With what derives a key of its own for each salt, from the operator's.
     pub fn new(derive: impl Fn(&[u8]) -> [u8; KEY_BYTES] + Send + Sync + 'static) -> Self {
         Self(Arc::new(derive))
@@ -76,34 +76,34 @@ impl KeySeal {
     }
 
     /// The PEM text of what stands in a key's file, sealed or not.
-    pub fn open(&self, text: &str) -> Result<String, NotOpened> {
+    pub fn open(&self, text: &str) -> Result<String, UnsealError> {
         opened(text, Some(self))
     }
 
-    fn unseal(&self, content: &str) -> Result<String, NotOpened> {
-        let bytes = STANDARD.decode(content).map_err(|_| NotOpened::Damaged)?;
-        let (salt, rest) = bytes.split_at_checked(SALT_BYTES).ok_or(NotOpened::Damaged)?;
-        let (found, sealed) = rest.split_at_checked(CHECK_BYTES).ok_or(NotOpened::Damaged)?;
+    fn unseal(&self, content: &str) -> Result<String, UnsealError> {
+        let bytes = STANDARD.decode(content).map_err(|_| UnsealError::Damaged)?;
+        let (salt, rest) = bytes.split_at_checked(SALT_BYTES).ok_or(UnsealError::Damaged)?;
+        let (found, sealed) = rest.split_at_checked(CHECK_BYTES).ok_or(UnsealError::Damaged)?;
         let key = (self.0)(salt);
         if found != check(&key).as_ref() {
-            return Err(NotOpened::KeyWrong);
+            return Err(UnsealError::KeyWrong);
         }
         let mut sealed = sealed.to_vec();
-        let pem = cipher(&key).open_in_place(nonce(), aad(), &mut sealed).map_err(|_| NotOpened::Damaged)?;
-        String::from_utf8(pem.to_vec()).map_err(|_| NotOpened::Damaged)
+        let pem = cipher(&key).open_in_place(nonce(), aad(), &mut sealed).map_err(|_| UnsealError::Damaged)?;
+        String::from_utf8(pem.to_vec()).map_err(|_| UnsealError::Damaged)
     }
 }
 
 /// The key's PEM text of what stands in its file, opened if it is sealed. Public for the fuzz targets.
-pub fn opened(text: &str, seal: Option<&KeySeal>) -> Result<String, NotOpened> {
+pub fn opened(text: &str, seal: Option<&CaKeyCipher>) -> Result<String, UnsealError> {
     let mut words = text.split_ascii_whitespace();
     if words.next() != Some(NAME) {
         return Ok(text.to_owned());
     }
     match (words.next(), words.next(), words.next()) {
-        (Some(VERSION), Some(content), None) => seal.ok_or(NotOpened::KeyMissing)?.unseal(content),
-        (Some(version), ..) if version != VERSION && is_version(version) => Err(NotOpened::Newer(version.to_owned())),
-        _ => Err(NotOpened::Damaged),
+        (Some(VERSION), Some(content), None) => seal.ok_or(UnsealError::KeyMissing)?.unseal(content),
+        (Some(version), ..) if version != VERSION && is_version(version) => Err(UnsealError::Newer(version.to_owned())),
+        _ => Err(UnsealError::Damaged),
     }
 }
 
@@ -142,8 +142,8 @@ mod tests {
 
     const PEM: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 
-    fn seal_of(operator: u8) -> KeySeal {
-        KeySeal::new(move |salt| std::array::from_fn(|at| salt.get(at).copied().unwrap_or_default() ^ operator))
+    fn seal_of(operator: u8) -> CaKeyCipher {
+        CaKeyCipher::new(move |salt| std::array::from_fn(|at| salt.get(at).copied().unwrap_or_default() ^ operator))
     }
 
     #[test]
@@ -154,8 +154,8 @@ mod tests {
         assert_ne!(sealed, seal.seal(PEM).unwrap(), "each has a salt of its own");
         assert_eq!(opened(&sealed, Some(&seal)).as_deref(), Ok(PEM));
         assert_eq!(opened(PEM, Some(&seal)).as_deref(), Ok(PEM));
-        assert_eq!(opened(&sealed, None), Err(NotOpened::KeyMissing));
-        assert_eq!(opened(&sealed, Some(&seal_of(2))), Err(NotOpened::KeyWrong));
+        assert_eq!(opened(&sealed, None), Err(UnsealError::KeyMissing));
+        assert_eq!(opened(&sealed, Some(&seal_of(2))), Err(UnsealError::KeyWrong));
     }
 
     #[test]
@@ -172,7 +172,7 @@ mod tests {
             assert!(opened(&changed, Some(&seal)).is_err() || !has_its_name(&changed), "{at}: {changed}");
             assert!(opened(&sealed[..at], Some(&seal)).is_err() || !has_its_name(&sealed[..at]), "cut at {at}");
         }
-        assert_eq!(opened(&begin, Some(&seal)), Err(NotOpened::Damaged));
-        assert_eq!(opened(&format!("{NAME} 2 AAAA"), Some(&seal)), Err(NotOpened::Newer("2".to_owned())));
+        assert_eq!(opened(&begin, Some(&seal)), Err(UnsealError::Damaged));
+        assert_eq!(opened(&format!("{NAME} 2 AAAA"), Some(&seal)), Err(UnsealError::Newer("2".to_owned())));
     }
 }

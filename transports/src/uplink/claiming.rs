@@ -21,7 +21,7 @@ pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
 
 /// The holder's status as heard on the LAN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Heard {
+pub enum HolderStatus {
     /// The holder has not been asked yet.
     #[default]
     Unasked,
@@ -35,7 +35,7 @@ pub enum Heard {
 
 /// A gateway's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Open {
+pub struct OpenSessionInfo {
     /// The session is relayed by another gateway.
     pub is_carried: bool,
     /// For how long the gateway has had sessions without a break.
@@ -44,7 +44,7 @@ pub struct Open {
 
 /// A gateway's knowledge, the input of the rules.
 #[derive(Clone, Copy, Debug)]
-pub struct Known<'a> {
+pub struct UplinkKnowledge<'a> {
     /// The gateway's own name.
     pub me: &'a GatewayName,
     /// The uplink's state as the node last announced it.
@@ -52,11 +52,11 @@ pub struct Known<'a> {
     /// How long ago that was new.
     pub known_for: Duration,
     /// How the holder is, if it is another.
-    pub holder: Heard,
+    pub holder: HolderStatus,
     /// For how long the node has not been reached through the holder, though that answers on the LAN.
     pub not_carried_for: Option<Duration>,
     /// The gateway's open session, if any.
-    pub session: Option<Open>,
+    pub session: Option<OpenSessionInfo>,
     /// How long it has been running.
     pub up_for: Duration,
     /// Number of failed claims to end this epoch, and the time since the last one.
@@ -65,7 +65,7 @@ pub struct Known<'a> {
 
 /// The way that a gateway's session shall take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted<'a> {
+pub enum WantedRoute<'a> {
     /// The gateway's own link to the node.
     Own,
     /// Through this one.
@@ -74,7 +74,7 @@ pub enum Wanted<'a> {
     Same,
 }
 
-impl<'a> Known<'a> {
+impl<'a> UplinkKnowledge<'a> {
     fn other_holder(&self) -> Option<&'a GatewayName> {
         self.uplink.holder.as_ref().filter(|holder| *holder != self.me)
     }
@@ -84,20 +84,20 @@ impl<'a> Known<'a> {
     }
 
     /// The way that its session shall take.
-    pub fn way(&self) -> Wanted<'a> {
+    pub fn way(&self) -> WantedRoute<'a> {
         if !self.uplink.one || self.other_holder().is_none() {
-            return if self.stays_for().is_zero() { Wanted::Own } else { Wanted::Same };
+            return if self.stays_for().is_zero() { WantedRoute::Own } else { WantedRoute::Same };
         }
         if self.is_pinned() && self.session.is_some_and(|session| session.open_for >= PINNED_AFTER) {
             // To claim, it needs a link of its own.
-            return Wanted::Own;
+            return WantedRoute::Own;
         }
-        let Some(holder) = self.uplink.held_by() else { return Wanted::Own };
+        let Some(holder) = self.uplink.held_by() else { return WantedRoute::Own };
         match self.holder {
-            Heard::Linked => Wanted::Through(holder),
-            Heard::Away(away) if away >= HOLDER_AWAY_MAX => Wanted::Own,
-            Heard::Silent(_) => Wanted::Own,
-            Heard::Away(_) | Heard::Unasked => Wanted::Same,
+            HolderStatus::Linked => WantedRoute::Through(holder),
+            HolderStatus::Away(away) if away >= HOLDER_AWAY_MAX => WantedRoute::Own,
+            HolderStatus::Silent(_) => WantedRoute::Own,
+            HolderStatus::Away(_) | HolderStatus::Unasked => WantedRoute::Same,
         }
     }
 
@@ -123,11 +123,13 @@ impl<'a> Known<'a> {
             (None, _) => Some((self.known_for, Duration::ZERO)),
             // Nobody can ask it; the node does.
             (Some(_), _) if self.uplink.held_by().is_none() => Some((self.known_for, Duration::ZERO)),
-            (Some(_), Heard::Silent(silent)) => Some((silent, Duration::ZERO)),
+            (Some(_), HolderStatus::Silent(silent)) => Some((silent, Duration::ZERO)),
             // One that still hears the node, and is not heard there, says now this and now that.
-            (Some(_), Heard::Away(away)) => Some((away.max(self.not_carried_for.unwrap_or_default()), HOLDER_AWAY_MAX)),
-            (Some(_), Heard::Linked) => self.not_carried_for.map(|not_carried| (not_carried, HOLDER_AWAY_MAX)),
-            (Some(_), Heard::Unasked) => None,
+            (Some(_), HolderStatus::Away(away)) => {
+                Some((away.max(self.not_carried_for.unwrap_or_default()), HOLDER_AWAY_MAX))
+            }
+            (Some(_), HolderStatus::Linked) => self.not_carried_for.map(|not_carried| (not_carried, HOLDER_AWAY_MAX)),
+            (Some(_), HolderStatus::Unasked) => None,
         };
         let in_turn = gone.map(|(gone_for, patience)| {
             let free_for = gone_for.saturating_sub(patience);
@@ -174,34 +176,43 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(3600);
 
-    fn known<'a>(me: &'a GatewayName, uplink: &'a Uplink, holder: Heard, session: Option<Open>) -> Known<'a> {
+    fn known<'a>(
+        me: &'a GatewayName,
+        uplink: &'a Uplink,
+        holder: HolderStatus,
+        session: Option<OpenSessionInfo>,
+    ) -> UplinkKnowledge<'a> {
         let (known_for, up_for) = (LONG, LONG);
-        Known { me, uplink, known_for, holder, not_carried_for: None, session, up_for, claimed: None }
+        UplinkKnowledge { me, uplink, known_for, holder, not_carried_for: None, session, up_for, claimed: None }
     }
 
     #[test]
     fn a_holder_whose_address_nobody_knows_is_claimed_from_and_one_that_answers_is_not() {
         let me = name("new");
-        let session = Some(Open { is_carried: false, open_for: LONG });
+        let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
         let claims_in = |uplink: Uplink, holder| {
             let uplink = &uplink;
             known(&me, uplink, holder, session).claims_in()
         };
-        assert_eq!(claims_in(uplink("gone", &["new"]), Heard::Unasked), Some(Duration::ZERO));
-        assert_eq!(claims_in(uplink("there", &["there", "new"]), Heard::Linked), None);
-        assert_eq!(claims_in(uplink("new", &["new"]), Heard::Unasked), None);
+        assert_eq!(claims_in(uplink("gone", &["new"]), HolderStatus::Unasked), Some(Duration::ZERO));
+        assert_eq!(claims_in(uplink("there", &["there", "new"]), HolderStatus::Linked), None);
+        assert_eq!(claims_in(uplink("new", &["new"]), HolderStatus::Unasked), None);
     }
 
     #[test]
     fn a_holder_that_says_it_has_a_link_and_does_not_carry_is_waited_for_as_one_without() {
         let (me, uplink) = (name("g2"), uplink("g1", &["g1", "g2"]));
-        let session = Some(Open { is_carried: false, open_for: LONG });
-        let claims_in =
-            |holder, not_carried_for| Known { not_carried_for, ..known(&me, &uplink, holder, session) }.claims_in();
+        let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
+        let claims_in = |holder, not_carried_for| {
+            UplinkKnowledge { not_carried_for, ..known(&me, &uplink, holder, session) }.claims_in()
+        };
         let second = Duration::from_secs(1);
         let left = Some(HOLDER_AWAY_MAX.saturating_sub(second));
-        assert_eq!((claims_in(Heard::Linked, Some(second)), claims_in(Heard::Away(second), None)), (left, left));
-        for says in [Heard::Linked, Heard::Away(second)] {
+        assert_eq!(
+            (claims_in(HolderStatus::Linked, Some(second)), claims_in(HolderStatus::Away(second), None)),
+            (left, left)
+        );
+        for says in [HolderStatus::Linked, HolderStatus::Away(second)] {
             assert_eq!(claims_in(says, Some(HOLDER_AWAY_MAX)), Some(Duration::ZERO));
         }
     }
@@ -211,23 +222,24 @@ mod tests {
         let mut uplink = uplink("gone", &["g1", "g2"]);
         uplink.holder = None;
         let [first, second] = ["g1", "g2"].map(name);
-        let session = Some(Open { is_carried: true, open_for: LONG });
+        let session = Some(OpenSessionInfo { is_carried: true, open_for: LONG });
         let way = |me, known_for, session| {
-            let known = Known { known_for, ..known(me, &uplink, Heard::Unasked, session) };
+            let known = UplinkKnowledge { known_for, ..known(me, &uplink, HolderStatus::Unasked, session) };
             known.way()
         };
-        assert_eq!(way(&first, Duration::ZERO, session), Wanted::Own);
-        assert_eq!(way(&second, Duration::ZERO, session), Wanted::Same);
-        assert_eq!(way(&second, CLAIM_TURN, session), Wanted::Own);
-        assert_eq!(way(&second, Duration::ZERO, None), Wanted::Own, "its link is gone");
+        assert_eq!(way(&first, Duration::ZERO, session), WantedRoute::Own);
+        assert_eq!(way(&second, Duration::ZERO, session), WantedRoute::Same);
+        assert_eq!(way(&second, CLAIM_TURN, session), WantedRoute::Own);
+        assert_eq!(way(&second, Duration::ZERO, None), WantedRoute::Own, "its link is gone");
     }
 
     #[test]
     fn a_young_gateway_comes_last_unless_all_are_young() {
         let (me, mut uplink) = (name("g2"), uplink("g1", &["g2", "g3", "g4"]));
-        let session = Some(Open { is_carried: false, open_for: Duration::ZERO });
+        let session = Some(OpenSessionInfo { is_carried: false, open_for: Duration::ZERO });
         let claims_in = |uplink: &Uplink| {
-            Known { up_for: Duration::ZERO, ..known(&me, uplink, Heard::Silent(LONG), session) }.claims_in()
+            UplinkKnowledge { up_for: Duration::ZERO, ..known(&me, uplink, HolderStatus::Silent(LONG), session) }
+                .claims_in()
         };
         assert_eq!(claims_in(&uplink), Some(3 * CLAIM_TURN));
         uplink.all_young = true;

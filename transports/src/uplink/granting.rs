@@ -19,7 +19,7 @@ const CALM_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Why a gateway holds the uplink. The words are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum GrantReason {
     /// No gateway held the uplink.
     Free,
     /// The operator wants it.
@@ -30,7 +30,7 @@ pub enum Why {
     ReachedByMore,
 }
 
-impl Why {
+impl GrantReason {
     /// As it is shown.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -44,27 +44,27 @@ impl Why {
 
 /// The node's decision on a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ruling {
+pub enum ClaimDecision {
     /// Nothing: the claimant hears how things are.
     Refused,
     /// The holder is asked first.
     AskHolder,
     /// The claimant holds the uplink.
-    Granted(Why),
+    Granted(GrantReason),
 }
 
 /// Rules on a claim by what is committed.
-pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> Ruling {
+pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> ClaimDecision {
     // One that was granted already is repeated, or another was quicker.
     if !uplink.one || claim.epoch != uplink.epoch || uplink.holder.as_ref() == Some(claimant) {
-        return Ruling::Refused;
+        return ClaimDecision::Refused;
     }
-    if uplink.holder.is_none() { Ruling::Granted(Why::Free) } else { Ruling::AskHolder }
+    if uplink.holder.is_none() { ClaimDecision::Granted(GrantReason::Free) } else { ClaimDecision::AskHolder }
 }
 
 /// The facts about a claim once the node has asked the holder.
 #[derive(Clone, Copy, Debug)]
-pub struct Contest {
+pub struct ContestedClaim {
     /// The holder's answer, if one came in time.
     pub answer: Option<HolderAnswer>,
     /// The holder has no link of its own, and nobody waits for it any more.
@@ -81,29 +81,33 @@ pub struct Contest {
 ///
 /// This comes to rest: against a holder that answers, each change raises the number of gateways that reach the holder, except one to the pinned
 /// gateway, which nobody else takes back from it with the same number.
-pub fn rule_by_answer(claim: &Claim, contest: Contest) -> Ruling {
-    let Contest { answer, holder_is_lost, is_pinned, others, leading_for } = contest;
+pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
+    let ContestedClaim { answer, holder_is_lost, is_pinned, others, leading_for } = contest;
     match answer {
-        Some(answer) if is_pinned && claim.reached_by >= answer.reached_by => Ruling::Granted(Why::Pinned),
-        Some(answer) if claim.reached_by > answer.reached_by => Ruling::Granted(Why::ReachedByMore),
+        Some(answer) if is_pinned && claim.reached_by >= answer.reached_by => {
+            ClaimDecision::Granted(GrantReason::Pinned)
+        }
+        Some(answer) if claim.reached_by > answer.reached_by => ClaimDecision::Granted(GrantReason::ReachedByMore),
         // It is the claimant that is cut off, and the holder's answer may only be late.
-        None if claim.reached_by == 0 && others >= 2 && !holder_is_lost => Ruling::Refused,
-        None if is_pinned && !claim.silent && leading_for >= NEW_LEADER_FOR => Ruling::Granted(Why::Pinned),
-        None if claim.silent || leading_for >= NEW_LEADER_FOR => Ruling::Granted(Why::HolderSilent),
-        Some(_) | None => Ruling::Refused,
+        None if claim.reached_by == 0 && others >= 2 && !holder_is_lost => ClaimDecision::Refused,
+        None if is_pinned && !claim.silent && leading_for >= NEW_LEADER_FOR => {
+            ClaimDecision::Granted(GrantReason::Pinned)
+        }
+        None if claim.silent || leading_for >= NEW_LEADER_FOR => ClaimDecision::Granted(GrantReason::HolderSilent),
+        Some(_) | None => ClaimDecision::Refused,
     }
 }
 
 /// The changes of one site's holder: one that changes all the time is left as it is for a while.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Changes {
+pub struct HolderChanges {
     count: u32,
     last: Duration,
     /// The operator pinned a gateway, which has not taken the uplink yet.
     pin_is_new: bool,
 }
 
-impl Changes {
+impl HolderChanges {
     /// May it change now? What the operator has just asked for always may.
     pub fn may_change(&self, is_pinned: bool, now: Duration) -> bool {
         (is_pinned && self.pin_is_new) || self.since(now) >= self.pause()
@@ -141,7 +145,7 @@ mod tests {
 
     #[test]
     fn a_holder_that_changes_all_the_time_changes_ever_more_seldom_until_it_is_calm() {
-        let (mut changes, mut now, mut times) = (Changes::default(), Duration::ZERO, Vec::new());
+        let (mut changes, mut now, mut times) = (HolderChanges::default(), Duration::ZERO, Vec::new());
         while times.len() < 16 {
             if changes.may_change(false, now) {
                 changes.changed(false, now);
@@ -166,17 +170,17 @@ mod tests {
     fn against_a_holder_that_answers_a_claim_wins_by_those_who_reach_the_claimant() {
         let ruling = |reached_by, holder: Option<u32>, is_pinned, others, holder_is_lost| {
             let answer = holder.map(|reached_by| HolderAnswer { epoch: 1, reached_by });
-            let contest = Contest { answer, holder_is_lost, is_pinned, others, leading_for: NEW_LEADER_FOR };
+            let contest = ContestedClaim { answer, holder_is_lost, is_pinned, others, leading_for: NEW_LEADER_FOR };
             rule_by_answer(&Claim { epoch: 1, reached_by, silent: true }, contest)
         };
-        assert_eq!(ruling(3, Some(3), false, 9, false), Ruling::Refused);
-        assert_eq!(ruling(4, Some(3), false, 9, false), Ruling::Granted(Why::ReachedByMore));
-        assert_eq!(ruling(3, Some(3), true, 9, false), Ruling::Granted(Why::Pinned));
-        assert_eq!(ruling(2, Some(3), true, 9, false), Ruling::Refused);
-        assert_eq!(ruling(1, None, false, 9, false), Ruling::Granted(Why::HolderSilent));
+        assert_eq!(ruling(3, Some(3), false, 9, false), ClaimDecision::Refused);
+        assert_eq!(ruling(4, Some(3), false, 9, false), ClaimDecision::Granted(GrantReason::ReachedByMore));
+        assert_eq!(ruling(3, Some(3), true, 9, false), ClaimDecision::Granted(GrantReason::Pinned));
+        assert_eq!(ruling(2, Some(3), true, 9, false), ClaimDecision::Refused);
+        assert_eq!(ruling(1, None, false, 9, false), ClaimDecision::Granted(GrantReason::HolderSilent));
         // Nobody reaches the claimant: it is alone with the holder, or cut off.
-        assert_eq!(ruling(0, None, false, 1, false), Ruling::Granted(Why::HolderSilent));
-        assert_eq!(ruling(0, None, true, 2, false), Ruling::Refused);
-        assert_eq!(ruling(0, None, false, 2, true), Ruling::Granted(Why::HolderSilent));
+        assert_eq!(ruling(0, None, false, 1, false), ClaimDecision::Granted(GrantReason::HolderSilent));
+        assert_eq!(ruling(0, None, true, 2, false), ClaimDecision::Refused);
+        assert_eq!(ruling(0, None, false, 2, true), ClaimDecision::Granted(GrantReason::HolderSilent));
     }
 }

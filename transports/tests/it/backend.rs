@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twin_core::command::{Answer, Command, DesiredDelta, StateBody};
-use twin_core::grain::Reply;
+use twin_core::command::{CommandAnswer, DesiredDelta, StateBody, TwinCommand};
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, OwnerOrder, Version, WallTime};
 use twin_core::op::Op;
@@ -15,11 +15,11 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_transports::auth::{Credentials, GatewayKey, GatewaySecret};
-use twin_transports::credit::Load;
+use twin_transports::credit::NodeLoad;
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{Backend, Downlink, GatewayCredential, SessionGrant, Submission, VerifiedHello};
+use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, VerifiedHello};
 
 /// The backend's way of answering a submitted command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,11 +30,11 @@ pub(crate) enum Answering {
     Held,
 }
 
-type Answerer = Box<dyn Fn(&TwinId, &Command) -> Result<Answer, Refusal> + Send + Sync>;
+type Answerer = Box<dyn Fn(&TwinId, &TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync>;
 
 pub(crate) struct Recorder {
     credentials: Mutex<HashMap<GatewayId, GatewayCredential>>,
-    pub(crate) commands: Mutex<Vec<(TwinId, Command, usize)>>,
+    pub(crate) commands: Mutex<Vec<(TwinId, TwinCommand, usize)>>,
     pub(crate) opened: Mutex<Vec<VerifiedHello>>,
     pub(crate) closed: Mutex<Vec<u64>>,
     pub(crate) links: Mutex<Vec<Arc<dyn Downlink>>>,
@@ -42,7 +42,7 @@ pub(crate) struct Recorder {
     pub(crate) call_results: Mutex<Vec<CallResult>>,
     pub(crate) refuse_open: Mutex<Option<Refusal>>,
     pub(crate) answering: Mutex<Answering>,
-    held: Mutex<Vec<(TwinId, Command, Reply)>>,
+    held: Mutex<Vec<(TwinId, TwinCommand, ReplyHandle)>>,
     answerer: Mutex<Arc<Answerer>>,
     sessions: AtomicU64,
     /// `desired.$version` per twin.
@@ -68,7 +68,7 @@ impl Recorder {
             refuse_open: Mutex::default(),
             answering: Mutex::new(Answering::Now),
             held: Mutex::default(),
-            answerer: Mutex::new(Arc::new(Box::new(|_, _| Ok(Answer::Done)))),
+            answerer: Mutex::new(Arc::new(Box::new(|_, _| Ok(CommandAnswer::Done)))),
             sessions: AtomicU64::new(0),
             desired: Mutex::default(),
             fill_permille: AtomicU64::new(0),
@@ -101,7 +101,7 @@ impl Recorder {
 
     pub(crate) fn answer_with(
         &self,
-        answerer: impl Fn(&TwinId, &Command) -> Result<Answer, Refusal> + Send + Sync + 'static,
+        answerer: impl Fn(&TwinId, &TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'static,
     ) {
         *self.answerer.lock() = Arc::new(Box::new(answerer));
     }
@@ -144,18 +144,18 @@ impl Recorder {
             && self.call_results.lock().is_empty()
     }
 
-    fn answer(&self, twin: &TwinId, command: &Command) -> Result<Answer, Refusal> {
+    fn answer(&self, twin: &TwinId, command: &TwinCommand) -> Result<CommandAnswer, Refusal> {
         let current = self.desired.lock().get(twin).copied().unwrap_or(0);
         match command {
-            Command::ReadDelta { since } => Ok(Answer::Delta(DesiredDelta {
+            TwinCommand::ReadDelta { since } => Ok(CommandAnswer::Delta(DesiredDelta {
                 from: *since,
                 to: Version::new(current),
                 snapshot: false,
                 ops: vec![Op::Set { path: Path::from_keys(["price"]), value: Value::from(current as i64) }],
                 renewed: Vec::new(),
             })),
-            Command::Attach { .. } => match self.custom(twin, command) {
-                Ok(Answer::Done) => Ok(Answer::Attached {
+            TwinCommand::Attach { .. } => match self.custom(twin, command) {
+                Ok(CommandAnswer::Done) => Ok(CommandAnswer::Attached {
                     attachment: AttachmentNo::new(1),
                     desired_version: Version::new(current),
                     lost_to: None,
@@ -166,13 +166,13 @@ impl Recorder {
         }
     }
 
-    fn custom(&self, twin: &TwinId, command: &Command) -> Result<Answer, Refusal> {
+    fn custom(&self, twin: &TwinId, command: &TwinCommand) -> Result<CommandAnswer, Refusal> {
         let answerer = self.answerer.lock().clone();
         answerer(twin, command)
     }
 }
 
-impl Backend for Recorder {
+impl SessionBackend for Recorder {
     async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
         Ok(self.credentials.lock().get(gateway).cloned())
     }
@@ -191,10 +191,10 @@ impl Backend for Recorder {
         self.closed.lock().push(session);
     }
 
-    fn submit(&self, twin: &TwinId, mut command: Command, bytes: usize, reply: Reply) {
+    fn submit(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         // Recorded unpacked.
-        if let Command::Report { sender, first, last, report } = command {
-            command = Command::State { sender, first, last, body: StateBody::Report(report.unpack()) };
+        if let TwinCommand::Report { sender, first, last, report } = command {
+            command = TwinCommand::State { sender, first, last, body: StateBody::Report(report.unpack()) };
         }
         self.commands.lock().push((twin.clone(), command.clone(), bytes));
         match *self.answering.lock() {
@@ -213,8 +213,8 @@ impl Backend for Recorder {
         self.call_results.lock().push(result);
     }
 
-    fn load(&self) -> Load {
-        Load { budget_bytes: 1 << 20, fill_permille: self.fill_permille.load(Ordering::Relaxed) }
+    fn load(&self) -> NodeLoad {
+        NodeLoad { budget_bytes: 1 << 20, fill_permille: self.fill_permille.load(Ordering::Relaxed) }
     }
 
     fn heartbeat(&self, _gateway: &GatewayId, _session: u64, heartbeat: Heartbeat) {

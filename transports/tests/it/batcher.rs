@@ -11,16 +11,16 @@ use twin_core::value::Value;
 use twin_transports::codec::{Frame, decode};
 use twin_transports::frames::batch::{EventBatch, StateBatch};
 use twin_transports::frames::session::StreamClass;
-use twin_transports::intern::{PushError, Splicer, Stamp};
+use twin_transports::intern::{BatchEncoder, BatchMessageStamp, PushError};
 
 struct Batcher {
-    splicer: Splicer,
+    splicer: BatchEncoder,
     twins: HashMap<TwinId, u32>,
 }
 
 impl Batcher {
     fn new(class: StreamClass) -> Self {
-        Self { splicer: Splicer::new(class), twins: HashMap::new() }
+        Self { splicer: BatchEncoder::new(class), twins: HashMap::new() }
     }
 
     fn slot(&mut self, twin: &TwinId) -> u32 {
@@ -59,7 +59,7 @@ impl StateBatcher {
         body: &StateBody,
     ) -> Result<(), PushError> {
         let slot = self.0.slot(twin);
-        self.0.splicer.push_translated(&Stamp { slot, twin, stay, first, last }, body, &[])
+        self.0.splicer.push_translated(&BatchMessageStamp { slot, twin, stay, first, last }, body, &[])
     }
 
     pub(crate) fn take(&mut self, trace: Option<String>) -> Option<StateBatch> {
@@ -86,7 +86,7 @@ impl EventBatcher {
         payload: &Value,
     ) -> Result<(), PushError> {
         let slot = self.0.slot(twin);
-        let stamp = Stamp { slot, twin, stay: Stay { boot, counter: 0 }, first: seq, last: seq };
+        let stamp = BatchMessageStamp { slot, twin, stay: Stay { boot, counter: 0 }, first: seq, last: seq };
         let body = [rmp_serde::to_vec(name).unwrap(), rmp_serde::to_vec(payload).unwrap()].concat();
         self.0.splicer.push(&stamp, &body, &[])
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use twin_core::command::{Answer, Command, StateBody};
+use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, OutboxId, Seq, Stay};
 use twin_core::op::Op;
@@ -52,8 +52,8 @@ async fn a_batch_becomes_commands_in_order_and_one_ack_that_lists_refusals_only(
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
         "esl-1" => Err(Refusal::Gap { next: Seq::new(7) }),
-        "esl-2" => Ok(Answer::Duplicate),
-        _ => Ok(Answer::Done),
+        "esl-2" => Ok(CommandAnswer::Duplicate),
+        _ => Ok(CommandAnswer::Done),
     });
     let (gateway, _) = Gateway::open(&server, &credentials).await;
     let (mut reader, mut writer) = gateway.stream(StreamClass::State).await;
@@ -67,7 +67,7 @@ async fn a_batch_becomes_commands_in_order_and_one_ack_that_lists_refusals_only(
     for (index, (sent_to, command, bytes)) in commands.iter().enumerate() {
         assert_eq!(*sent_to, twin(index));
         assert!(*bytes > 0);
-        let Command::State { sender, first, last, body } = command else { panic!("{command:?}") };
+        let TwinCommand::State { sender, first, last, body } = command else { panic!("{command:?}") };
         assert_eq!((&sender.gateway.site, &sender.gateway.name), (&credentials.site, &credentials.name));
         assert_eq!((sender.outbox, sender.stay), (OutboxId([1; 16]), stay()));
         assert_eq!((first.get(), last.get(), body), (1, 1, &report(index as i64)));
@@ -93,7 +93,7 @@ async fn events_go_the_same_way() {
     writer.send(batcher.take(None).unwrap()).await.unwrap();
     assert_eq!(ack(next(&mut reader).await), BatchAck { batch: 1, refused: vec![], credit: 0 });
     let commands = server.backend.commands.lock().clone();
-    let [(_, Command::Event { boot, seq, name, payload, .. }, _)] = &commands[..] else { panic!("{commands:?}") };
+    let [(_, TwinCommand::Event { boot, seq, name, payload, .. }, _)] = &commands[..] else { panic!("{commands:?}") };
     assert_eq!((boot.get(), seq.get(), name.as_str(), payload), (4, 9, "button", &Value::from(true).into()));
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Barrier};
 
-use twin_core::command::{Answer, Command, Held};
+use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{AttachmentNo, Boot, CallNo, Stay, Version};
 use twin_core::refusal::Refusal;
@@ -26,14 +26,14 @@ pub(crate) fn attach(request: u64, twins: std::ops::Range<usize>, knows: u64) ->
 }
 
 /// An attachment of another gateway.
-pub(crate) fn held(last: u64) -> Held {
+pub(crate) fn held(last: u64) -> LatestAttachment {
     let gateway = GatewayId { site: SiteId::new("store-1").unwrap(), name: GatewayName::new("other").unwrap() };
-    Held { last: AttachmentNo::new(last), gateway }
+    LatestAttachment { last: AttachmentNo::new(last), gateway }
 }
 
 /// The notice that a gateway gets of the attachment `held(last)`.
 pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
-    let Held { last, gateway } = held(last);
+    let LatestAttachment { last, gateway } = held(last);
     RoamedTwin { twin: twin(index), last, gateway: gateway.name }
 }
 
@@ -42,14 +42,14 @@ async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it(
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
-        "esl-0" => Ok(Answer::Held(Box::new(held(9)))),
+        "esl-0" => Ok(CommandAnswer::Held(Box::new(held(9)))),
         // A stay that was attached once gets its number, for what it sent then; it has lost the device since.
-        "esl-1" => Ok(Answer::Attached {
+        "esl-1" => Ok(CommandAnswer::Attached {
             attachment: AttachmentNo::new(4),
             desired_version: Version::new(3),
             lost_to: Some(Box::new(held(8))),
         }),
-        _ => Ok(Answer::Done),
+        _ => Ok(CommandAnswer::Done),
     });
     let (mut gateway, _) = Gateway::open(&server, &credentials).await;
     gateway.writer.send(attach(5, 0..3, 0)).await.unwrap();
@@ -72,7 +72,7 @@ async fn attach_results_come_in_the_order_of_the_items() {
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
         "esl-1" => Err(Refusal::Conflict { last: AttachmentNo::new(9) }),
-        _ => Ok(Answer::Done),
+        _ => Ok(CommandAnswer::Done),
     });
     let (mut gateway, _) = Gateway::open(&server, &credentials).await;
     gateway.writer.send(attach(5, 0..3, 0)).await.unwrap();
@@ -81,7 +81,7 @@ async fn attach_results_come_in_the_order_of_the_items() {
     let one = AttachmentNo::new(1);
     assert_eq!(results.results, [Ok(one), Err(Refusal::Conflict { last: AttachmentNo::new(9) }), Ok(one)]);
     let commands = server.backend.commands.lock().clone();
-    assert!(matches!(&commands[0].1, Command::Attach { may_create: true, .. }));
+    assert!(matches!(&commands[0].1, TwinCommand::Attach { may_create: true, .. }));
     let stay = Stay { boot: Boot::new(1), counter: 1 };
     gateway.writer.send(Detach { request: 6, items: vec![(twin(0), stay), (twin(1), stay)] }).await.unwrap();
     let Frame::DetachResults(results) = gateway.next().await else { panic!("not detach results") };

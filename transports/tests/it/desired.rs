@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 use twin_transports::codec::Frame;
@@ -115,10 +115,10 @@ async fn delivered_is_told_to_the_twin_and_again_if_it_was_busy() {
     let tries = Arc::new(AtomicUsize::new(0));
     let counted = tries.clone();
     server.backend.answer_with(move |_, command| {
-        if matches!(command, Command::DesiredDelivered { .. }) && counted.fetch_add(1, Ordering::Relaxed) == 0 {
+        if matches!(command, TwinCommand::DesiredDelivered { .. }) && counted.fetch_add(1, Ordering::Relaxed) == 0 {
             return Err(Refusal::Busy { what: "mailbox".into(), retry_after_ms: 10 });
         }
-        Ok(Answer::Done)
+        Ok(CommandAnswer::Done)
     });
     gateway.writer.send(DesiredReceived { items: vec![(twin(0), Version::new(4))] }).await.unwrap();
     until("it is told again", || tries.load(Ordering::Relaxed) == 2).await;
@@ -126,7 +126,9 @@ async fn delivered_is_told_to_the_twin_and_again_if_it_was_busy() {
     let told: Vec<_> = commands
         .iter()
         .filter_map(|(_, command, _)| match command {
-            Command::DesiredDelivered { gateway, version } => Some((gateway.name.as_str().to_owned(), version.get())),
+            TwinCommand::DesiredDelivered { gateway, version } => {
+                Some((gateway.name.as_str().to_owned(), version.get()))
+            }
             _ => None,
         })
         .collect();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use twin_core::command::{Command, StateBody};
+use twin_core::command::{StateBody, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay, Version};
 use twin_core::op::Op;
@@ -43,7 +43,7 @@ fn change(backend: &Recorder, twin: &TwinId, version: u64, value: impl Into<Valu
 }
 
 fn fetches(backend: &Recorder) -> usize {
-    backend.commands.lock().iter().filter(|(_, command, _)| matches!(command, Command::ReadDelta { .. })).count()
+    backend.commands.lock().iter().filter(|(_, command, _)| matches!(command, TwinCommand::ReadDelta { .. })).count()
 }
 
 async fn deltas(gateway: &mut Gateway) -> Vec<Desired> {
@@ -176,9 +176,9 @@ async fn what_a_device_has_applied_is_not_told_as_delivered_first() {
     up.send(StateBatch { batch: 1, reset: true, twins, paths, messages: vec![message], trace: None }).await.unwrap();
     assert!(matches!(next(&mut acks).await, Frame::BatchAck(ack) if ack.refused.is_empty()));
     let told = |applied: bool| -> Vec<TwinId> {
-        let is_it = |command: &Command| match command {
-            Command::DesiredDelivered { .. } => !applied,
-            Command::State { body: StateBody::DesiredApplied(_), .. } => applied,
+        let is_it = |command: &TwinCommand| match command {
+            TwinCommand::DesiredDelivered { .. } => !applied,
+            TwinCommand::State { body: StateBody::DesiredApplied(_), .. } => applied,
             _ => false,
         };
         let commands = server.backend.commands.lock();

@@ -1,7 +1,7 @@
 //! Bytes that are not what the protocol says: a typed refusal, counted, and nothing else.
 
 use twin_core::alarm::{Alarm, Severity};
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay, WallTime};
 use twin_core::value::Value;
@@ -208,9 +208,9 @@ async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_ba
     let good = vec![message(0, WireBody::Alarm(Box::new(alarm.clone()))), second];
     writer.send(batch(1, vec!["esl-1"], good.clone())).await.unwrap();
     assert!(matches!(reader.next().await.unwrap(), Some(Frame::BatchAck(ack)) if ack.refused.is_empty()));
-    let commands: Vec<Command> = server.backend.commands.lock().drain(..).map(|(_, command, _)| command).collect();
+    let commands: Vec<TwinCommand> = server.backend.commands.lock().drain(..).map(|(_, command, _)| command).collect();
     let carried = commands.into_iter().map(|command| match command {
-        Command::Alarm { first, alarm, .. } => (first.get(), alarm.map(|alarm| *alarm)),
+        TwinCommand::Alarm { first, alarm, .. } => (first.get(), alarm.map(|alarm| *alarm)),
         other => panic!("{other:?}"),
     });
     assert_eq!(carried.collect::<Vec<_>>(), [(1, Some(alarm)), (2, None)]);

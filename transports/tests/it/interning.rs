@@ -11,7 +11,9 @@ use twin_transports::codec::{Frame, FrameWriter, UplinkFrame, decode, decode_upl
 use twin_transports::frames::batch::{StateBatch, WireBody, WireOp};
 use twin_transports::frames::incoming::IncomingBatch;
 use twin_transports::frames::session::StreamClass;
-use twin_transports::intern::{InternError, InternReceiver, PushError, Received, ReceivedState, Splicer, Stamp};
+use twin_transports::intern::{
+    BatchEncoder, BatchMessageStamp, InternError, InternReceiver, PushError, ReceivedBody, ReceivedState,
+};
 use twin_transports::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX,
 };
@@ -71,7 +73,7 @@ fn transferred(batch: StateBatch) -> IncomingBatch {
 fn receive(receiver: &mut InternReceiver, batch: IncomingBatch) -> Vec<ReceivedState> {
     let mut messages = receiver.receive(batch).unwrap();
     for message in &mut messages {
-        if let Received::Report(report) = &message.body {
+        if let ReceivedBody::Report(report) = &message.body {
             message.body = StateBody::Report(report.unpack()).into();
         }
     }
@@ -79,7 +81,7 @@ fn receive(receiver: &mut InternReceiver, batch: IncomingBatch) -> Vec<ReceivedS
 }
 
 fn push(batcher: &mut StateBatcher, message: &ReceivedState) -> Result<(), PushError> {
-    let Received::Other(body) = &message.body else { panic!("taken apart") };
+    let ReceivedBody::Other(body) = &message.body else { panic!("taken apart") };
     batcher.push(&message.twin, message.stay, message.first, message.last, body)
 }
 
@@ -105,8 +107,8 @@ proptest! {
     }
 }
 
-/// The batch that a [`Splicer`] has written, as the receiver decodes it.
-fn spliced(splicer: &mut Splicer) -> IncomingBatch {
+/// The batch that a [`BatchEncoder`] has written, as the receiver decodes it.
+fn spliced(splicer: &mut BatchEncoder) -> IncomingBatch {
     let mut writer = FrameWriter::new(std::io::Cursor::new(Vec::new()), FRAME_BYTES_MAX);
     let taken = splicer.take(None).unwrap();
     let mut bytes = bytes::BytesMut::new();
@@ -130,7 +132,7 @@ fn spliced(splicer: &mut Splicer) -> IncomingBatch {
 
 /// A sender that keeps bodies encoded, with a dictionary of its own that has room for so many paths.
 struct Keeper {
-    splicer: Splicer,
+    splicer: BatchEncoder,
     dictionary: Vec<Path>,
     room: usize,
     twins: Vec<TwinId>,
@@ -138,7 +140,7 @@ struct Keeper {
 
 impl Keeper {
     fn new(room: usize) -> Self {
-        Self { splicer: Splicer::new(StreamClass::State), dictionary: Vec::new(), room, twins: Vec::new() }
+        Self { splicer: BatchEncoder::new(StreamClass::State), dictionary: Vec::new(), room, twins: Vec::new() }
     }
 
     fn index(&mut self, path: &Path) -> Option<u32> {
@@ -185,10 +187,10 @@ impl Keeper {
             self.twins.push(message.twin.clone());
             self.twins.len() - 1
         });
-        let Received::Other(said) = &message.body else { panic!("taken apart") };
+        let ReceivedBody::Other(said) = &message.body else { panic!("taken apart") };
         let kept = self.keep(said);
         let ReceivedState { twin, stay, first, last, .. } = message;
-        let stamp = Stamp { slot: slot as u32, twin, stay: *stay, first: *first, last: *last };
+        let stamp = BatchMessageStamp { slot: slot as u32, twin, stay: *stay, first: *first, last: *last };
         match kept {
             Some((kept, needed)) => {
                 self.splicer.push(&stamp, &rmp_serde::to_vec(&kept).unwrap(), &self.dictionary[..needed])
@@ -226,7 +228,7 @@ proptest! {
 
 #[test]
 fn a_splicer_resets_before_a_table_passes_its_bound() {
-    let (mut splicer, mut receiver) = (Splicer::new(StreamClass::State), InternReceiver::new());
+    let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let dictionary: Vec<Path> =
         (0..1000).map(|index| Path::from_keys([format!("{index}-{}", "k".repeat(90))])).collect();
     let body = rmp_serde::to_vec(&WireBody::Report(vec![(999, WireOp::Remove)])).unwrap();
@@ -234,11 +236,11 @@ fn a_splicer_resets_before_a_table_passes_its_bound() {
     for index in 0..3 * INTERNED_TWINS_MAX {
         let twin = TwinId::new(&format!("device-{index}-{}", "x".repeat(index % 100))).unwrap();
         let one = Seq::new(1);
-        let stamp = Stamp { slot: index as u32, twin: &twin, stay: Stay::default(), first: one, last: one };
+        let stamp = BatchMessageStamp { slot: index as u32, twin: &twin, stay: Stay::default(), first: one, last: one };
         // Now and then one whose path the dictionary has no room for.
         let extra = Path::from_keys([index.to_string()]);
         let other = StateBody::Report(vec![Op::Remove { path: extra.clone() }]);
-        let push = |splicer: &mut Splicer| {
+        let push = |splicer: &mut BatchEncoder| {
             if index % 3 == 0 {
                 splicer.push_translated(&stamp, &other, &dictionary)
             } else {
@@ -258,10 +260,15 @@ fn a_splicer_resets_before_a_table_passes_its_bound() {
 
 #[test]
 fn a_spliced_message_that_fits_no_frame_is_told_and_a_batch_stays_below_the_limit() {
-    let (mut splicer, mut receiver) = (Splicer::new(StreamClass::State), InternReceiver::new());
+    let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let twin = TwinId::new("d").unwrap();
-    let stamp =
-        |first| Stamp { slot: 0, twin: &twin, stay: Stay::default(), first: Seq::new(first), last: Seq::new(1) };
+    let stamp = |first| BatchMessageStamp {
+        slot: 0,
+        twin: &twin,
+        stay: Stay::default(),
+        first: Seq::new(first),
+        last: Seq::new(1),
+    };
     let path = [Path::from_keys(["t"])];
     let body = |bytes: usize| {
         let text = Value::from("x".repeat(bytes).as_str());

@@ -1,7 +1,7 @@
 //! Counts what a report costs the node: allocations from the frame to the row, and the row's bytes. Nothing is timed.
 
 use bytes::BytesMut;
-use twin_core::command::{Command, Precondition, Sender, StateBody};
+use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTime};
 use twin_core::op::Op;
@@ -10,7 +10,7 @@ use twin_core::rows::RowKind;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::Value;
 use twin_transports::codec::{UplinkFrame, decode_uplink, encode};
-use twin_transports::intern::{InternReceiver, Received};
+use twin_transports::intern::{InternReceiver, ReceivedBody};
 use twin_transports::limits::{BATCH_MESSAGES_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 
 use crate::batcher::StateBatcher;
@@ -22,9 +22,9 @@ const ALLOCATIONS_MAX: f64 = 2.5;
 /// Most bytes of the hot row. Measured 370.
 const ROW_BYTES_MAX: usize = 400;
 
-fn sender() -> Sender {
+fn sender() -> MessageSender {
     let gateway = GatewayId { site: SiteId::new("store-1").unwrap(), name: GatewayName::new("bs-1").unwrap() };
-    Sender { gateway, outbox: OutboxId([7; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } }
+    MessageSender { gateway, outbox: OutboxId([7; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } }
 }
 
 fn context(round: u64) -> StepContext {
@@ -39,14 +39,15 @@ fn context(round: u64) -> StepContext {
 fn attached(id: &TwinId) -> Twin {
     let mut twin = Twin::absent(id.clone());
     let empty = Value::empty_object();
-    let put = Command::Put {
+    let put = TwinCommand::Put {
         site: Some(sender().gateway.site),
         tags: empty.clone(),
         desired: empty,
         precondition: Precondition::None,
     };
     twin.step(put, context(0)).answer.unwrap();
-    let attach = Command::Attach { sender: sender(), saw: AttachmentNo::default(), may_create: false, is_new: true };
+    let attach =
+        TwinCommand::Attach { sender: sender(), saw: AttachmentNo::default(), may_create: false, is_new: true };
     twin.step(attach, context(0)).answer.unwrap();
     twin
 }
@@ -81,9 +82,9 @@ fn a_report_that_overwrites_costs_a_few_allocations_and_a_row_of_its_size() {
         let cost = allocation_counter::measure(|| {
             let Ok(Some(UplinkFrame::State(batch))) = decode_uplink(&frame) else { panic!("not a batch") };
             for (message, twin) in receiver.receive(batch).unwrap().into_iter().zip(&mut twins) {
-                let sender = Sender { stay: message.stay, ..sender.clone() };
-                let Received::Report(report) = message.body else { panic!("not a report") };
-                let command = Command::Report { sender, first: message.first, last: message.last, report };
+                let sender = MessageSender { stay: message.stay, ..sender.clone() };
+                let ReceivedBody::Report(report) = message.body else { panic!("not a report") };
+                let command = TwinCommand::Report { sender, first: message.first, last: message.last, report };
                 let step = twin.step(command, context(round));
                 step.answer.unwrap();
                 let rows = twin.encode(step.changed);

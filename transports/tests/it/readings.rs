@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use twin_core::command::{Answer, Command, Precondition};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -26,7 +26,7 @@ fn server() -> TestServer {
     let server = TestServer::start();
     server.backend.answer_with(|twin, command| {
         let site = SiteId::new(if twin.as_str() == "esl-2" { "store-2" } else { "store-1" }).unwrap();
-        let put = Command::Put {
+        let put = TwinCommand::Put {
             site: Some(site),
             tags: Value::Object(Members::from([("secret".into(), "of the back office".into())])),
             desired: Value::Object(Members::from([("name".into(), twin.as_str().into())])),
@@ -80,7 +80,7 @@ async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alon
     assert!(!whole.contains("of the back office"), "tags are not shown to gateways");
     let commands = server.backend.commands.lock().clone();
     let site = Audience::Site(SiteId::new("store-1").unwrap());
-    assert!(commands.iter().all(|(_, command, _)| *command == Command::View { audience: site.clone() }));
+    assert!(commands.iter().all(|(_, command, _)| *command == TwinCommand::View { audience: site.clone() }));
     // A request of nothing is answered, too.
     stream.1.send(get(8, 0..0)).await.unwrap();
     assert_eq!(views(&mut stream).await, Views { request: 8, first: 0, results: vec![] });
@@ -131,7 +131,7 @@ fn answer_bytes(server: &TestServer, length: usize) -> Arc<Mutex<Vec<TwinId>>> {
     let noted = asked.clone();
     server.backend.answer_with(move |twin, _| {
         noted.lock().push(twin.clone());
-        Ok(Answer::View { view: TwinView::new(vec![7; length].into()), last_activity: WallTime::new(0) })
+        Ok(CommandAnswer::View { view: TwinView::new(vec![7; length].into()), last_activity: WallTime::new(0) })
     });
     asked
 }

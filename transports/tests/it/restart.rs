@@ -8,7 +8,7 @@ use quinn::ConnectionError;
 use tokio::net::UdpSocket;
 use twin_transports::auth::Credentials;
 use twin_transports::endpoint::{client_endpoint, connect};
-use twin_transports::server::{Server, ServerOptions};
+use twin_transports::server::{GatewayServer, ServerOptions};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 use crate::backend::Recorder;
@@ -23,7 +23,7 @@ fn serve(certificates: &NodeCertificates, addr: SocketAddr) -> (tokio::runtime::
     let backend = Recorder::new();
     let mut credentials = backend.add_gateway("store", "gateway");
     credentials.ca = certificates.ca_pem();
-    let server = Server::bind(options, backend).unwrap();
+    let server = GatewayServer::bind(options, backend).unwrap();
     let addr = server.handle().local_addr();
     runtime.spawn(server.run());
     drop(inside);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use twin_transports::auth::Credentials;
 use twin_transports::refuse::RefusalCode;
-use twin_transports::server::{Server, ServerHandle, ServerOptions};
+use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 use crate::backend::{Recorder, until};
@@ -31,7 +31,7 @@ impl TestServer {
             ServerOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), certificates.quic_server_config().unwrap());
         change(&mut options);
         let backend = Recorder::new();
-        let server = Server::bind(options, backend.clone()).unwrap();
+        let server = GatewayServer::bind(options, backend.clone()).unwrap();
         let handle = server.handle();
         tokio::spawn(server.run());
         Self { backend, handle, certificates, _dir: dir }

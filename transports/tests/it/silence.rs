@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use twin_transports::codec::Frame;
 use twin_transports::limits::LINK_SILENCE_MAX;
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 use crate::gateway::{Gateway, hello};
 use crate::server::TestServer;
@@ -20,7 +20,7 @@ async fn step() {
 
 #[tokio::test]
 async fn by_quic_a_gateway_that_is_cut_off_is_gone_in_ten_seconds_and_one_that_is_idle_is_not() {
-    let (server, wires) = (TestServer::start(), Wires::new().unwrap());
+    let (server, wires) = (TestServer::start(), TestNetwork::new().unwrap());
     let credentials = server.gateway("s", "g");
     // It sends no heartbeats.
     let mut gateway = Gateway::connect_to(wires.to(server.addr()).unwrap(), &credentials).await;
@@ -33,7 +33,7 @@ async fn by_quic_a_gateway_that_is_cut_off_is_gone_in_ten_seconds_and_one_that_i
     }
     let is_closed = || !server.backend.closed.lock().is_empty();
     assert!(!is_closed() && gateway.connection.close_reason().is_none());
-    wires.cut(server.addr(), Cut::BothWays);
+    wires.cut(server.addr(), PartitionKind::BothWays);
     let cut_at = Instant::now();
     while !is_closed() {
         assert!(cut_at.elapsed() <= LINK_SILENCE_MAX, "it is still there");

@@ -7,8 +7,12 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use twin_core::ids::GatewayName;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, Neighbour, Uplink};
-use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, Heard, Known, Open, Wanted, YOUNG_FOR};
-use twin_transports::uplink::granting::{Changes, Contest, Ruling, Why, rule, rule_by_answer};
+use twin_transports::uplink::claiming::{
+    HOLDER_AWAY_MAX, HolderStatus, OpenSessionInfo, UplinkKnowledge, WantedRoute, YOUNG_FOR,
+};
+use twin_transports::uplink::granting::{
+    ClaimDecision, ContestedClaim, GrantReason, HolderChanges, rule, rule_by_answer,
+};
 
 const STEP: Duration = Duration::from_millis(50);
 /// Things go wrong for so long...
@@ -49,7 +53,7 @@ struct Gateway {
     unlinked_at: Duration,
     uplink: Uplink,
     uplink_at: Duration,
-    heard: Heard,
+    heard: HolderStatus,
     silent_since: Option<Duration>,
     not_carried_since: Option<Duration>,
     claimed: Option<(u32, Duration)>,
@@ -72,7 +76,7 @@ struct Play {
     gateways: Vec<Gateway>,
     uplink: Uplink,
     leading_since: Duration,
-    changes: Changes,
+    changes: HolderChanges,
     changed_at: Duration,
     holders: BTreeMap<u64, GatewayName>,
     under_way: Vec<(Duration, Message)>,
@@ -99,7 +103,7 @@ impl Play {
             unlinked_at: Duration::ZERO,
             uplink: Uplink::default(),
             uplink_at: Duration::ZERO,
-            heard: Heard::Unasked,
+            heard: HolderStatus::Unasked,
             silent_since: None,
             not_carried_since: None,
             claimed: None,
@@ -111,7 +115,7 @@ impl Play {
             gateways,
             uplink: Uplink { one: true, ..Uplink::default() },
             leading_since: Duration::ZERO,
-            changes: Changes::default(),
+            changes: HolderChanges::default(),
             changed_at: Duration::ZERO,
             holders: BTreeMap::new(),
             under_way: Vec::new(),
@@ -185,7 +189,7 @@ impl Play {
         let started = now + gateway.ahead;
         (gateway.is_up, gateway.session) = (true, None);
         (gateway.begun_at, gateway.turned_at, gateway.unlinked_at) = (started, started, started);
-        (gateway.uplink, gateway.heard, gateway.claimed) = (Uplink::default(), Heard::Unasked, None);
+        (gateway.uplink, gateway.heard, gateway.claimed) = (Uplink::default(), HolderStatus::Unasked, None);
         (gateway.silent_since, gateway.not_carried_since) = (None, None);
         gateway.asked_at.clear();
     }
@@ -222,7 +226,7 @@ impl Play {
             6 => gateway.ahead += Duration::from_secs(3600),
             // Another node leads: it knows what is committed, and nobody's session.
             7 => {
-                (self.leading_since, self.changes) = (now, Changes::default());
+                (self.leading_since, self.changes) = (now, HolderChanges::default());
                 self.gateways.iter_mut().for_each(|gateway| gateway.session = None);
             }
             8 => self.pin(Some(it).filter(|it| it % 3 > 0)),
@@ -239,14 +243,14 @@ impl Play {
         let name = self.gateways[from].name.clone();
         let is_pinned = self.uplink.pinned.as_ref() == Some(&name);
         let mut ruling = rule(&self.uplink, &name, &claim);
-        if let (Ruling::AskHolder, Some(holder)) = (ruling, self.uplink.holder.clone()) {
+        if let (ClaimDecision::AskHolder, Some(holder)) = (ruling, self.uplink.holder.clone()) {
             let holder = self.number(&holder);
             let is_late = self.random.random_ratio(self.late_percent, 100);
             let has_session = self.has_session(holder);
             let has_link = has_session && self.gateways[holder].session == Some(Session::Own);
             let answer = has_link.then(|| HolderAnswer { epoch: claim.epoch, reached_by: self.reached_by(holder) });
             let gone_for = self.now.saturating_sub(self.gateways[holder].heard_at);
-            let contest = Contest {
+            let contest = ContestedClaim {
                 answer: answer.filter(|_| !is_late),
                 holder_is_lost: (has_session && !has_link) || gone_for >= LOST_AFTER,
                 is_pinned,
@@ -255,13 +259,13 @@ impl Play {
             };
             ruling = rule_by_answer(&claim, contest);
         }
-        if let Ruling::Granted(why) = ruling
-            && (why == Why::Free || self.changes.may_change(is_pinned, self.now))
+        if let ClaimDecision::Granted(why) = ruling
+            && (why == GrantReason::Free || self.changes.may_change(is_pinned, self.now))
         {
             self.uplink.epoch += 1;
             self.uplink.holder = Some(name.clone());
             assert!(self.holders.insert(self.uplink.epoch, name).is_none(), "an epoch has one holder");
-            if why != Why::Free {
+            if why != GrantReason::Free {
                 self.changes.changed(is_pinned, self.now);
             }
             self.changed_at = self.now;
@@ -300,27 +304,27 @@ impl Play {
                 self.gateways[holder].asked_at.insert(it, self.now);
             }
             let heard = if !self.reaches(it, holder) {
-                Heard::Silent(now.saturating_sub(*self.gateways[it].silent_since.get_or_insert(now)))
+                HolderStatus::Silent(now.saturating_sub(*self.gateways[it].silent_since.get_or_insert(now)))
             } else if self.gateways[holder].session == Some(Session::Own) {
-                Heard::Linked
+                HolderStatus::Linked
             } else {
                 let other = &self.gateways[holder];
-                Heard::Away((self.now + other.ahead).saturating_sub(other.unlinked_at))
+                HolderStatus::Away((self.now + other.ahead).saturating_sub(other.unlinked_at))
             };
             let gateway = &mut self.gateways[it];
             gateway.heard = heard;
-            if !matches!(heard, Heard::Silent(_)) {
+            if !matches!(heard, HolderStatus::Silent(_)) {
                 gateway.silent_since = None;
             }
         }
         let gateway = &self.gateways[it];
-        let known = Known {
+        let known = UplinkKnowledge {
             me: &gateway.name,
             uplink: &gateway.uplink,
             known_for: now.saturating_sub(gateway.uplink_at),
             holder: gateway.heard,
             not_carried_for: gateway.not_carried_since.map(|at| now.saturating_sub(at)),
-            session: gateway.session.map(|session| Open {
+            session: gateway.session.map(|session| OpenSessionInfo {
                 is_carried: session != Session::Own,
                 open_for: now.saturating_sub(gateway.turned_at),
             }),
@@ -330,15 +334,17 @@ impl Play {
         let (way, claims) = (known.way(), known.claims_in() == Some(Duration::ZERO));
         let epoch = gateway.uplink.epoch;
         let wanted = match way {
-            Wanted::Through(holder) => Some(Session::Through(self.number(&holder.name))),
-            Wanted::Own => Some(Session::Own),
-            Wanted::Same if gateway.session.is_none() && now.saturating_sub(gateway.turned_at) >= HOLDER_AWAY_MAX => {
+            WantedRoute::Through(holder) => Some(Session::Through(self.number(&holder.name))),
+            WantedRoute::Own => Some(Session::Own),
+            WantedRoute::Same
+                if gateway.session.is_none() && now.saturating_sub(gateway.turned_at) >= HOLDER_AWAY_MAX =>
+            {
                 Some(Session::Own)
             }
-            Wanted::Same => None,
+            WantedRoute::Same => None,
         };
         if claims {
-            let silent = matches!(self.gateways[it].heard, Heard::Silent(_) | Heard::Away(_));
+            let silent = matches!(self.gateways[it].heard, HolderStatus::Silent(_) | HolderStatus::Away(_));
             let claim = Claim { epoch, reached_by: self.reached_by(it), silent };
             let gateway = &mut self.gateways[it];
             gateway.claimed = Some((gateway.claimed.map_or(1, |(times, _)| times + 1), now));
@@ -353,7 +359,7 @@ impl Play {
                     self.gateways[it].not_carried_since = None;
                 }
             } else {
-                if wanted != Session::Own && self.gateways[it].heard == Heard::Linked {
+                if wanted != Session::Own && self.gateways[it].heard == HolderStatus::Linked {
                     self.gateways[it].not_carried_since.get_or_insert(now);
                 }
                 // A box without a way out goes through any other that has one.

@@ -19,7 +19,7 @@ const PACKET_BYTES_MAX: usize = 65_536;
 
 /// How a node is cut off from the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cut {
+pub enum PartitionKind {
     /// Nothing reaches it, and nobody hears it.
     BothWays,
     /// Nothing reaches it.
@@ -30,7 +30,7 @@ pub enum Cut {
 
 /// The delay and loss applied to packets that no cut stops.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct NetworkImpairment {
     /// How late each arrives.
     pub delay: Duration,
     /// Every packet of this number is lost; `None`: none is.
@@ -39,18 +39,18 @@ pub struct Weather {
 
 /// The network conditions that the test has set.
 #[derive(Debug, Default)]
-struct State {
-    cut: HashMap<SocketAddr, Cut>,
-    weather: Weather,
+struct NetworkState {
+    cut: HashMap<SocketAddr, PartitionKind>,
+    weather: NetworkImpairment,
     /// Sockets in another place than all others. Where there are some, only packets between the two places are late.
     apart: HashSet<SocketAddr>,
     packets: u64,
 }
 
-impl State {
+impl NetworkState {
     fn passes(&self, from: SocketAddr, to: SocketAddr) -> bool {
-        let hears = !matches!(self.cut.get(&to), Some(Cut::BothWays | Cut::Deaf));
-        let is_heard = !matches!(self.cut.get(&from), Some(Cut::BothWays | Cut::Mute));
+        let hears = !matches!(self.cut.get(&to), Some(PartitionKind::BothWays | PartitionKind::Deaf));
+        let is_heard = !matches!(self.cut.get(&from), Some(PartitionKind::BothWays | PartitionKind::Mute));
         hears && is_heard
     }
 
@@ -65,16 +65,16 @@ impl State {
 
 /// All wires of a test. Clones share them; they end with the last one.
 #[derive(Clone, Debug)]
-pub struct Wires {
-    state: Arc<Mutex<State>>,
-    runtime: Arc<Background>,
+pub struct TestNetwork {
+    state: Arc<Mutex<NetworkState>>,
+    runtime: Arc<BackgroundRuntime>,
 }
 
 /// A runtime that may also end inside another one.
 #[derive(Debug)]
-struct Background(Option<Runtime>);
+struct BackgroundRuntime(Option<Runtime>);
 
-impl Drop for Background {
+impl Drop for BackgroundRuntime {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -82,11 +82,11 @@ impl Drop for Background {
     }
 }
 
-impl Wires {
+impl TestNetwork {
     /// None yet; their thread.
     pub fn new() -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        Ok(Self { state: Arc::default(), runtime: Arc::new(Background(Some(runtime))) })
+        Ok(Self { state: Arc::default(), runtime: Arc::new(BackgroundRuntime(Some(runtime))) })
     }
 
     /// A wire to the node whose own socket is at `node`: gives the address at which the others reach it.
@@ -101,13 +101,13 @@ impl Wires {
         socket.set_nonblocking(true)?;
         let addr = socket.local_addr()?;
         let _runtime = runtime.enter();
-        let wire = Wire { others: Arc::new(UdpSocket::from_std(socket)?), node, state: Arc::clone(&self.state) };
+        let wire = NodeRelay { others: Arc::new(UdpSocket::from_std(socket)?), node, state: Arc::clone(&self.state) };
         runtime.spawn(wire.carry());
         Ok(addr)
     }
 
     /// Cuts a node off, by the address of its own socket.
-    pub fn cut(&self, node: SocketAddr, how: Cut) {
+    pub fn cut(&self, node: SocketAddr, how: PartitionKind) {
         self.state.lock().cut.insert(node, how);
     }
 
@@ -127,21 +127,21 @@ impl Wires {
     }
 
     /// Makes all wires slow or lossy.
-    pub fn set_weather(&self, weather: Weather) {
+    pub fn set_weather(&self, weather: NetworkImpairment) {
         self.state.lock().weather = weather;
     }
 }
 
 /// The wire to one node.
 #[derive(Clone)]
-struct Wire {
+struct NodeRelay {
     /// The socket that the others send to.
     others: Arc<UdpSocket>,
     node: SocketAddr,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<NetworkState>>,
 }
 
-impl Wire {
+impl NodeRelay {
     async fn carry(self) {
         // One socket for each of the others, so that the node can tell them apart.
         let mut sockets: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
@@ -205,24 +205,28 @@ mod tests {
     fn a_cut_loses_packets_in_its_direction_only() {
         let [node, other] = [addr(1), addr(2)];
         let passing = |how| {
-            let state = State { cut: HashMap::from([(node, how)]), ..State::default() };
+            let state = NetworkState { cut: HashMap::from([(node, how)]), ..NetworkState::default() };
             (state.passes(other, node), state.passes(node, other))
         };
-        assert_eq!([Cut::BothWays, Cut::Deaf, Cut::Mute].map(passing), [(false, false), (false, true), (true, false)]);
-        assert!(State::default().passes(node, other));
+        assert_eq!(
+            [PartitionKind::BothWays, PartitionKind::Deaf, PartitionKind::Mute].map(passing),
+            [(false, false), (false, true), (true, false)]
+        );
+        assert!(NetworkState::default().passes(node, other));
     }
 
     #[test]
     fn bad_weather_loses_every_so_many_packets_and_delays_the_others() {
         let delay = Duration::from_millis(20);
-        let mut state = State { weather: Weather { delay, lost_every: Some(3) }, ..State::default() };
+        let mut state =
+            NetworkState { weather: NetworkImpairment { delay, lost_every: Some(3) }, ..NetworkState::default() };
         let arrived: Vec<_> = (0..6).map(|_| state.next(addr(1), addr(2))).collect();
         assert_eq!(arrived, [Some(delay), Some(delay), None, Some(delay), Some(delay), None]);
     }
 
     #[test]
     fn packets_go_to_the_node_and_back_until_it_is_cut_off() {
-        let wires = Wires::new().unwrap();
+        let wires = TestNetwork::new().unwrap();
         let [node, other] = [(); 2].map(|()| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
         let wire = wires.to(node.local_addr().unwrap()).unwrap();
         let mut packet = [0; 8];
@@ -232,7 +236,7 @@ mod tests {
         node.send_to(b"answer", from).unwrap();
         assert_eq!(other.recv_from(&mut packet).unwrap(), (6, wire));
 
-        wires.cut(node.local_addr().unwrap(), Cut::Deaf);
+        wires.cut(node.local_addr().unwrap(), PartitionKind::Deaf);
         other.send_to(b"lost", wire).unwrap();
         node.send_to(b"heard", from).unwrap();
         other.recv_from(&mut packet).unwrap();

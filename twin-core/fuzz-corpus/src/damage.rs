@@ -6,11 +6,11 @@ const LIKELY: [u8; 11] = [0, 0x7f, 0x80, 0x90, 0xc0, 0xc1, 0xcb, 0xd9, 0xdd, 0xd
 
 /// Deterministic corruption of inputs: some bytes are changed, or one is dropped or repeated.
 #[derive(Debug)]
-pub(crate) struct Damage {
+pub(crate) struct InputMutator {
     state: u64,
 }
 
-impl Damage {
+impl InputMutator {
     pub(crate) fn new() -> Self {
         Self { state: 0x9e37_79b9_7f4a_7c15 }
     }

@@ -5,7 +5,7 @@ mod damage;
 
 use std::path::{Path, PathBuf};
 
-use damage::Damage;
+use damage::InputMutator;
 
 /// Takes any bytes, and panics where they show a fault.
 pub type Body = fn(&[u8]);
@@ -38,7 +38,7 @@ impl Corpus {
                 println!("{}", path.display());
                 body(&bytes);
                 (0..bytes.len().min(CUT_BYTES_MAX)).for_each(|length| body(&bytes[..length]));
-                Damage::new().of(&bytes).take(DAMAGED).for_each(|bytes| body(&bytes));
+                InputMutator::new().of(&bytes).take(DAMAGED).for_each(|bytes| body(&bytes));
                 count += 1;
             }
             assert!(count > 0, "{target} has no corpus in {}", folder.display());

@@ -5,10 +5,10 @@ use std::cmp::Ordering;
 use twin_core::time_text::rfc3339;
 use twin_core::view::Scalar;
 
-use crate::list::List;
-use crate::operand::{Operand, Reading, Slot};
-use crate::record::Record;
-use crate::truth::{Truth, all, any, compare, not};
+use crate::list::ValueList;
+use crate::operand::{FieldCache, FieldIndex, Operand};
+use crate::record::FieldSource;
+use crate::truth::{ThreeValuedBool, all, any, compare, not};
 
 /// A condition. Its depth is bounded by the parser.
 #[derive(Clone, Debug)]
@@ -17,8 +17,8 @@ pub(crate) enum Condition {
     Any(Vec<Condition>),
     Not(Box<Condition>),
     Compare { left: Operand, comparison: Comparison, right: Operand },
-    In { operand: Operand, list: List },
-    IsDefined(Slot),
+    In { operand: Operand, list: ValueList },
+    IsDefined(FieldIndex),
     Text { operand: Operand, test: TextTest, text: String },
 }
 
@@ -63,7 +63,10 @@ impl TextTest {
 }
 
 impl Condition {
-    pub(crate) fn holds<'a, R: Record>(&'a self, reading: &mut Reading<'a, R>) -> Result<Truth, R::Error> {
+    pub(crate) fn holds<'a, R: FieldSource>(
+        &'a self,
+        reading: &mut FieldCache<'a, R>,
+    ) -> Result<ThreeValuedBool, R::Error> {
         match self {
             Self::All(conditions) => all(conditions.iter().map(|condition| condition.holds(reading))),
             Self::Any(conditions) => any(conditions.iter().map(|condition| condition.holds(reading))),

@@ -5,7 +5,7 @@ use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
 /// A text that is no question.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at character {position}: {message}")]
-pub struct QuestionError {
+pub struct QueryParseError {
     /// Character at which it is wrong, from 1.
     pub position: usize,
     /// The mistake, and what to write instead.
@@ -14,7 +14,7 @@ pub struct QuestionError {
     pub limit: Option<usize>,
 }
 
-impl QuestionError {
+impl QueryParseError {
     pub(crate) fn new(position: usize, message: impl Into<String>) -> Self {
         Self { position, message: message.into(), limit: None }
     }
@@ -26,7 +26,7 @@ impl QuestionError {
 
 /// An answer that cannot be given whole, and so is not given.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AnswerError {
+pub enum QueryResultError {
     /// More than [`GROUPS_MAX`].
     #[error("the answer has more than {GROUPS_MAX} groups: group by something coarser, or narrow it down by WHERE")]
     Groups,
@@ -44,7 +44,7 @@ pub enum AnswerError {
     Part,
 }
 
-impl AnswerError {
+impl QueryResultError {
     /// The bound that was broken.
     pub fn limit(&self) -> Option<usize> {
         match self {

@@ -3,7 +3,7 @@
 use twin_core::path::Path;
 use twin_core::section::{METADATA_KEY, SectionKind, VERSION_KEY};
 
-use crate::token::Segment;
+use crate::token::FieldPathSegment;
 
 /// Collection that a question is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum Collection {
 
 /// A field of a twin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Field {
+pub enum TwinField {
     /// The twin's id.
     DeviceId,
     /// Site of the twin.
@@ -46,7 +46,7 @@ pub enum Field {
     /// Always false: edge devices are not served.
     IotEdge,
     /// Something of a section.
-    Section(SectionKind, Part),
+    Section(SectionKind, SectionPart),
     /// How far the device has followed a property of `desired`: the state's name. Missing where none is desired.
     Convergence(Path),
     /// The id of a job of [`Collection::Jobs`].
@@ -57,7 +57,7 @@ pub enum Field {
 
 /// Part of a section.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum SectionPart {
     /// The plain value at a path; the whole section at the root.
     Value(Path),
     /// `$version`
@@ -85,54 +85,54 @@ const MISSING: [&str; 12] = [
 ];
 
 /// The field, and the name that it has in an answer unless it is given another one. The error says what to write instead.
-pub(crate) fn field(collection: Collection, segments: &[Segment]) -> Result<(Field, String), String> {
+pub(crate) fn field(collection: Collection, segments: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
     let segments = below_collection(collection, segments);
-    let Some((Segment::Key(first), below)) = segments.split_first() else {
+    let Some((FieldPathSegment::Key(first), below)) = segments.split_first() else {
         return Err("a field has a name, such as deviceId or tags.kind".to_owned());
     };
     if collection == Collection::Jobs {
         return match (first.to_ascii_lowercase().as_str(), below) {
-            ("jobid", []) => Ok((Field::JobId, "jobId".to_owned())),
-            ("deviceid", []) => Ok((Field::DeviceId, "deviceId".to_owned())),
+            ("jobid", []) => Ok((TwinField::JobId, "jobId".to_owned())),
+            ("deviceid", []) => Ok((TwinField::DeviceId, "deviceId".to_owned())),
             _ => Err(format!("devices.jobs is asked by jobId and deviceId, not by {first:?}")),
         };
     }
-    let single = |field: Field, name: &str| match below {
+    let single = |field: TwinField, name: &str| match below {
         [] => Ok((field, name.to_owned())),
         _ => Err(format!("{name} has nothing below it")),
     };
     match first.to_ascii_lowercase().as_str() {
-        "deviceid" => single(Field::DeviceId, "deviceId"),
-        "site" => single(Field::Site, "site"),
-        "gateway" => single(Field::Gateway, "gateway"),
-        "cell" => single(Field::Cell, "cell"),
-        "connectionstate" => single(Field::ConnectionState, "connectionState"),
-        "lastactivitytime" => single(Field::LastActivityTime, "lastActivityTime"),
-        "version" => single(Field::Version, "version"),
-        "etag" => single(Field::Etag, "etag"),
-        "status" => single(Field::Status, "status"),
-        "authenticationtype" => single(Field::AuthenticationType, "authenticationType"),
-        "cloudtodevicemessagecount" => single(Field::CloudToDeviceMessageCount, "cloudToDeviceMessageCount"),
+        "deviceid" => single(TwinField::DeviceId, "deviceId"),
+        "site" => single(TwinField::Site, "site"),
+        "gateway" => single(TwinField::Gateway, "gateway"),
+        "cell" => single(TwinField::Cell, "cell"),
+        "connectionstate" => single(TwinField::ConnectionState, "connectionState"),
+        "lastactivitytime" => single(TwinField::LastActivityTime, "lastActivityTime"),
+        "version" => single(TwinField::Version, "version"),
+        "etag" => single(TwinField::Etag, "etag"),
+        "status" => single(TwinField::Status, "status"),
+        "authenticationtype" => single(TwinField::AuthenticationType, "authenticationType"),
+        "cloudtodevicemessagecount" => single(TwinField::CloudToDeviceMessageCount, "cloudToDeviceMessageCount"),
         "tags" => section(SectionKind::Tags, below),
         "properties" => match below.split_first() {
-            Some((Segment::Key(name), below)) if name == "desired" => section(SectionKind::Desired, below),
-            Some((Segment::Key(name), below)) if name == "reported" => section(SectionKind::Reported, below),
+            Some((FieldPathSegment::Key(name), below)) if name == "desired" => section(SectionKind::Desired, below),
+            Some((FieldPathSegment::Key(name), below)) if name == "reported" => section(SectionKind::Reported, below),
             _ => Err("properties are properties.desired and properties.reported".to_owned()),
         },
         "convergence" => convergence(below),
-        "capabilities" if is_key(below, "iotEdge") => Ok((Field::IotEdge, "iotEdge".to_owned())),
+        "capabilities" if is_key(below, "iotEdge") => Ok((TwinField::IotEdge, "iotEdge".to_owned())),
         "x509thumbprint" if is_key(below, "primaryThumbprint") => {
-            Ok((Field::Thumbprint(0), "primaryThumbprint".to_owned()))
+            Ok((TwinField::Thumbprint(0), "primaryThumbprint".to_owned()))
         }
         "x509thumbprint" if is_key(below, "secondaryThumbprint") => {
-            Ok((Field::Thumbprint(1), "secondaryThumbprint".to_owned()))
+            Ok((TwinField::Thumbprint(1), "secondaryThumbprint".to_owned()))
         }
         "x509thumbprint" => Err("x509Thumbprint has primaryThumbprint and secondaryThumbprint".to_owned()),
         "desired" | "reported" => {
             Err(format!("there is no field {first:?}: write properties.{first}, and the property behind it"))
         }
         _ => match MISSING.into_iter().find(|name| name.eq_ignore_ascii_case(first)) {
-            Some(name) => Ok((Field::Missing, last_key(below).unwrap_or(name).to_owned())),
+            Some(name) => Ok((TwinField::Missing, last_key(below).unwrap_or(name).to_owned())),
             None => Err(format!(
                 "there is no field {first:?}: there are deviceId, site, gateway, cell, status, connectionState, lastActivityTime, version, etag, \
                  tags, properties.desired, properties.reported and convergence./property"
@@ -142,8 +142,8 @@ pub(crate) fn field(collection: Collection, segments: &[Segment]) -> Result<(Fie
 }
 
 /// Without the name of what is asked: `devices.deviceId` is `deviceId`.
-fn below_collection(collection: Collection, segments: &[Segment]) -> &[Segment] {
-    let strip = |segments: &[Segment], name: &str| is_first(segments, name) && segments.len() > 1;
+fn below_collection(collection: Collection, segments: &[FieldPathSegment]) -> &[FieldPathSegment] {
+    let strip = |segments: &[FieldPathSegment], name: &str| is_first(segments, name) && segments.len() > 1;
     let Some(below) = segments.get(1..).filter(|_| strip(segments, "devices")) else { return segments };
     let collection = match collection {
         Collection::Devices => return below,
@@ -153,42 +153,42 @@ fn below_collection(collection: Collection, segments: &[Segment]) -> &[Segment] 
     if strip(below, collection) { &below[1..] } else { below }
 }
 
-fn is_first(segments: &[Segment], name: &str) -> bool {
-    matches!(segments, [Segment::Key(key), ..] if key.eq_ignore_ascii_case(name))
+fn is_first(segments: &[FieldPathSegment], name: &str) -> bool {
+    matches!(segments, [FieldPathSegment::Key(key), ..] if key.eq_ignore_ascii_case(name))
 }
 
 /// Is it this one key?
-fn is_key(segments: &[Segment], name: &str) -> bool {
+fn is_key(segments: &[FieldPathSegment], name: &str) -> bool {
     segments.len() == 1 && is_first(segments, name)
 }
 
-fn last_key(segments: &[Segment]) -> Option<&str> {
+fn last_key(segments: &[FieldPathSegment]) -> Option<&str> {
     match segments.last()? {
-        Segment::Key(key) => Some(key),
-        Segment::Pointer(path) => path.keys().last().map(|key| &**key),
+        FieldPathSegment::Key(key) => Some(key),
+        FieldPathSegment::Pointer(path) => path.keys().last().map(|key| &**key),
     }
 }
 
-fn keys(segments: &[Segment]) -> Result<Path, String> {
+fn keys(segments: &[FieldPathSegment]) -> Result<Path, String> {
     let keys = segments.iter().map(|segment| match segment {
-        Segment::Key(key) => Ok(key.as_str()),
-        Segment::Pointer(path) => {
+        FieldPathSegment::Key(key) => Ok(key.as_str()),
+        FieldPathSegment::Pointer(path) => {
             Err(format!("a JSON pointer stands behind convergence alone; write .{} with dots", path.keys().join(".")))
         }
     });
     Ok(Path::from_keys(keys.collect::<Result<Vec<_>, _>>()?))
 }
 
-fn section(kind: SectionKind, below: &[Segment]) -> Result<(Field, String), String> {
+fn section(kind: SectionKind, below: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
     let name = last_key(below).unwrap_or(kind.name()).to_owned();
     let path = keys(below)?;
     let part = match path.keys() {
-        [key] if **key == *VERSION_KEY => Part::Version,
+        [key] if **key == *VERSION_KEY => SectionPart::Version,
         [key, at @ .., what] if **key == *METADATA_KEY => {
             let at = Path::from_keys(at.iter().cloned());
             match &**what {
-                "$lastUpdated" => Part::ChangedAt(at),
-                "$lastUpdatedVersion" => Part::ChangedBy(at),
+                "$lastUpdated" => SectionPart::ChangedAt(at),
+                "$lastUpdatedVersion" => SectionPart::ChangedBy(at),
                 _ => {
                     return Err("behind $metadata and a property stand $lastUpdated and $lastUpdatedVersion".to_owned());
                 }
@@ -197,28 +197,30 @@ fn section(kind: SectionKind, below: &[Segment]) -> Result<(Field, String), Stri
         [key] if **key == *METADATA_KEY => {
             return Err("write what of $metadata: $metadata.$lastUpdated, or $metadata.price.$lastUpdated".to_owned());
         }
-        _ => Part::Value(path),
+        _ => SectionPart::Value(path),
     };
-    Ok((Field::Section(kind, part), name))
+    Ok((TwinField::Section(kind, part), name))
 }
 
-fn convergence(below: &[Segment]) -> Result<(Field, String), String> {
+fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
     let path = match below {
-        [Segment::Pointer(path)] => path.clone(),
+        [FieldPathSegment::Pointer(path)] => path.clone(),
         // A pointer with odd characters.
-        [Segment::Key(text)] if text.starts_with('/') => Path::from_pointer(text).map_err(|error| error.to_string())?,
+        [FieldPathSegment::Key(text)] if text.starts_with('/') => {
+            Path::from_pointer(text).map_err(|error| error.to_string())?
+        }
         _ => return Err("behind convergence stands the JSON pointer of one property: convergence./price".to_owned()),
     };
     if path.is_root() {
         return Err("convergence is that of one property: convergence./price".to_owned());
     }
     let name = path.keys().last().map(ToString::to_string).unwrap_or_default();
-    Ok((Field::Convergence(path), name))
+    Ok((TwinField::Convergence(path), name))
 }
 
-impl Field {
+impl TwinField {
     /// Is its value a time, as text?
     pub(crate) fn is_time(&self) -> bool {
-        matches!(self, Self::LastActivityTime | Self::Section(_, Part::ChangedAt(_)))
+        matches!(self, Self::LastActivityTime | Self::Section(_, SectionPart::ChangedAt(_)))
     }
 }

@@ -8,38 +8,38 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
 use twin_core::view::Scalar;
 
-use crate::error::AnswerError;
+use crate::error::QueryResultError;
 use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
-use crate::operand::Reading;
-use crate::question::{Function, Item, OrderBy, Question, Selection, Source};
+use crate::operand::FieldCache;
+use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectItem, Selection};
 use crate::rank::in_order;
-use crate::record::{Record, of_value};
+use crate::record::{FieldSource, of_value};
 
 /// About what a group takes besides its values.
 pub(crate) const GROUP_BYTES: usize = 160;
 
 /// Groups of twins that are being counted. Without `GROUP BY` all twins are one group, also where there is none.
 #[derive(Debug)]
-pub struct Groups<'q> {
-    question: &'q Question,
-    pub(crate) items: &'q [Item],
+pub struct GroupAggregator<'q> {
+    question: &'q ParsedQuery,
+    pub(crate) items: &'q [SelectItem],
     /// By what their members have in common, in a form in which equal values are equal bytes.
-    pub(crate) by_key: HashMap<Box<[u8]>, Group, RandomState>,
+    pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
     pub(crate) bytes: usize,
     key: Vec<u8>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Group {
+pub(crate) struct AggregateGroup {
     /// The group's value for each field of `GROUP BY`.
     pub(crate) common: Vec<Option<Value>>,
     /// The running aggregate of each selected item.
-    pub(crate) tallies: Vec<Tally>,
+    pub(crate) tallies: Vec<AggregateState>,
 }
 
 /// Running value of a group's item.
 #[derive(Clone, Debug)]
-pub(crate) enum Tally {
+pub(crate) enum AggregateState {
     /// Nothing to count.
     Common,
     Count(i64),
@@ -53,9 +53,9 @@ pub(crate) enum Tally {
     Extreme(Option<Value>),
 }
 
-impl<'q> Groups<'q> {
-    /// For a question that [`Wants::Groups`](crate::Wants::Groups).
-    pub fn new(question: &'q Question) -> Self {
+impl<'q> GroupAggregator<'q> {
+    /// For a question that [`ResultShape::Groups`](crate::ResultShape::Groups).
+    pub fn new(question: &'q ParsedQuery) -> Self {
         let items = match &question.selection {
             Selection::Whole => &[][..],
             Selection::Items(items) => items,
@@ -63,19 +63,21 @@ impl<'q> Groups<'q> {
         let mut groups = Self { question, items, by_key: HashMap::default(), bytes: 0, key: Vec::new() };
         if question.group_by.is_empty() {
             let tallies = groups.tallies();
-            groups.by_key.insert(Box::default(), Group { common: Vec::new(), tallies });
+            groups.by_key.insert(Box::default(), AggregateGroup { common: Vec::new(), tallies });
         }
         groups
     }
 
-    pub(crate) fn tallies(&self) -> Vec<Tally> {
-        let tally = |item: &Item| match item.source {
-            Source::Field(_) => Tally::Common,
-            Source::Count => Tally::Count(0),
-            Source::Aggregate(Function::Sum | Function::Avg, _) => {
-                Tally::Sum { whole: 0, rest: 0.0, has_rest: false, count: 0 }
+    pub(crate) fn tallies(&self) -> Vec<AggregateState> {
+        let tally = |item: &SelectItem| match item.source {
+            ColumnSource::Field(_) => AggregateState::Common,
+            ColumnSource::Count => AggregateState::Count(0),
+            ColumnSource::Aggregate(AggregateFunction::Sum | AggregateFunction::Avg, _) => {
+                AggregateState::Sum { whole: 0, rest: 0.0, has_rest: false, count: 0 }
             }
-            Source::Aggregate(Function::Min | Function::Max, _) => Tally::Extreme(None),
+            ColumnSource::Aggregate(AggregateFunction::Min | AggregateFunction::Max, _) => {
+                AggregateState::Extreme(None)
+            }
         };
         self.items.iter().map(tally).collect()
     }
@@ -84,8 +86,8 @@ impl<'q> Groups<'q> {
     ///
     /// # Errors
     /// The outer one is that of the record; the inner one means that there are too many groups.
-    pub fn add<R: Record>(&mut self, record: &R) -> Result<Result<(), AnswerError>, R::Error> {
-        let mut reading = Reading::new(record, &self.question.fields);
+    pub fn add<R: FieldSource>(&mut self, record: &R) -> Result<Result<(), QueryResultError>, R::Error> {
+        let mut reading = FieldCache::new(record, &self.question.fields);
         self.key.clear();
         for slot in &self.question.group_by {
             match reading.field(*slot)? {
@@ -99,41 +101,41 @@ impl<'q> Groups<'q> {
                 self.question.group_by.iter().map(|slot| reading.value(*slot)).collect::<Result<Vec<_>, _>>()?;
             self.bytes += GROUP_BYTES + self.key.len() + common.iter().flatten().map(Value::heap_bytes).sum::<usize>();
             if self.by_key.len() >= GROUPS_MAX {
-                return Ok(Err(AnswerError::Groups));
+                return Ok(Err(QueryResultError::Groups));
             }
             let tallies = self.tallies();
-            self.by_key.insert(self.key.as_slice().into(), Group { common, tallies });
+            self.by_key.insert(self.key.as_slice().into(), AggregateGroup { common, tallies });
         }
         let Some(group) = self.by_key.get_mut(self.key.as_slice()) else { return Ok(Ok(())) };
         for (item, tally) in self.items.iter().zip(&mut group.tallies) {
             match item.source {
-                Source::Field(_) => {}
-                Source::Count => tally.count(),
-                Source::Aggregate(function, slot) => {
+                ColumnSource::Field(_) => {}
+                ColumnSource::Count => tally.count(),
+                ColumnSource::Aggregate(function, slot) => {
                     if let Some(scalar) = reading.field(slot)? {
                         self.bytes += tally.add(function, scalar);
                     }
                 }
             }
         }
-        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(AnswerError::Bytes) } else { Ok(()) })
+        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) })
     }
 
     /// The rows: in the order that is asked for, and else in that of what their groups have in common.
     ///
     /// # Errors
-    /// [`AnswerError::Sum`]
-    pub fn finish(self) -> Result<Vec<Members>, AnswerError> {
+    /// [`QueryResultError::Sum`]
+    pub fn finish(self) -> Result<Vec<Members>, QueryResultError> {
         let Self { question, items, by_key, .. } = self;
         let mut rows = Vec::with_capacity(by_key.len());
-        for Group { common, tallies } in by_key.into_values() {
+        for AggregateGroup { common, tallies } in by_key.into_values() {
             let values = items.iter().zip(tallies).map(|(item, tally)| match item.source {
-                Source::Field(slot) => {
+                ColumnSource::Field(slot) => {
                     let place = question.group_by.iter().position(|of| *of == slot);
                     Ok(place.and_then(|place| common[place].clone()))
                 }
-                Source::Count => tally.finish(None, &item.name),
-                Source::Aggregate(function, _) => tally.finish(Some(function), &item.name),
+                ColumnSource::Count => tally.finish(None, &item.name),
+                ColumnSource::Aggregate(function, _) => tally.finish(Some(function), &item.name),
             });
             let values = values.collect::<Result<Vec<_>, _>>()?;
             rows.push((common, values));
@@ -149,10 +151,10 @@ impl<'q> Groups<'q> {
 }
 
 /// Values by which a row is grouped, and the row.
-type Row = (Vec<Option<Value>>, Vec<Option<Value>>);
+type GroupedRow = (Vec<Option<Value>>, Vec<Option<Value>>);
 
-impl Question {
-    fn in_order(&self, a: &Row, b: &Row) -> Ordering {
+impl ParsedQuery {
+    fn in_order(&self, a: &GroupedRow, b: &GroupedRow) -> Ordering {
         let compare = |a: &Option<Value>, b: &Option<Value>, is_descending| {
             in_order(a.as_ref().map(of_value), b.as_ref().map(of_value), is_descending)
         };
@@ -168,7 +170,7 @@ impl Question {
     }
 }
 
-impl Tally {
+impl AggregateState {
     fn count(&mut self) {
         if let Self::Count(count) = self {
             *count += 1;
@@ -176,7 +178,7 @@ impl Tally {
     }
 
     /// Returns how much memory it takes more.
-    pub(crate) fn add(&mut self, function: Function, scalar: Scalar<'_>) -> usize {
+    pub(crate) fn add(&mut self, function: AggregateFunction, scalar: Scalar<'_>) -> usize {
         if let Scalar::Time(at) = scalar {
             // As it is kept, and compares all the same.
             return self.add(function, Scalar::Text(&rfc3339(at)));
@@ -191,7 +193,7 @@ impl Tally {
                 (*has_rest, *count) = (true, *count + 1);
             }
             (Self::Extreme(extreme), scalar) => {
-                let is_descending = function == Function::Max;
+                let is_descending = function == AggregateFunction::Max;
                 let is_beyond = in_order(Some(scalar), extreme.as_ref().map(of_value), is_descending).is_lt();
                 if is_beyond && let Some(value) = crate::record::to_value(scalar) {
                     let before = extreme.replace(value);
@@ -204,22 +206,22 @@ impl Tally {
         0
     }
 
-    fn finish(self, function: Option<Function>, name: &str) -> Result<Option<Value>, AnswerError> {
+    fn finish(self, function: Option<AggregateFunction>, name: &str) -> Result<Option<Value>, QueryResultError> {
         Ok(match self {
             Self::Common | Self::Sum { count: 0, .. } => None,
             Self::Count(count) => Some(count.into()),
             Self::Extreme(extreme) => extreme,
             Self::Sum { whole, has_rest: false, .. }
-                if function == Some(Function::Sum) && i64::try_from(whole).is_ok() =>
+                if function == Some(AggregateFunction::Sum) && i64::try_from(whole).is_ok() =>
             {
                 Some((whole as i64).into())
             }
             Self::Sum { whole, rest, count, .. } => {
                 let sum = whole as f64 + rest;
                 if !sum.is_finite() {
-                    return Err(AnswerError::Sum { name: name.to_owned() });
+                    return Err(QueryResultError::Sum { name: name.to_owned() });
                 }
-                Some(if function == Some(Function::Avg) { sum / count as f64 } else { sum }.into())
+                Some(if function == Some(AggregateFunction::Avg) { sum / count as f64 } else { sum }.into())
             }
         })
     }

@@ -4,17 +4,17 @@
 //! SELECT [TOP n] * | item, … FROM devices [WHERE condition] [GROUP BY path, …] [ORDER BY path [DESC], …]
 //! ```
 //!
-//! A text becomes a [`Question`]; where the twins come from is not its business: each is a [`Record`], which gives single fields. What a
-//! question wants of it says [`Question::wants`]:
+//! A text becomes a [`ParsedQuery`]; where the twins come from is not its business: each is a [`FieldSource`], which gives single fields. What a
+//! question wants of it says [`ParsedQuery::wants`]:
 //!
-//! - [`Question::holds`] is the condition, in three-valued logic ([`truth`]);
-//! - [`Question::fields_of`] is the row of an answer that has one for each twin;
-//! - [`Groups`] counts, sums and compares by group;
-//! - [`Ranking`] keeps the first of an order.
+//! - [`ParsedQuery::holds`] is the condition, in three-valued logic ([`truth`]);
+//! - [`ParsedQuery::fields_of`] is the row of an answer that has one for each twin;
+//! - [`GroupAggregator`] counts, sums and compares by group;
+//! - [`TopRows`] keeps the first of an order.
 //!
-//! Where twins lie in several cells, each cell gives its [`GroupPart`]s or ranked rows, and these are added up exactly.
+//! Where twins lie in several cells, each cell gives its [`PartialGroup`]s or ranked rows, and these are added up exactly.
 //!
-//! [`Question::reach`] says which twins have to be looked at at all.
+//! [`ParsedQuery::reach`] says which twins have to be looked at at all.
 
 mod condition;
 mod error;
@@ -32,11 +32,11 @@ mod record;
 mod token;
 pub mod truth;
 
-pub use error::{AnswerError, QuestionError};
-pub use field::{Collection, Field, Part};
-pub use group::Groups;
-pub use parts::{GroupPart, Maybe};
-pub use question::{Question, Wants};
-pub use rank::Ranking;
-pub use reach::Reach;
-pub use record::Record;
+pub use error::{QueryParseError, QueryResultError};
+pub use field::{Collection, SectionPart, TwinField};
+pub use group::GroupAggregator;
+pub use parts::{OptionalValue, PartialGroup};
+pub use question::{ParsedQuery, ResultShape};
+pub use rank::TopRows;
+pub use reach::ScanScope;
+pub use record::FieldSource;

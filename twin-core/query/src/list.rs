@@ -5,18 +5,18 @@ use twin_core::value::Value;
 use twin_core::view::Scalar;
 
 use crate::record::of_value;
-use crate::truth::{Truth, compare};
+use crate::truth::{ThreeValuedBool, compare};
 
 /// Values of a list, by type, each in order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct List {
+pub(crate) struct ValueList {
     texts: Vec<Value>,
     numbers: Vec<Value>,
     bools: Vec<Value>,
     times: Vec<WallTime>,
 }
 
-impl List {
+impl ValueList {
     pub(crate) fn new(values: Vec<Value>, mut times: Vec<WallTime>) -> Self {
         times.sort_unstable();
         let mut list = Self { times, ..Self::default() };
@@ -34,7 +34,7 @@ impl List {
     }
 
     /// Unknown where no value of the list has this one's type.
-    pub(crate) fn contains(&self, value: Scalar<'_>) -> Truth {
+    pub(crate) fn contains(&self, value: Scalar<'_>) -> ThreeValuedBool {
         let values = match value {
             Scalar::Text(_) => &self.texts,
             Scalar::Integer(_) | Scalar::Float(_) => &self.numbers,

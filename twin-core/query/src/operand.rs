@@ -5,47 +5,47 @@ use twin_core::numbers::WallTime;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
 
-use crate::field::Field;
-use crate::record::{Record, of_value};
+use crate::field::TwinField;
+use crate::record::{FieldSource, of_value};
 
 /// Place of a field among those of its question.
-pub(crate) type Slot = usize;
+pub(crate) type FieldIndex = usize;
 
 /// A side of a comparison.
 #[derive(Clone, Debug)]
 pub(crate) enum Operand {
-    Field(Slot),
+    Field(FieldIndex),
     Literal(Value),
     Time(WallTime),
 }
 
 /// A twin, with what was already read of it: a field is looked for once, however often it is named.
-pub(crate) struct Reading<'a, R> {
+pub(crate) struct FieldCache<'a, R> {
     record: &'a R,
-    fields: &'a [Field],
-    read: SmallVec<[Slotted<'a>; 8]>,
+    fields: &'a [TwinField],
+    read: SmallVec<[CachedField<'a>; 8]>,
 }
 
 /// A field's value, as far as it is known.
 #[derive(Clone, Copy)]
-enum Slotted<'a> {
+enum CachedField<'a> {
     Unread,
     /// `None`: it is missing.
     Read(Option<Scalar<'a>>),
 }
 
-impl<'a, R: Record> Reading<'a, R> {
-    pub(crate) fn new(record: &'a R, fields: &'a [Field]) -> Self {
-        Self { record, fields, read: SmallVec::from_elem(Slotted::Unread, fields.len()) }
+impl<'a, R: FieldSource> FieldCache<'a, R> {
+    pub(crate) fn new(record: &'a R, fields: &'a [TwinField]) -> Self {
+        Self { record, fields, read: SmallVec::from_elem(CachedField::Unread, fields.len()) }
     }
 
     /// A field's value; `None`: it is missing.
-    pub(crate) fn field(&mut self, slot: Slot) -> Result<Option<Scalar<'a>>, R::Error> {
-        if let Slotted::Read(read) = self.read[slot] {
+    pub(crate) fn field(&mut self, slot: FieldIndex) -> Result<Option<Scalar<'a>>, R::Error> {
+        if let CachedField::Read(read) = self.read[slot] {
             return Ok(read);
         }
         let scalar = self.record.scalar(&self.fields[slot])?;
-        self.read[slot] = Slotted::Read(scalar);
+        self.read[slot] = CachedField::Read(scalar);
         Ok(scalar)
     }
 
@@ -58,7 +58,7 @@ impl<'a, R: Record> Reading<'a, R> {
     }
 
     /// A field's whole value.
-    pub(crate) fn value(&mut self, slot: Slot) -> Result<Option<Value>, R::Error> {
+    pub(crate) fn value(&mut self, slot: FieldIndex) -> Result<Option<Value>, R::Error> {
         match self.field(slot)? {
             None => Ok(None),
             Some(scalar) => match crate::record::to_value(scalar) {

@@ -3,21 +3,21 @@
 mod conditions;
 mod items;
 
-use crate::error::QuestionError;
-use crate::field::{Collection, Field, field};
+use crate::error::QueryParseError;
+use crate::field::{Collection, TwinField, field};
 use crate::limits::{FIELDS_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
-use crate::operand::Slot;
-use crate::question::{Order, OrderBy, Question, Selection, Source};
-use crate::token::{Placed, Segment, Token, tokens};
-use items::Named;
+use crate::operand::FieldIndex;
+use crate::question::{ColumnSource, OrderBy, ParsedQuery, Selection, SortOrder};
+use crate::token::{FieldPathSegment, PositionedToken, QueryToken, tokens};
+use items::ItemPosition;
 use twin_core::value::Number;
 
 /// Reads tokens, and gathers the fields that they name.
-struct Parser {
-    tokens: Vec<Placed>,
+struct QueryParser {
+    tokens: Vec<PositionedToken>,
     at: usize,
     collection: Collection,
-    fields: Vec<Field>,
+    fields: Vec<TwinField>,
     /// Brackets and `NOT`s that are open.
     depth: usize,
 }
@@ -25,8 +25,8 @@ struct Parser {
 /// Words that begin a clause, which is not served where it stands.
 const CLAUSES: [&str; 6] = ["JOIN", "HAVING", "LIMIT", "OFFSET", "UNION", "DISTINCT"];
 
-pub(crate) fn question(text: &str) -> Result<Question, QuestionError> {
-    let mut parser = Parser::new(text)?;
+pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
+    let mut parser = QueryParser::new(text)?;
     parser.expect("SELECT", "a question begins with SELECT")?;
     let top = parser.top()?;
     // What `FROM` names says what the names before it mean.
@@ -42,7 +42,7 @@ pub(crate) fn question(text: &str) -> Result<Question, QuestionError> {
     let order_position = parser.position();
     let order_by = if parser.keyword("ORDER") { parser.order_by(&selection)? } else { Vec::new() };
     parser.end()?;
-    let question = Question {
+    let question = ParsedQuery {
         collection: parser.collection,
         top,
         selection,
@@ -55,14 +55,14 @@ pub(crate) fn question(text: &str) -> Result<Question, QuestionError> {
     Ok(question)
 }
 
-pub(crate) fn condition(text: &str) -> Result<Question, QuestionError> {
-    let mut parser = Parser::new(text)?;
-    if matches!(parser.peek(), Token::Name(_)) && parser.is_keyword("SELECT") {
+pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
+    let mut parser = QueryParser::new(text)?;
+    if matches!(parser.peek(), QueryToken::Name(_)) && parser.is_keyword("SELECT") {
         return Err(parser.wrong("here stands a condition alone, such as tags.kind = 'label', without SELECT"));
     }
     let condition = parser.condition()?;
     parser.end()?;
-    Ok(Question {
+    Ok(ParsedQuery {
         collection: Collection::Devices,
         top: None,
         selection: Selection::Whole,
@@ -74,13 +74,13 @@ pub(crate) fn condition(text: &str) -> Result<Question, QuestionError> {
 }
 
 /// Refuses clauses that are wrong only beside each other.
-fn check(question: &Question, named: &[Named], order_position: usize) -> Result<(), QuestionError> {
-    use crate::question::Wants;
-    let groups = question.wants() == Wants::Groups;
+fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
+    use crate::question::ResultShape;
+    let groups = question.wants() == ResultShape::Groups;
     if let Selection::Items(items) = &question.selection {
         for (item, named) in items.iter().zip(named) {
             let is_common = |slot| question.group_by.contains(&slot);
-            if let Source::Field(slot) = item.source
+            if let ColumnSource::Field(slot) = item.source
                 && groups
                 && !is_common(slot)
             {
@@ -88,22 +88,22 @@ fn check(question: &Question, named: &[Named], order_position: usize) -> Result<
                     "{:?} is no field of GROUP BY, and so differs within a group: add it there, or take MIN or MAX of it",
                     item.name
                 );
-                return Err(QuestionError::new(named.position, why));
+                return Err(QueryParseError::new(named.position, why));
             }
         }
     } else if !question.group_by.is_empty() {
-        return Err(QuestionError::new(
+        return Err(QueryParseError::new(
             named.first().map_or(1, |named| named.position),
             "with GROUP BY, name what you want of each group: SELECT * has all of each twin",
         ));
     }
     if !question.order_by.is_empty() && !groups && question.top.is_none() {
         let why = "ORDER BY needs GROUP BY or TOP: SELECT TOP 100 …";
-        return Err(QuestionError::new(order_position, why));
+        return Err(QueryParseError::new(order_position, why));
     }
     if question.collection == Collection::Jobs && !matches!(question.selection, Selection::Whole) {
         let why = "of devices.jobs only SELECT * is served";
-        return Err(QuestionError::new(named.first().map_or(1, |named| named.position), why));
+        return Err(QueryParseError::new(named.first().map_or(1, |named| named.position), why));
     }
     for order in &question.order_by {
         if let OrderBy::Field(slot) = order.by
@@ -111,30 +111,30 @@ fn check(question: &Question, named: &[Named], order_position: usize) -> Result<
             && !question.group_by.contains(&slot)
         {
             let why = "ORDER BY names a field that GROUP BY lacks: order by what is selected, or by what is grouped by";
-            return Err(QuestionError::new(order_position, why));
+            return Err(QueryParseError::new(order_position, why));
         }
     }
     Ok(())
 }
 
-impl Parser {
-    fn new(text: &str) -> Result<Self, QuestionError> {
+impl QueryParser {
+    fn new(text: &str) -> Result<Self, QueryParseError> {
         let length = text.chars().count();
         if length > QUESTION_CHARACTERS_MAX {
             let why = format!("a question has at most {QUESTION_CHARACTERS_MAX} characters, this one has {length}");
-            return Err(QuestionError::new(QUESTION_CHARACTERS_MAX + 1, why).with_limit(QUESTION_CHARACTERS_MAX));
+            return Err(QueryParseError::new(QUESTION_CHARACTERS_MAX + 1, why).with_limit(QUESTION_CHARACTERS_MAX));
         }
         Ok(Self { tokens: tokens(text)?, at: 0, collection: Collection::Devices, fields: Vec::new(), depth: 0 })
     }
 
-    fn peek(&self) -> &Token {
+    fn peek(&self) -> &QueryToken {
         &self.tokens[self.at].token
     }
 
     /// The token that comes next, passed. The end stays.
-    fn next(&mut self) -> Token {
+    fn next(&mut self) -> QueryToken {
         let token = self.peek().clone();
-        if token != Token::End {
+        if token != QueryToken::End {
             self.at += 1;
         }
         token
@@ -144,13 +144,13 @@ impl Parser {
         self.tokens[self.at].position
     }
 
-    fn wrong(&self, message: impl Into<String>) -> QuestionError {
-        QuestionError::new(self.position(), message)
+    fn wrong(&self, message: impl Into<String>) -> QueryParseError {
+        QueryParseError::new(self.position(), message)
     }
 
     /// Does this word come next, in any case?
     fn is_keyword(&self, word: &str) -> bool {
-        matches!(self.peek(), Token::Name(segments) if is_word(segments, word))
+        matches!(self.peek(), QueryToken::Name(segments) if is_word(segments, word))
     }
 
     /// Passes this word, if it comes next.
@@ -161,57 +161,59 @@ impl Parser {
     }
 
     fn symbol(&mut self, symbol: &str) -> bool {
-        let is_next = matches!(self.peek(), Token::Symbol(next) if *next == symbol);
+        let is_next = matches!(self.peek(), QueryToken::Symbol(next) if *next == symbol);
         self.at += usize::from(is_next);
         is_next
     }
 
-    fn expect(&mut self, word: &str, otherwise: &str) -> Result<(), QuestionError> {
+    fn expect(&mut self, word: &str, otherwise: &str) -> Result<(), QueryParseError> {
         if self.keyword(word) { Ok(()) } else { Err(self.not_served().unwrap_or_else(|| self.wrong(otherwise))) }
     }
 
-    fn expect_symbol(&mut self, symbol: &str, otherwise: &str) -> Result<(), QuestionError> {
+    fn expect_symbol(&mut self, symbol: &str, otherwise: &str) -> Result<(), QueryParseError> {
         if self.symbol(symbol) { Ok(()) } else { Err(self.wrong(otherwise)) }
     }
 
     /// A clause of other languages, by its name.
-    fn not_served(&self) -> Option<QuestionError> {
+    fn not_served(&self) -> Option<QueryParseError> {
         let word = CLAUSES.into_iter().find(|word| self.is_keyword(word))?;
         Some(self.wrong(format!("{word} is not served")))
     }
 
-    fn top(&mut self) -> Result<Option<usize>, QuestionError> {
+    fn top(&mut self) -> Result<Option<usize>, QueryParseError> {
         if !self.keyword("TOP") {
             return Ok(None);
         }
         let position = self.position();
         let top = match self.next() {
-            Token::Number(Number::Integer(top)) => usize::try_from(top).ok().filter(|top| (1..=TOP_MAX).contains(top)),
+            QueryToken::Number(Number::Integer(top)) => {
+                usize::try_from(top).ok().filter(|top| (1..=TOP_MAX).contains(top))
+            }
             _ => None,
         };
-        let wrong = || QuestionError::new(position, format!("behind TOP stands a whole number from 1 to {TOP_MAX}"));
+        let wrong = || QueryParseError::new(position, format!("behind TOP stands a whole number from 1 to {TOP_MAX}"));
         top.map(Some).ok_or_else(|| wrong().with_limit(TOP_MAX))
     }
 
     /// Passes what is selected.
-    fn skip_to_from(&mut self) -> Result<(), QuestionError> {
+    fn skip_to_from(&mut self) -> Result<(), QueryParseError> {
         while !self.is_keyword("FROM") {
-            if self.next() == Token::End {
+            if self.next() == QueryToken::End {
                 return Err(self.wrong("FROM devices is missing"));
             }
         }
         Ok(())
     }
 
-    fn from(&mut self) -> Result<Collection, QuestionError> {
+    fn from(&mut self) -> Result<Collection, QueryParseError> {
         self.at += 1;
         let position = self.position();
         let name = match self.next() {
-            Token::Name(segments) => segments
+            QueryToken::Name(segments) => segments
                 .iter()
                 .map(|segment| match segment {
-                    Segment::Key(key) => key.to_ascii_lowercase(),
-                    Segment::Pointer(_) => String::new(),
+                    FieldPathSegment::Key(key) => key.to_ascii_lowercase(),
+                    FieldPathSegment::Pointer(_) => String::new(),
                 })
                 .collect::<Vec<_>>()
                 .join("."),
@@ -221,11 +223,11 @@ impl Parser {
             "devices" => Ok(Collection::Devices),
             "devices.modules" => Ok(Collection::Modules),
             "devices.jobs" => Ok(Collection::Jobs),
-            _ => Err(QuestionError::new(position, "behind FROM stands devices, devices.modules or devices.jobs")),
+            _ => Err(QueryParseError::new(position, "behind FROM stands devices, devices.modules or devices.jobs")),
         }
     }
 
-    fn group_by(&mut self) -> Result<Vec<Slot>, QuestionError> {
+    fn group_by(&mut self) -> Result<Vec<FieldIndex>, QueryParseError> {
         self.expect("BY", "behind GROUP stands BY")?;
         let mut fields = vec![self.field()?];
         while self.symbol(",") {
@@ -234,7 +236,7 @@ impl Parser {
         Ok(fields)
     }
 
-    fn order_by(&mut self, selection: &Selection) -> Result<Vec<Order>, QuestionError> {
+    fn order_by(&mut self, selection: &Selection) -> Result<Vec<SortOrder>, QueryParseError> {
         self.expect("BY", "behind ORDER stands BY")?;
         let mut orders = Vec::new();
         loop {
@@ -247,7 +249,7 @@ impl Parser {
             if !is_descending {
                 self.keyword("ASC");
             }
-            orders.push(Order { by, is_descending });
+            orders.push(SortOrder { by, is_descending });
             if !self.symbol(",") {
                 return Ok(orders);
             }
@@ -256,40 +258,40 @@ impl Parser {
 
     /// An item that is named as it is in the answer.
     fn ordered_item(&mut self, selection: &Selection) -> Option<usize> {
-        let (Selection::Items(items), Token::Name(segments)) = (selection, self.peek()) else { return None };
-        let [Segment::Key(name)] = &segments[..] else { return None };
+        let (Selection::Items(items), QueryToken::Name(segments)) = (selection, self.peek()) else { return None };
+        let [FieldPathSegment::Key(name)] = &segments[..] else { return None };
         let item = items.iter().position(|item| item.name == *name)?;
         self.at += 1;
         Some(item)
     }
 
     /// A field, by its place among all that are named.
-    fn field(&mut self) -> Result<Slot, QuestionError> {
+    fn field(&mut self) -> Result<FieldIndex, QueryParseError> {
         let position = self.position();
         let segments = match self.peek() {
-            Token::Name(segments) => segments.clone(),
+            QueryToken::Name(segments) => segments.clone(),
             _ => return Err(self.wrong("here stands a field, such as deviceId or tags.kind")),
         };
         self.at += 1;
-        let (field, _) = field(self.collection, &segments).map_err(|why| QuestionError::new(position, why))?;
+        let (field, _) = field(self.collection, &segments).map_err(|why| QueryParseError::new(position, why))?;
         self.slot(field, position)
     }
 
-    fn slot(&mut self, field: Field, position: usize) -> Result<Slot, QuestionError> {
+    fn slot(&mut self, field: TwinField, position: usize) -> Result<FieldIndex, QueryParseError> {
         if let Some(slot) = self.fields.iter().position(|known| *known == field) {
             return Ok(slot);
         }
         if self.fields.len() == FIELDS_MAX {
             let why = format!("a question names at most {FIELDS_MAX} different fields");
-            return Err(QuestionError::new(position, why).with_limit(FIELDS_MAX));
+            return Err(QueryParseError::new(position, why).with_limit(FIELDS_MAX));
         }
         self.fields.push(field);
         Ok(self.fields.len() - 1)
     }
 
-    fn end(&mut self) -> Result<(), QuestionError> {
+    fn end(&mut self) -> Result<(), QueryParseError> {
         match self.peek() {
-            Token::End => Ok(()),
+            QueryToken::End => Ok(()),
             _ => Err(self.not_served().unwrap_or_else(|| {
                 self.wrong(
                     "the question should end here; clauses come in the order SELECT, FROM, WHERE, GROUP BY, ORDER BY",
@@ -299,6 +301,6 @@ impl Parser {
     }
 }
 
-fn is_word(segments: &[Segment], word: &str) -> bool {
-    matches!(segments, [Segment::Key(key)] if key.eq_ignore_ascii_case(word))
+fn is_word(segments: &[FieldPathSegment], word: &str) -> bool {
+    matches!(segments, [FieldPathSegment::Key(key)] if key.eq_ignore_ascii_case(word))
 }

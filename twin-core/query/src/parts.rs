@@ -6,58 +6,58 @@
 use serde::{Deserialize, Serialize};
 use twin_core::value::Value;
 
-use crate::error::AnswerError;
-use crate::group::{GROUP_BYTES, Group, Groups, Tally, put};
+use crate::error::QueryResultError;
+use crate::group::{AggregateGroup, AggregateState, GROUP_BYTES, GroupAggregator, put};
 use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
-use crate::question::{Function, Source};
+use crate::question::{AggregateFunction, ColumnSource};
 use crate::record::of_value;
 
 /// A value that may be missing, which is not the same as null.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Maybe(Vec<Value>);
+pub struct OptionalValue(Vec<Value>);
 
-impl From<Option<Value>> for Maybe {
+impl From<Option<Value>> for OptionalValue {
     fn from(value: Option<Value>) -> Self {
         Self(value.into_iter().collect())
     }
 }
 
-impl From<Maybe> for Option<Value> {
-    fn from(Maybe(value): Maybe) -> Self {
+impl From<OptionalValue> for Option<Value> {
+    fn from(OptionalValue(value): OptionalValue) -> Self {
         value.into_iter().next()
     }
 }
 
 /// A group of twins, as one cell has counted it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct GroupPart {
-    common: Vec<Maybe>,
-    tallies: Vec<TallyPart>,
+pub struct PartialGroup {
+    common: Vec<OptionalValue>,
+    tallies: Vec<PartialAggregate>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-enum TallyPart {
+enum PartialAggregate {
     Common,
     Count(i64),
     Sum { whole: i128, rest: f64, has_rest: bool, count: u64 },
-    Extreme(Maybe),
+    Extreme(OptionalValue),
 }
 
-impl From<Tally> for TallyPart {
-    fn from(tally: Tally) -> Self {
+impl From<AggregateState> for PartialAggregate {
+    fn from(tally: AggregateState) -> Self {
         match tally {
-            Tally::Common => Self::Common,
-            Tally::Count(count) => Self::Count(count),
-            Tally::Sum { whole, rest, has_rest, count } => Self::Sum { whole, rest, has_rest, count },
-            Tally::Extreme(extreme) => Self::Extreme(extreme.into()),
+            AggregateState::Common => Self::Common,
+            AggregateState::Count(count) => Self::Count(count),
+            AggregateState::Sum { whole, rest, has_rest, count } => Self::Sum { whole, rest, has_rest, count },
+            AggregateState::Extreme(extreme) => Self::Extreme(extreme.into()),
         }
     }
 }
 
-impl Groups<'_> {
+impl GroupAggregator<'_> {
     /// All groups as they are, for [`Self::add_part`] of another node.
-    pub fn into_parts(self) -> Vec<GroupPart> {
-        let part = |Group { common, tallies }| GroupPart {
+    pub fn into_parts(self) -> Vec<PartialGroup> {
+        let part = |AggregateGroup { common, tallies }| PartialGroup {
             common: common.into_iter().map(Into::into).collect(),
             tallies: tallies.into_iter().map(Into::into).collect(),
         };
@@ -68,7 +68,7 @@ impl Groups<'_> {
     ///
     /// # Errors
     /// There are too many groups, they are too large, or the part is of another question.
-    pub fn add_part(&mut self, part: GroupPart) -> Result<(), AnswerError> {
+    pub fn add_part(&mut self, part: PartialGroup) -> Result<(), QueryResultError> {
         let common: Vec<Option<Value>> = part.common.into_iter().map(Into::into).collect();
         let mut key = Vec::new();
         for value in &common {
@@ -80,48 +80,52 @@ impl Groups<'_> {
         if !self.by_key.contains_key(key.as_slice()) {
             self.bytes += GROUP_BYTES + key.len() + common.iter().flatten().map(Value::heap_bytes).sum::<usize>();
             if self.by_key.len() >= GROUPS_MAX {
-                return Err(AnswerError::Groups);
+                return Err(QueryResultError::Groups);
             }
             let tallies = self.tallies();
-            self.by_key.insert(key.as_slice().into(), Group { common, tallies });
+            self.by_key.insert(key.as_slice().into(), AggregateGroup { common, tallies });
         }
         let Some(group) = self.by_key.get_mut(key.as_slice()) else { return Ok(()) };
         if part.tallies.len() != group.tallies.len() {
-            return Err(AnswerError::Part);
+            return Err(QueryResultError::Part);
         }
         for ((item, tally), part) in self.items.iter().zip(&mut group.tallies).zip(part.tallies) {
             let function = match item.source {
-                Source::Aggregate(function, _) => Some(function),
-                Source::Field(_) | Source::Count => None,
+                ColumnSource::Aggregate(function, _) => Some(function),
+                ColumnSource::Field(_) | ColumnSource::Count => None,
             };
             self.bytes += tally.add_part(function, part)?;
         }
-        if self.bytes > ANSWER_BYTES_MAX { Err(AnswerError::Bytes) } else { Ok(()) }
+        if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) }
     }
 }
 
-impl Tally {
+impl AggregateState {
     /// Returns how much memory it takes more.
-    fn add_part(&mut self, function: Option<Function>, part: TallyPart) -> Result<usize, AnswerError> {
+    fn add_part(
+        &mut self,
+        function: Option<AggregateFunction>,
+        part: PartialAggregate,
+    ) -> Result<usize, QueryResultError> {
         match (self, part) {
-            (Self::Common, TallyPart::Common) => {}
-            (Self::Count(count), TallyPart::Count(more)) => *count += more,
+            (Self::Common, PartialAggregate::Common) => {}
+            (Self::Count(count), PartialAggregate::Count(more)) => *count += more,
             (
                 Self::Sum { whole, rest, has_rest, count },
-                TallyPart::Sum { whole: more, rest: more_rest, has_rest: has_more, count: more_count },
+                PartialAggregate::Sum { whole: more, rest: more_rest, has_rest: has_more, count: more_count },
             ) => {
                 *whole += more;
                 *rest += more_rest;
                 *has_rest |= has_more;
                 *count += more_count;
             }
-            (tally @ Self::Extreme(_), TallyPart::Extreme(extreme)) => {
+            (tally @ Self::Extreme(_), PartialAggregate::Extreme(extreme)) => {
                 let extreme: Option<Value> = extreme.into();
                 if let (Some(function), Some(value)) = (function, &extreme) {
                     return Ok(tally.add(function, of_value(value)));
                 }
             }
-            _ => return Err(AnswerError::Part),
+            _ => return Err(QueryResultError::Part),
         }
         Ok(0)
     }

@@ -3,25 +3,25 @@
 use twin_core::value::Members;
 
 use crate::condition::Condition;
-use crate::error::QuestionError;
-use crate::field::{Collection, Field};
-use crate::operand::{Reading, Slot};
+use crate::error::QueryParseError;
+use crate::field::{Collection, TwinField};
+use crate::operand::{FieldCache, FieldIndex};
 use crate::parse;
-use crate::reach::Reach;
-use crate::record::Record;
-use crate::truth::Truth;
+use crate::reach::ScanScope;
+use crate::record::FieldSource;
+use crate::truth::ThreeValuedBool;
 
 /// A question that was understood.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct ParsedQuery {
     pub(crate) collection: Collection,
     pub(crate) top: Option<usize>,
     pub(crate) selection: Selection,
     pub(crate) condition: Option<Condition>,
-    pub(crate) group_by: Vec<Slot>,
-    pub(crate) order_by: Vec<Order>,
+    pub(crate) group_by: Vec<FieldIndex>,
+    pub(crate) order_by: Vec<SortOrder>,
     /// Every field that is named, once.
-    pub(crate) fields: Vec<Field>,
+    pub(crate) fields: Vec<TwinField>,
 }
 
 /// The part behind `SELECT`.
@@ -29,25 +29,25 @@ pub struct Question {
 pub(crate) enum Selection {
     /// `*`
     Whole,
-    Items(Vec<Item>),
+    Items(Vec<SelectItem>),
 }
 
 /// A column of the answer's rows.
 #[derive(Clone, Debug)]
-pub(crate) struct Item {
+pub(crate) struct SelectItem {
     pub(crate) name: String,
-    pub(crate) source: Source,
+    pub(crate) source: ColumnSource,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
-    Field(Slot),
+pub(crate) enum ColumnSource {
+    Field(FieldIndex),
     Count,
-    Aggregate(Function, Slot),
+    Aggregate(AggregateFunction, FieldIndex),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Function {
+pub(crate) enum AggregateFunction {
     Sum,
     Avg,
     Min,
@@ -56,7 +56,7 @@ pub(crate) enum Function {
 
 /// Order of an answer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Order {
+pub(crate) struct SortOrder {
     pub(crate) by: OrderBy,
     pub(crate) is_descending: bool,
 }
@@ -65,26 +65,26 @@ pub(crate) struct Order {
 pub(crate) enum OrderBy {
     /// Place among the selected items.
     Item(usize),
-    Field(Slot),
+    Field(FieldIndex),
 }
 
 /// Form of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wants {
+pub enum ResultShape {
     /// The twins for which the condition holds, whole.
     Twins,
     /// Some fields of each.
     Fields,
-    /// A row for each group: see [`Groups`](crate::Groups).
+    /// A row for each group: see [`GroupAggregator`](crate::GroupAggregator).
     Groups,
 }
 
-impl Question {
+impl ParsedQuery {
     /// Understands a question.
     ///
     /// # Errors
     /// The first thing that is wrong, or not served, with its position.
-    pub fn parse(text: &str) -> Result<Self, QuestionError> {
+    pub fn parse(text: &str) -> Result<Self, QueryParseError> {
         parse::question(text)
     }
 
@@ -92,7 +92,7 @@ impl Question {
     ///
     /// # Errors
     /// As [`Self::parse`].
-    pub fn parse_condition(text: &str) -> Result<Self, QuestionError> {
+    pub fn parse_condition(text: &str) -> Result<Self, QueryParseError> {
         parse::condition(text)
     }
 
@@ -102,12 +102,16 @@ impl Question {
     }
 
     /// Form of the answer.
-    pub fn wants(&self) -> Wants {
+    pub fn wants(&self) -> ResultShape {
         match &self.selection {
-            Selection::Whole => Wants::Twins,
+            Selection::Whole => ResultShape::Twins,
             Selection::Items(items) => {
-                let is_aggregate = |item: &Item| !matches!(item.source, Source::Field(_));
-                if self.group_by.is_empty() && !items.iter().any(is_aggregate) { Wants::Fields } else { Wants::Groups }
+                let is_aggregate = |item: &SelectItem| !matches!(item.source, ColumnSource::Field(_));
+                if self.group_by.is_empty() && !items.iter().any(is_aggregate) {
+                    ResultShape::Fields
+                } else {
+                    ResultShape::Groups
+                }
             }
         }
     }
@@ -124,7 +128,7 @@ impl Question {
 
     /// Names of the answer's columns, in the order in which they were asked for; none for `SELECT *`.
     pub fn columns(&self) -> impl Iterator<Item = &str> {
-        let items: &[Item] = match &self.selection {
+        let items: &[SelectItem] = match &self.selection {
             Selection::Whole => &[],
             Selection::Items(items) => items,
         };
@@ -132,35 +136,35 @@ impl Question {
     }
 
     /// Every field that is looked at.
-    pub fn fields(&self) -> &[Field] {
+    pub fn fields(&self) -> &[TwinField] {
         &self.fields
     }
 
     /// Twins that have to be looked at.
-    pub fn reach(&self) -> Reach {
-        self.condition.as_ref().map_or(Reach::All, |condition| Reach::of(condition, &self.fields))
+    pub fn reach(&self) -> ScanScope {
+        self.condition.as_ref().map_or(ScanScope::All, |condition| ScanScope::of(condition, &self.fields))
     }
 
     /// Is the condition true of a twin?
-    pub fn holds<R: Record>(&self, record: &R) -> Result<bool, R::Error> {
+    pub fn holds<R: FieldSource>(&self, record: &R) -> Result<bool, R::Error> {
         Ok(self.truth(record)? == Some(true))
     }
 
     /// Truth of the condition for a twin.
-    pub fn truth<R: Record>(&self, record: &R) -> Result<Truth, R::Error> {
+    pub fn truth<R: FieldSource>(&self, record: &R) -> Result<ThreeValuedBool, R::Error> {
         match &self.condition {
             None => Ok(Some(true)),
-            Some(condition) => condition.holds(&mut Reading::new(record, &self.fields)),
+            Some(condition) => condition.holds(&mut FieldCache::new(record, &self.fields)),
         }
     }
 
     /// The selected fields of a twin, by their names. What is missing is left out.
-    pub fn fields_of<R: Record>(&self, record: &R) -> Result<Members, R::Error> {
+    pub fn fields_of<R: FieldSource>(&self, record: &R) -> Result<Members, R::Error> {
         let mut members = Members::new();
         let Selection::Items(items) = &self.selection else { return Ok(members) };
-        let mut reading = Reading::new(record, &self.fields);
+        let mut reading = FieldCache::new(record, &self.fields);
         for item in items {
-            if let Source::Field(slot) = item.source
+            if let ColumnSource::Field(slot) = item.source
                 && let Some(value) = reading.value(slot)?
             {
                 members.insert(item.name.as_str().into(), value);

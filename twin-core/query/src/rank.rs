@@ -6,12 +6,12 @@ use std::collections::BinaryHeap;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
 
-use crate::error::AnswerError;
+use crate::error::QueryResultError;
 use crate::limits::ANSWER_BYTES_MAX;
-use crate::operand::Reading;
-use crate::parts::Maybe;
-use crate::question::{Order, OrderBy, Question, Selection, Source};
-use crate::record::{Record, of_value};
+use crate::operand::FieldCache;
+use crate::parts::OptionalValue;
+use crate::question::{ColumnSource, OrderBy, ParsedQuery, Selection, SortOrder};
+use crate::record::{FieldSource, of_value};
 use crate::truth::compare;
 
 /// How two values stand in an order, `is_descending` or not: what is missing comes last either way. Truth values come before numbers, these
@@ -38,18 +38,18 @@ fn kind(scalar: Scalar<'_>) -> u8 {
 
 /// Keeps the first rows of an answer that has an order, whatever a row is.
 #[derive(Debug)]
-pub struct Ranking<T> {
-    orders: Vec<Order>,
+pub struct TopRows<T> {
+    orders: Vec<SortOrder>,
     limit: usize,
     /// The last of those that are kept is on top.
-    kept: BinaryHeap<Ranked<T>>,
+    kept: BinaryHeap<RankedRow<T>>,
     seen: u64,
     bytes: usize,
 }
 
 #[derive(Debug)]
-struct Ranked<T> {
-    keys: Vec<Key>,
+struct RankedRow<T> {
+    keys: Vec<SortKey>,
     /// Of equal ones the first that came is the first.
     number: u64,
     bytes: usize,
@@ -57,38 +57,38 @@ struct Ranked<T> {
 }
 
 #[derive(Debug)]
-struct Key {
+struct SortKey {
     value: Option<Value>,
     is_descending: bool,
 }
 
-impl<T> Ord for Ranked<T> {
+impl<T> Ord for RankedRow<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         let keys = self.keys.iter().zip(&other.keys);
-        let in_order = |(a, b): (&Key, &Key)| {
+        let in_order = |(a, b): (&SortKey, &SortKey)| {
             in_order(a.value.as_ref().map(of_value), b.value.as_ref().map(of_value), a.is_descending)
         };
         keys.map(in_order).find(|order| order.is_ne()).unwrap_or_else(|| self.number.cmp(&other.number))
     }
 }
 
-impl<T> PartialOrd for Ranked<T> {
+impl<T> PartialOrd for RankedRow<T> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<T> PartialEq for Ranked<T> {
+impl<T> PartialEq for RankedRow<T> {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl<T> Eq for Ranked<T> {}
+impl<T> Eq for RankedRow<T> {}
 
-impl<T> Ranking<T> {
+impl<T> TopRows<T> {
     /// For the rows of a question that has an order and a `TOP`.
-    pub fn new(question: &Question) -> Self {
+    pub fn new(question: &ParsedQuery) -> Self {
         let limit = question.top.unwrap_or(usize::MAX);
         Self { orders: question.order_by.clone(), limit, kept: BinaryHeap::new(), seen: 0, bytes: 0 }
     }
@@ -97,25 +97,25 @@ impl<T> Ranking<T> {
     ///
     /// # Errors
     /// The outer one is that of the record; the inner one means that the answer is too large.
-    pub fn add<R: Record, E: From<R::Error>>(
+    pub fn add<R: FieldSource, E: From<R::Error>>(
         &mut self,
-        question: &Question,
+        question: &ParsedQuery,
         record: &R,
         row: impl FnOnce() -> Result<(T, usize), E>,
-    ) -> Result<Result<(), AnswerError>, E> {
-        let mut reading = Reading::new(record, &question.fields);
+    ) -> Result<Result<(), QueryResultError>, E> {
+        let mut reading = FieldCache::new(record, &question.fields);
         let mut keys = Vec::with_capacity(self.orders.len());
         for order in &self.orders {
             let slot = match (order.by, &question.selection) {
                 (OrderBy::Field(slot), _) => slot,
                 (OrderBy::Item(item), Selection::Items(items)) => match items[item].source {
-                    Source::Field(slot) => slot,
-                    Source::Count | Source::Aggregate(..) => continue,
+                    ColumnSource::Field(slot) => slot,
+                    ColumnSource::Count | ColumnSource::Aggregate(..) => continue,
                 },
                 (OrderBy::Item(_), Selection::Whole) => continue,
             };
             let value = reading.field(slot)?.and_then(crate::record::to_value);
-            keys.push(Key { value, is_descending: order.is_descending });
+            keys.push(SortKey { value, is_descending: order.is_descending });
         }
         self.add_keyed(keys, row)
     }
@@ -123,9 +123,9 @@ impl<T> Ranking<T> {
     /// Adds a row whose place in the order is known.
     fn add_keyed<E>(
         &mut self,
-        keys: Vec<Key>,
+        keys: Vec<SortKey>,
         row: impl FnOnce() -> Result<(T, usize), E>,
-    ) -> Result<Result<(), AnswerError>, E> {
+    ) -> Result<Result<(), QueryResultError>, E> {
         self.seen += 1;
         let is_full = self.kept.len() >= self.limit;
         if is_full && self.kept.peek().is_some_and(|last| !comes_before(&keys, last)) {
@@ -134,11 +134,11 @@ impl<T> Ranking<T> {
         let (row, row_bytes) = row()?;
         let bytes = row_bytes + keys.iter().flat_map(|key| &key.value).map(Value::heap_bytes).sum::<usize>();
         self.bytes += bytes;
-        self.kept.push(Ranked { keys, number: self.seen, bytes, row });
+        self.kept.push(RankedRow { keys, number: self.seen, bytes, row });
         if is_full && let Some(last) = self.kept.pop() {
             self.bytes -= last.bytes;
         }
-        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(AnswerError::Bytes) } else { Ok(()) })
+        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) })
     }
 
     /// The rows in their order.
@@ -147,9 +147,11 @@ impl<T> Ranking<T> {
     }
 
     /// The rows in their order, each with the values by which it has its place: [`Self::add_ranked`] takes them into the ranking of all cells.
-    pub fn finish_ranked(self) -> Vec<(Vec<Maybe>, T)> {
+    pub fn finish_ranked(self) -> Vec<(Vec<OptionalValue>, T)> {
         let ranked = self.kept.into_sorted_vec().into_iter();
-        ranked.map(|Ranked { keys, row, .. }| (keys.into_iter().map(|key| key.value.into()).collect(), row)).collect()
+        ranked
+            .map(|RankedRow { keys, row, .. }| (keys.into_iter().map(|key| key.value.into()).collect(), row))
+            .collect()
     }
 
     /// Adds a row of another ranking of the same question, and what it takes in memory, in bytes. Of rows with equal values the first that is added
@@ -157,11 +159,14 @@ impl<T> Ranking<T> {
     ///
     /// # Errors
     /// The answer is too large, or `values` are not those of this question.
-    pub fn add_ranked(&mut self, values: Vec<Maybe>, row: T, bytes: usize) -> Result<(), AnswerError> {
+    pub fn add_ranked(&mut self, values: Vec<OptionalValue>, row: T, bytes: usize) -> Result<(), QueryResultError> {
         if values.len() != self.orders.len() {
-            return Err(AnswerError::Part);
+            return Err(QueryResultError::Part);
         }
-        let key = |(value, order): (Maybe, &Order)| Key { value: value.into(), is_descending: order.is_descending };
+        let key = |(value, order): (OptionalValue, &SortOrder)| SortKey {
+            value: value.into(),
+            is_descending: order.is_descending,
+        };
         let keys = values.into_iter().zip(&self.orders).map(key).collect();
         let added: Result<_, std::convert::Infallible> = self.add_keyed(keys, || Ok((row, bytes)));
         added.unwrap_or_else(|never| match never {})
@@ -169,7 +174,7 @@ impl<T> Ranking<T> {
 }
 
 /// Later ones come behind equal ones.
-fn comes_before<T>(keys: &[Key], last: &Ranked<T>) -> bool {
+fn comes_before<T>(keys: &[SortKey], last: &RankedRow<T>) -> bool {
     let order = keys
         .iter()
         .zip(&last.keys)

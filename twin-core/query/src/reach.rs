@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use crate::condition::{Comparison, Condition, TextTest};
-use crate::field::Field;
+use crate::field::TwinField;
 use crate::operand::Operand;
 use twin_core::value::Value;
 
 /// The twins that have to be looked at. The condition may hold for fewer of them, and for no others.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reach {
+pub enum ScanScope {
     /// All.
     All,
     /// Twins of a site.
@@ -20,8 +20,8 @@ pub enum Reach {
     Twins(BTreeSet<String>),
 }
 
-impl Reach {
-    pub(crate) fn of(condition: &Condition, fields: &[Field]) -> Self {
+impl ScanScope {
+    pub(crate) fn of(condition: &Condition, fields: &[TwinField]) -> Self {
         match condition {
             // Each of them narrows it; the narrowest counts.
             Condition::All(conditions) => conditions
@@ -35,12 +35,12 @@ impl Reach {
                 }
                 _ => Self::All,
             },
-            Condition::In { operand: Operand::Field(slot), list } if fields[*slot] == Field::DeviceId => {
+            Condition::In { operand: Operand::Field(slot), list } if fields[*slot] == TwinField::DeviceId => {
                 // What is no text is no id.
                 list.only_texts().map_or(Self::All, |ids| Self::Twins(ids.map(str::to_owned).collect()))
             }
             Condition::Text { operand: Operand::Field(slot), test: TextTest::StartsWith, text }
-                if fields[*slot] == Field::DeviceId =>
+                if fields[*slot] == TwinField::DeviceId =>
             {
                 Self::Prefix(text.clone())
             }
@@ -48,10 +48,10 @@ impl Reach {
         }
     }
 
-    fn equal(field: &Field, value: &Value) -> Self {
+    fn equal(field: &TwinField, value: &Value) -> Self {
         match (field, value) {
-            (Field::DeviceId, Value::String(id)) => Self::Twins(BTreeSet::from([id.to_string()])),
-            (Field::Site, Value::String(site)) => Self::Site(site.to_string()),
+            (TwinField::DeviceId, Value::String(id)) => Self::Twins(BTreeSet::from([id.to_string()])),
+            (TwinField::Site, Value::String(site)) => Self::Site(site.to_string()),
             _ => Self::All,
         }
     }

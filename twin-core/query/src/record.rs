@@ -4,18 +4,18 @@ use twin_core::time_text::rfc3339;
 use twin_core::value::{Number, Value};
 use twin_core::view::Scalar;
 
-use crate::field::Field;
+use crate::field::TwinField;
 
 /// A twin that gives single fields. What it gives is of one moment.
-pub trait Record {
+pub trait FieldSource {
     /// Why a field cannot be read.
     type Error;
 
     /// A field's value, as far as it can be compared; `None`: it is missing.
-    fn scalar(&self, field: &Field) -> Result<Option<Scalar<'_>>, Self::Error>;
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Self::Error>;
 
     /// A field's whole value; `None`: it is missing.
-    fn value(&self, field: &Field) -> Result<Option<Value>, Self::Error>;
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Self::Error>;
 }
 
 /// A scalar as a value; `None`: it is more than one.

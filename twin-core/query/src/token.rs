@@ -3,13 +3,13 @@
 use twin_core::path::Path;
 use twin_core::value::Number;
 
-use crate::error::QuestionError;
+use crate::error::QueryParseError;
 
 /// A piece of a question.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Token {
+pub(crate) enum QueryToken {
     /// Names joined by dots: a keyword, a function, or the way to a field.
-    Name(Vec<Segment>),
+    Name(Vec<FieldPathSegment>),
     Number(Number),
     Text(String),
     /// `= != <> < <= > >=` and `* , ( ) [ ]`
@@ -19,7 +19,7 @@ pub(crate) enum Token {
 
 /// A segment of a dotted path.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Segment {
+pub(crate) enum FieldPathSegment {
     /// As it is written, or in double brackets.
     Key(String),
     /// Behind `convergence.`: `/price`.
@@ -28,18 +28,18 @@ pub(crate) enum Segment {
 
 /// A token, and the character at which it begins, from 1.
 #[derive(Clone, Debug)]
-pub(crate) struct Placed {
-    pub(crate) token: Token,
+pub(crate) struct PositionedToken {
+    pub(crate) token: QueryToken,
     pub(crate) position: usize,
 }
 
 /// Longest first, as one may begin another.
 const SYMBOLS: [&str; 13] = ["!=", "<>", "<=", ">=", "=", "<", ">", "*", ",", "(", ")", "[", "]"];
 
-/// All tokens of a text, and [`Token::End`].
-pub(crate) fn tokens(text: &str) -> Result<Vec<Placed>, QuestionError> {
+/// All tokens of a text, and [`QueryToken::End`].
+pub(crate) fn tokens(text: &str) -> Result<Vec<PositionedToken>, QueryParseError> {
     let characters: Vec<char> = text.chars().collect();
-    let mut scanner = Scanner { characters: &characters, at: 0 };
+    let mut scanner = QueryLexer { characters: &characters, at: 0 };
     let mut found = Vec::new();
     loop {
         while scanner.peek().is_some_and(char::is_whitespace) {
@@ -47,15 +47,15 @@ pub(crate) fn tokens(text: &str) -> Result<Vec<Placed>, QuestionError> {
         }
         let position = scanner.at + 1;
         let token = scanner.token()?;
-        let is_end = token == Token::End;
-        found.push(Placed { token, position });
+        let is_end = token == QueryToken::End;
+        found.push(PositionedToken { token, position });
         if is_end {
             return Ok(found);
         }
     }
 }
 
-struct Scanner<'a> {
+struct QueryLexer<'a> {
     characters: &'a [char],
     at: usize,
 }
@@ -68,7 +68,7 @@ fn continues_name(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '$')
 }
 
-impl Scanner<'_> {
+impl QueryLexer<'_> {
     fn peek(&self) -> Option<char> {
         self.characters.get(self.at).copied()
     }
@@ -86,12 +86,12 @@ impl Scanner<'_> {
         self.characters[from..self.at].iter().collect()
     }
 
-    fn wrong(&self, message: impl Into<String>) -> QuestionError {
-        QuestionError::new(self.at + 1, message)
+    fn wrong(&self, message: impl Into<String>) -> QueryParseError {
+        QueryParseError::new(self.at + 1, message)
     }
 
-    fn token(&mut self) -> Result<Token, QuestionError> {
-        let Some(c) = self.peek() else { return Ok(Token::End) };
+    fn token(&mut self) -> Result<QueryToken, QueryParseError> {
+        let Some(c) = self.peek() else { return Ok(QueryToken::End) };
         if begins_name(c) {
             return self.name();
         }
@@ -105,7 +105,7 @@ impl Scanner<'_> {
         }
         if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| self.begins(symbol)) {
             self.at += symbol.len();
-            return Ok(Token::Symbol(symbol));
+            return Ok(QueryToken::Symbol(symbol));
         }
         Err(self.wrong(match c {
             '+' | '-' | '*' | '/' | '%' => {
@@ -116,13 +116,15 @@ impl Scanner<'_> {
         }))
     }
 
-    fn name(&mut self) -> Result<Token, QuestionError> {
-        let mut segments = vec![Segment::Key(self.take_while(continues_name))];
+    fn name(&mut self) -> Result<QueryToken, QueryParseError> {
+        let mut segments = vec![FieldPathSegment::Key(self.take_while(continues_name))];
         while self.peek() == Some('.') {
             self.at += 1;
             segments.push(match self.peek() {
-                Some(c) if begins_name(c) || c.is_ascii_digit() => Segment::Key(self.take_while(continues_name)),
-                Some('[') if self.begins("[[") => Segment::Key(self.bracketed()?),
+                Some(c) if begins_name(c) || c.is_ascii_digit() => {
+                    FieldPathSegment::Key(self.take_while(continues_name))
+                }
+                Some('[') if self.begins("[[") => FieldPathSegment::Key(self.bracketed()?),
                 Some('/') => self.pointer()?,
                 _ => {
                     return Err(
@@ -136,11 +138,11 @@ impl Scanner<'_> {
                 Err(self.wrong("there is no arithmetic; a name with '-' in it stands in double brackets: tags.[[a-b]]"))
             }
             Some('[') => Err(self.wrong("elements of arrays cannot be asked for")),
-            _ => Ok(Token::Name(segments)),
+            _ => Ok(QueryToken::Name(segments)),
         }
     }
 
-    fn bracketed(&mut self) -> Result<String, QuestionError> {
+    fn bracketed(&mut self) -> Result<String, QueryParseError> {
         let from = self.at;
         self.at += 2;
         let begin = self.at;
@@ -152,17 +154,17 @@ impl Scanner<'_> {
             }
             self.at += 1;
         }
-        Err(QuestionError::new(from + 1, "these double brackets are not closed by ]]"))
+        Err(QueryParseError::new(from + 1, "these double brackets are not closed by ]]"))
     }
 
-    fn pointer(&mut self) -> Result<Segment, QuestionError> {
+    fn pointer(&mut self) -> Result<FieldPathSegment, QueryParseError> {
         let position = self.at + 1;
         let text = self.take_while(|c| !c.is_whitespace() && !"=<>!,()[]'\".".contains(c));
-        let path = Path::from_pointer(&text).map_err(|error| QuestionError::new(position, error.to_string()))?;
-        Ok(Segment::Pointer(path))
+        let path = Path::from_pointer(&text).map_err(|error| QueryParseError::new(position, error.to_string()))?;
+        Ok(FieldPathSegment::Pointer(path))
     }
 
-    fn number(&mut self) -> Result<Token, QuestionError> {
+    fn number(&mut self) -> Result<QueryToken, QueryParseError> {
         let position = self.at + 1;
         let from = self.at;
         self.at += 1;
@@ -191,7 +193,7 @@ impl Scanner<'_> {
                 Err(_) => None,
             },
         };
-        number.map(Token::Number).ok_or_else(|| QuestionError::new(position, format!("{text:?} is no number")))
+        number.map(QueryToken::Number).ok_or_else(|| QueryParseError::new(position, format!("{text:?} is no number")))
     }
 
     fn begins_hexadecimal(&self, from: usize) -> bool {
@@ -202,25 +204,25 @@ impl Scanner<'_> {
             .is_some_and(|c| matches!(c, 'x' | 'X'))
     }
 
-    fn text(&mut self, quote: char) -> Result<Token, QuestionError> {
+    fn text(&mut self, quote: char) -> Result<QueryToken, QueryParseError> {
         let position = self.at + 1;
         self.at += 1;
         let mut text = String::new();
         while let Some(c) = self.peek() {
             self.at += 1;
             match c {
-                c if c == quote => return Ok(Token::Text(text)),
+                c if c == quote => return Ok(QueryToken::Text(text)),
                 '\\' => text.push(self.escaped()?),
                 c => text.push(c),
             }
         }
-        Err(QuestionError::new(position, format!("this text is not closed by {quote}")))
+        Err(QueryParseError::new(position, format!("this text is not closed by {quote}")))
     }
 
-    fn escaped(&mut self) -> Result<char, QuestionError> {
+    fn escaped(&mut self) -> Result<char, QueryParseError> {
         let escape = self.at;
         let known = "known are \\' \\\" \\\\ and \\u with four hexadecimal digits";
-        let wrong = || QuestionError::new(escape, format!("this escape means nothing; {known}"));
+        let wrong = || QueryParseError::new(escape, format!("this escape means nothing; {known}"));
         let c = self.peek().ok_or_else(wrong)?;
         self.at += 1;
         match c {
@@ -253,7 +255,7 @@ impl Scanner<'_> {
 mod tests {
     use super::*;
 
-    fn only(text: &str) -> Token {
+    fn only(text: &str) -> QueryToken {
         let mut tokens = tokens(text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(tokens.len(), 2, "{text}: {tokens:?}");
         tokens.remove(0).token
@@ -270,7 +272,7 @@ mod tests {
             ("1e-3", Number::Float(0.001)),
             ("99999999999999999999", Number::Float(1e20)),
         ] {
-            assert_eq!(only(text), Token::Number(number), "{text}");
+            assert_eq!(only(text), QueryToken::Number(number), "{text}");
         }
         for text in ["1.2.3", "12ab", "0x", "0xg", "1e999", "-."] {
             assert!(tokens(text).is_err(), "{text}");
@@ -285,7 +287,7 @@ mod tests {
             (r"'it\'s \\ \u00e9 \ud83d\ude00'", "it's \\ \u{e9} \u{1f600}"),
             ("''", ""),
         ] {
-            assert_eq!(only(text), Token::Text(value.to_owned()), "{text}");
+            assert_eq!(only(text), QueryToken::Text(value.to_owned()), "{text}");
         }
         for (text, position) in [
             ("'a", 1),
@@ -302,11 +304,11 @@ mod tests {
 
     #[test]
     fn names_are_joined_by_dots_with_odd_ones_in_brackets() {
-        let key = |text: &str| Segment::Key(text.to_owned());
-        assert_eq!(only("tags.a1.$b"), Token::Name(vec![key("tags"), key("a1"), key("$b")]));
-        assert_eq!(only("tags.[[a-b 'x']].c"), Token::Name(vec![key("tags"), key("a-b 'x'"), key("c")]));
-        let pointer = Segment::Pointer(Path::from_keys(["a/b", "c"]));
-        assert_eq!(only("convergence./a~1b/c"), Token::Name(vec![key("convergence"), pointer]));
+        let key = |text: &str| FieldPathSegment::Key(text.to_owned());
+        assert_eq!(only("tags.a1.$b"), QueryToken::Name(vec![key("tags"), key("a1"), key("$b")]));
+        assert_eq!(only("tags.[[a-b 'x']].c"), QueryToken::Name(vec![key("tags"), key("a-b 'x'"), key("c")]));
+        let pointer = FieldPathSegment::Pointer(Path::from_keys(["a/b", "c"]));
+        assert_eq!(only("convergence./a~1b/c"), QueryToken::Name(vec![key("convergence"), pointer]));
         for (text, position) in
             [("tags.", 6), ("tags.a-b", 7), ("tags.[[a]", 6), ("tags.a[0]", 7), ("a.b.=", 5), ("c./~2", 3)]
         {

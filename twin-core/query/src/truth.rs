@@ -6,15 +6,15 @@ use std::cmp::Ordering;
 use twin_core::view::Scalar;
 
 /// True, false, or unknown (`None`).
-pub type Truth = Option<bool>;
+pub type ThreeValuedBool = Option<bool>;
 
 /// True if all are; false if any is.
-pub fn all<E>(truths: impl IntoIterator<Item = Result<Truth, E>>) -> Result<Truth, E> {
+pub fn all<E>(truths: impl IntoIterator<Item = Result<ThreeValuedBool, E>>) -> Result<ThreeValuedBool, E> {
     Ok(any(truths.into_iter().map(|truth| truth.map(not)))?.map(|any| !any))
 }
 
 /// True if any is; false if all are.
-pub fn any<E>(truths: impl IntoIterator<Item = Result<Truth, E>>) -> Result<Truth, E> {
+pub fn any<E>(truths: impl IntoIterator<Item = Result<ThreeValuedBool, E>>) -> Result<ThreeValuedBool, E> {
     let mut found = Some(false);
     for truth in truths {
         match truth? {
@@ -27,7 +27,7 @@ pub fn any<E>(truths: impl IntoIterator<Item = Result<Truth, E>>) -> Result<Trut
 }
 
 /// The opposite; that of unknown is unknown.
-pub fn not(truth: Truth) -> Truth {
+pub fn not(truth: ThreeValuedBool) -> ThreeValuedBool {
     truth.map(|truth| !truth)
 }
 

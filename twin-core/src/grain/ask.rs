@@ -2,15 +2,15 @@
 
 use tracing::Span;
 
-use super::reply::Reply;
-use crate::command::Command;
+use super::reply::ReplyHandle;
+use crate::command::TwinCommand;
 
-/// A command that waits for its turn. If it is dropped, its [`Reply`] answers with a refusal.
-pub struct Ask<A> {
+/// A command that waits for its turn. If it is dropped, its [`ReplyHandle`] answers with a refusal.
+pub struct QueuedCommand<A> {
     /// The command to carry out.
-    pub command: Command,
+    pub command: TwinCommand,
     /// The destination of the answer.
-    pub reply: Reply,
+    pub reply: ReplyHandle,
     /// The command's admission permit, released with the answer.
     pub admission: A,
     /// Parent of the turn's and the commit's spans, where the command is traced; otherwise [`Span::none`], which costs

@@ -1,44 +1,44 @@
 //! The interface through which a grain uses the cell that owns it.
 
-use super::done::Done;
-use crate::credentials::Registered;
-use crate::event::Outbound;
+use super::done::CommitCompletion;
+use crate::credentials::CredentialRegistration;
+use crate::event::TwinEvent;
 use crate::fleet_change::FleetStepDone;
-use crate::history::NewEntry;
+use crate::history::NewHistoryEntry;
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::Floor;
 use crate::once::OwnerTime;
 use crate::refusal::Refusal;
 use crate::rows::RowImages;
-use crate::will::KeptWill;
+use crate::will::StoredWillUpdate;
 
 /// The changes made by a command: the after-images of a twin's rows, to be committed together.
 #[derive(Debug)]
-pub struct Change {
+pub struct TwinCommit {
     /// The twin that changed.
     pub twin: TwinId,
     /// After-images; `None`: the row is gone.
     pub rows: RowImages,
     /// Sent once the change is committed.
-    pub events: Vec<Outbound>,
+    pub events: Vec<TwinEvent>,
     /// On a delete: what the home slot's floor must be raised to, in the same commit.
     pub delete_floor: Option<Floor>,
     /// The device's new credentials, stored in the same commit.
-    pub registered: Option<Box<Registered>>,
+    pub registered: Option<Box<CredentialRegistration>>,
     /// Record of a change of many twins, likewise.
     pub fleet_step: Option<Box<FleetStepDone>>,
     /// New state of the device's kept will, in the same commit; `None`: as it is.
-    pub will: Option<KeptWill>,
+    pub will: Option<StoredWillUpdate>,
     /// Entry that the owner appends to the twin's history, in the same commit.
-    pub history: Option<Box<NewEntry>>,
+    pub history: Option<Box<NewHistoryEntry>>,
 }
 
 /// Place of a commit among all that an owner was given. The default is before all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Ticket(pub u64);
+pub struct CommitTicket(pub u64);
 
 /// The cell that owns a grain, as the grain sees it.
-pub trait Owner: Send + Sync + 'static {
+pub trait OwningCell: Send + Sync + 'static {
     /// The permit that commands hold from their admission to their answers.
     type Admission: Clone + Send + 'static;
 
@@ -63,12 +63,12 @@ pub trait Owner: Send + Sync + 'static {
 
     /// Commits changes of different twins, in the order of the calls. `done` gets `Ok` after they are applied. A change with a
     /// `delete_floor` comes alone.
-    fn commit(&self, changes: Vec<Change>, done: Done<Self::Admission>) -> Ticket;
+    fn commit(&self, changes: Vec<TwinCommit>, done: CommitCompletion<Self::Admission>) -> CommitTicket;
 
     /// Is this commit, and with it all before it, applied? Only for a ticket of this owner.
-    fn is_applied(&self, ticket: Ticket) -> bool;
+    fn is_applied(&self, ticket: CommitTicket) -> bool;
 
     /// Confirms that this owner still owned its twins after the call. With `rests_on_in_flight`, also that everything given
-    /// to [`Owner::commit`] before is applied.
-    fn confirm(&self, rests_on_in_flight: bool, done: Done<Self::Admission>);
+    /// to [`OwningCell::commit`] before is applied.
+    fn confirm(&self, rests_on_in_flight: bool, done: CommitCompletion<Self::Admission>);
 }

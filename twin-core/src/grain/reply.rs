@@ -2,52 +2,52 @@
 
 use std::sync::Arc;
 
-use crate::command::Answer;
+use crate::command::CommandAnswer;
 use crate::refusal::Refusal;
 
 /// A receiver of answers to commands, each under an index. Called from any thread; must not block.
-pub trait Answers: Send + Sync + 'static {
+pub trait AnswerReceiver: Send + Sync + 'static {
     /// The answer to one of them; called exactly once for each.
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>);
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>);
 }
 
 /// The way back to the caller. If it is dropped unanswered (the grain was thrown away) the caller gets [`Refusal::Unavailable`]: none waits
 /// forever.
-pub struct Reply(Option<ReplyTo>);
+pub struct ReplyHandle(Option<ReplyTarget>);
 
-enum ReplyTo {
+enum ReplyTarget {
     /// A command by itself.
-    Once(Box<dyn FnOnce(Result<Answer, Refusal>) + Send>),
+    Once(Box<dyn FnOnce(Result<CommandAnswer, Refusal>) + Send>),
     /// An indexed answer of a batch, whose answers are collected in one place.
-    Shared(Arc<dyn Answers>, u32),
+    Shared(Arc<dyn AnswerReceiver>, u32),
 }
 
-impl Reply {
+impl ReplyHandle {
     /// Calls back once.
-    pub fn once(callback: impl FnOnce(Result<Answer, Refusal>) + Send + 'static) -> Self {
-        Self(Some(ReplyTo::Once(Box::new(callback))))
+    pub fn once(callback: impl FnOnce(Result<CommandAnswer, Refusal>) + Send + 'static) -> Self {
+        Self(Some(ReplyTarget::Once(Box::new(callback))))
     }
 
     /// Creates the reply for one command of a batch, without allocating.
-    pub fn shared(answers: Arc<dyn Answers>, index: u32) -> Self {
-        Self(Some(ReplyTo::Shared(answers, index)))
+    pub fn shared(answers: Arc<dyn AnswerReceiver>, index: u32) -> Self {
+        Self(Some(ReplyTarget::Shared(answers, index)))
     }
 
     /// Answers.
-    pub fn send(mut self, answer: Result<Answer, Refusal>) {
+    pub fn send(mut self, answer: Result<CommandAnswer, Refusal>) {
         self.tell(answer);
     }
 
-    fn tell(&mut self, answer: Result<Answer, Refusal>) {
+    fn tell(&mut self, answer: Result<CommandAnswer, Refusal>) {
         match self.0.take() {
-            Some(ReplyTo::Once(callback)) => callback(answer),
-            Some(ReplyTo::Shared(answers, index)) => answers.answer(index, answer),
+            Some(ReplyTarget::Once(callback)) => callback(answer),
+            Some(ReplyTarget::Shared(answers, index)) => answers.answer(index, answer),
             None => {}
         }
     }
 }
 
-impl Drop for Reply {
+impl Drop for ReplyHandle {
     fn drop(&mut self) {
         if self.0.is_some() {
             self.tell(Err(Refusal::Unavailable {

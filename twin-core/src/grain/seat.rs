@@ -4,46 +4,46 @@ use std::sync::Arc;
 
 use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
-use super::done::Done;
-use super::owner::{Change, Owner, Ticket};
-use crate::command::{Answer, CallEnd, Command};
+use super::done::CommitCompletion;
+use super::owner::{CommitTicket, OwningCell, TwinCommit};
+use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::twin::{StepContext, Twin};
 
 /// An active twin, shared by all that bring it commands. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Grain(Arc<Mutex<Seat>>);
+pub struct Grain(Arc<Mutex<GrainState>>);
 
 /// A seat that is held without borrowing its grain.
-pub type SeatTaken = ArcMutexGuard<RawMutex, Seat>;
+pub type GrainGuard = ArcMutexGuard<RawMutex, GrainState>;
 
 /// An active grain's state: the loaded twin and its latest commit.
 #[derive(Default)]
-pub struct Seat {
+pub struct GrainState {
     /// `None` until it is loaded.
     twin: Option<Twin>,
     last_activity: WallTime,
     /// The last commit that this grain asked for.
-    newest: Ticket,
+    newest: CommitTicket,
     /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
     is_broken: bool,
 }
 
 /// The result of a turn: the answer and any change.
-pub(super) struct Turned {
-    pub(super) answer: Result<Answer, Refusal>,
-    pub(super) change: Option<Change>,
+pub(super) struct TurnResult {
+    pub(super) answer: Result<CommandAnswer, Refusal>,
+    pub(super) change: Option<TwinCommit>,
 }
 
 impl Grain {
     /// Takes the seat, if the twin is loaded and nobody has it. To be asked only where no command waits: so nobody is overtaken.
-    pub fn try_sit(&self) -> Option<SeatTaken> {
+    pub fn try_sit(&self) -> Option<GrainGuard> {
         self.0.try_lock_arc().filter(|seat| seat.twin.is_some() && !seat.is_broken)
     }
 
     /// Waits for the seat, which is only ever held for a few turns and never across an await.
-    pub fn sit(&self) -> SeatTaken {
+    pub fn sit(&self) -> GrainGuard {
         self.0.lock_arc()
     }
 
@@ -52,14 +52,14 @@ impl Grain {
     /// Method calls that were open when it was last active are closed: nobody waits for them here, nothing sends them again, and left
     /// open they would use up the twin's share of open calls. If that is not committed the grain is thrown away, and the next one
     /// closes them.
-    pub fn settle_in(&self, owner: &impl Owner, loaded: Twin, now: WallTime) -> SeatTaken {
+    pub fn settle_in(&self, owner: &impl OwningCell, loaded: Twin, now: WallTime) -> GrainGuard {
         let mut seat = self.sit();
         if owner.closed(loaded.id(), loaded.site()).is_some() {
             seat.twin = Some(loaded);
             return seat;
         }
         for change in close_stale_calls(seat.twin.insert(loaded), now) {
-            seat.newest = owner.commit(vec![change], Done::call(|_| ()));
+            seat.newest = owner.commit(vec![change], CommitCompletion::call(|_| ()));
         }
         seat
     }
@@ -76,7 +76,7 @@ impl Grain {
 
     /// Is everything applied that it did, with no turn under way? Where no command waits, either, it may go: the next activation reads all
     /// of it.
-    pub fn is_applied(&self, is_applied: impl FnOnce(Ticket) -> bool) -> bool {
+    pub fn is_applied(&self, is_applied: impl FnOnce(CommitTicket) -> bool) -> bool {
         self.0.try_lock().is_some_and(|seat| is_applied(seat.newest))
     }
 
@@ -87,20 +87,20 @@ impl Grain {
     }
 }
 
-fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<Change> {
+fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
     let stale: Vec<_> = twin.stale_calls().iter().map(|open| open.call).collect();
     let close = |call| {
         let context = StepContext { now, floor: Floor::default(), observed: false, gateway_away: false };
-        let step = twin.step(Command::CloseCall { call, end: CallEnd::Unknown }, context);
+        let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
         let rows = twin.encode(step.changed);
         let (delete_floor, registered, fleet_step, will, history) = (None, None, None, None, None);
         let (twin, events) = (twin.id().clone(), step.events);
-        Change { twin, rows, events, delete_floor, registered, fleet_step, will, history }
+        TwinCommit { twin, rows, events, delete_floor, registered, fleet_step, will, history }
     };
     stale.into_iter().map(close).collect()
 }
 
-impl Seat {
+impl GrainState {
     pub(super) fn twin(&self) -> Option<&Twin> {
         self.twin.as_ref()
     }
@@ -116,27 +116,27 @@ impl Seat {
     }
 
     /// Does what the twin is now rest on a commit that is not applied yet?
-    pub(super) fn rests_on_in_flight(&self, owner: &impl Owner) -> bool {
+    pub(super) fn rests_on_in_flight(&self, owner: &impl OwningCell) -> bool {
         !owner.is_applied(self.newest)
     }
 
-    pub(super) fn committed_as(&mut self, ticket: Ticket) {
+    pub(super) fn committed_as(&mut self, ticket: CommitTicket) {
         self.newest = ticket;
     }
 
     /// Carries out one command.
-    pub(super) fn turn(&mut self, owner: &impl Owner, command: Command, now: WallTime) -> Turned {
+    pub(super) fn turn(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
         // Commands may still wait for a grain that broke meanwhile: on what it left nothing may be computed.
         let Some(twin) = self.twin.as_mut().filter(|_| !self.is_broken) else {
             let message = "the twin's grain is being replaced".into();
-            return Turned { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
+            return TurnResult { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
         };
         let command = match command {
-            Command::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
+            TwinCommand::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
                 Ok(command) => command,
                 // While the caller's site moves, its twins may be missing here.
                 Err(refusal) => {
-                    return Turned {
+                    return TurnResult {
                         answer: Err(owner.closed(twin.id(), Some(&site)).unwrap_or(refusal)),
                         change: None,
                     };
@@ -145,7 +145,7 @@ impl Seat {
             command => command,
         };
         if let Some(refusal) = owner.closed(twin.id(), twin.site()) {
-            return Turned { answer: Err(refusal), change: None };
+            return TurnResult { answer: Err(refusal), change: None };
         }
         self.is_broken = true;
         // Only a life that begins or ends asks for the floor, and all twins share its lock.
@@ -154,20 +154,20 @@ impl Seat {
             self.last_activity = now;
         }
         // Asked with the seat held: an observer that began to watch and then read the twin did both before this turn.
-        let gateway_away = matches!(command, Command::Attach { .. })
+        let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
         let context = StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away };
         let step = match command {
-            Command::Once(once) => twin.step_once(*once, owner.time(), context),
-            Command::By(authored) => match authored.command {
-                Command::Once(once) => twin.step_once(*once, owner.time(), context).by(&authored.author),
+            TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context),
+            TwinCommand::By(authored) => match authored.command {
+                TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context).by(&authored.author),
                 command => twin.step(command, context).by(&authored.author),
             },
             command => twin.step(command, context),
         };
         let has_changed =
             !step.changed.is_empty() || step.registered.is_some() || step.fleet_step.is_some() || step.will.is_some();
-        let change = has_changed.then(|| Change {
+        let change = has_changed.then(|| TwinCommit {
             twin: twin.id().clone(),
             rows: twin.encode(step.changed),
             events: step.events,
@@ -182,6 +182,6 @@ impl Seat {
         if let Ok(answer) = &mut answer {
             answer.heard(self.last_activity);
         }
-        Turned { answer, change }
+        TurnResult { answer, change }
     }
 }

@@ -7,11 +7,14 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tracing::Span;
 
-use super::{Answers, Ask, Change, Done, Grain, Owner, Reply, Ticket, Turns};
-use crate::command::{Answer, Command, Precondition};
+use super::{
+    AnswerReceiver, CommitCompletion, CommitTicket, Grain, OwningCell, QueuedCommand, ReplyHandle, TurnBatch,
+    TwinCommit,
+};
+use crate::command::{CommandAnswer, Precondition, TwinCommand};
 use crate::ids::{GatewayId, IdempotencyKey, SiteId, TwinId};
 use crate::numbers::{Floor, WallTime};
-use crate::once::{Fingerprint, Once, OwnerTime};
+use crate::once::{IdempotentChange, OwnerTime, RequestFingerprint};
 use crate::refusal::Refusal;
 use crate::twin::Twin;
 use crate::value::Value;
@@ -21,7 +24,7 @@ use crate::value::Value;
 struct Held {
     given: AtomicU64,
     applied: AtomicU64,
-    waiting: Mutex<Vec<Done<()>>>,
+    waiting: Mutex<Vec<CommitCompletion<()>>>,
 }
 
 impl Held {
@@ -34,7 +37,7 @@ impl Held {
     }
 }
 
-impl Owner for Held {
+impl OwningCell for Held {
     type Admission = ();
 
     /// Asked inside a turn that makes a twin: the one way to make a turn fail.
@@ -55,38 +58,38 @@ impl Owner for Held {
         false
     }
 
-    fn commit(&self, _: Vec<Change>, done: Done<()>) -> Ticket {
+    fn commit(&self, _: Vec<TwinCommit>, done: CommitCompletion<()>) -> CommitTicket {
         self.waiting.lock().push(done);
-        Ticket(self.given.fetch_add(1, Ordering::SeqCst) + 1)
+        CommitTicket(self.given.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    fn is_applied(&self, ticket: Ticket) -> bool {
+    fn is_applied(&self, ticket: CommitTicket) -> bool {
         ticket.0 <= self.applied.load(Ordering::SeqCst)
     }
 
-    fn confirm(&self, rests_on_in_flight: bool, done: Done<()>) {
+    fn confirm(&self, rests_on_in_flight: bool, done: CommitCompletion<()>) {
         if rests_on_in_flight { self.waiting.lock().push(done) } else { done.tell(Ok(())) }
     }
 }
 
-struct Told(mpsc::UnboundedSender<(u32, Result<Answer, Refusal>)>);
+struct Told(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl Answers for Told {
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for Told {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send((index, answer)).unwrap();
     }
 }
 
-type Answered = mpsc::UnboundedReceiver<(u32, Result<Answer, Refusal>)>;
+type Answered = mpsc::UnboundedReceiver<(u32, Result<CommandAnswer, Refusal>)>;
 
-fn answers() -> (Arc<dyn Answers>, Answered) {
+fn answers() -> (Arc<dyn AnswerReceiver>, Answered) {
     let (told, answered) = mpsc::unbounded_channel();
     (Arc::new(Told(told)), answered)
 }
 
-fn put() -> Command {
+fn put() -> TwinCommand {
     let empty = Value::empty_object;
-    Command::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None }
+    TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None }
 }
 
 /// A grain whose twin is loaded.
@@ -98,11 +101,11 @@ fn grain(owner: &Arc<Held>, id: &str) -> Grain {
     grain
 }
 
-fn turns(owner: &Arc<Held>) -> Turns<'_, Held> {
-    Turns::new(owner, WallTime::new(1))
+fn turns(owner: &Arc<Held>) -> TurnBatch<'_, Held> {
+    TurnBatch::new(owner, WallTime::new(1))
 }
 
-fn take(turns: &mut Turns<'_, Held>, grain: &Grain, command: Command, reply: Reply) {
+fn take(turns: &mut TurnBatch<'_, Held>, grain: &Grain, command: TwinCommand, reply: ReplyHandle) {
     turns.take(grain.try_sit().unwrap(), command, reply, &Span::none());
 }
 
@@ -115,18 +118,18 @@ async fn a_reading_waits_for_the_change_in_flight_that_it_saw_and_the_grain_stay
     assert!(is_quiet());
 
     let mut batch = turns(&owner);
-    take(&mut batch, &grain, put(), Reply::shared(told.clone(), 1));
+    take(&mut batch, &grain, put(), ReplyHandle::shared(told.clone(), 1));
     assert!(grain.try_sit().is_none(), "held until the change is given to the owner");
     assert!(!is_quiet());
     batch.give();
-    take(&mut batch, &grain, Command::Read, Reply::shared(told, 2));
+    take(&mut batch, &grain, TwinCommand::Read, ReplyHandle::shared(told, 2));
     drop(batch);
     assert!(answered.try_recv().is_err(), "neither left before the commit");
     assert!(!is_quiet(), "what it did is not applied yet");
 
     owner.apply();
-    assert!(matches!(answered.recv().await, Some((1, Ok(Answer::Document { created: true, .. })))));
-    assert!(matches!(answered.recv().await, Some((2, Ok(Answer::Document { created: false, .. })))));
+    assert!(matches!(answered.recv().await, Some((1, Ok(CommandAnswer::Document { created: true, .. })))));
+    assert!(matches!(answered.recv().await, Some((2, Ok(CommandAnswer::Document { created: false, .. })))));
     assert!(is_quiet());
 }
 
@@ -137,18 +140,18 @@ async fn the_repeat_of_a_change_with_a_key_waits_for_the_change_in_flight() {
     let (told, mut answered) = answers();
     let once = || {
         let key = IdempotencyKey::new("k").unwrap();
-        Command::Once(Box::new(Once { key, fingerprint: Fingerprint(1, 2), change: put() }))
+        TwinCommand::Once(Box::new(IdempotentChange { key, fingerprint: RequestFingerprint(1, 2), change: put() }))
     };
     for index in [1, 2] {
         let mut batch = turns(&owner);
-        take(&mut batch, &grain, once(), Reply::shared(told.clone(), index));
+        take(&mut batch, &grain, once(), ReplyHandle::shared(told.clone(), index));
     }
     assert_eq!(owner.given.load(Ordering::SeqCst), 1, "the repeat changed nothing");
     assert!(answered.try_recv().is_err(), "neither left before the commit");
     owner.apply();
     for (index, replayed) in [(1, false), (2, true)] {
         match answered.recv().await {
-            Some((told, Ok(Answer::Once(answer)))) => {
+            Some((told, Ok(CommandAnswer::Once(answer)))) => {
                 assert_eq!((told, answer.replayed, answer.outcome.created), (index, replayed, true));
             }
             other => panic!("{other:?}"),
@@ -161,14 +164,18 @@ async fn what_waited_is_carried_out_in_its_order_each_on_top_of_the_one_before()
     let owner = Arc::<Held>::default();
     let (lamp, door) = (grain(&owner, "lamp"), grain(&owner, "door"));
     let (told, mut answered) = answers();
-    let ask =
-        |index, command| Ask { command, reply: Reply::shared(told.clone(), index), admission: (), span: Span::none() };
-    let delete = || Command::Delete { precondition: Precondition::None };
+    let ask = |index, command| QueuedCommand {
+        command,
+        reply: ReplyHandle::shared(told.clone(), index),
+        admission: (),
+        span: Span::none(),
+    };
+    let delete = || TwinCommand::Delete { precondition: Precondition::None };
     let mut batch = turns(&owner);
-    take(&mut batch, &door, put(), Reply::shared(told.clone(), 0));
+    take(&mut batch, &door, put(), ReplyHandle::shared(told.clone(), 0));
     batch.take_all(
         lamp.sit(),
-        [ask(1, put()), ask(2, Command::Read), ask(3, delete()), ask(4, Command::Read), ask(5, put())],
+        [ask(1, put()), ask(2, TwinCommand::Read), ask(3, delete()), ask(4, TwinCommand::Read), ask(5, put())],
     );
     assert!(lamp.try_sit().is_none(), "held until the last change is given to the owner");
     batch.give();
@@ -191,8 +198,8 @@ async fn a_turn_that_panics_breaks_its_own_grain_and_the_batch_goes_on() {
     let (faulty, sound) = (grain(&owner, "faulty"), grain(&owner, "sound"));
     let (told, mut answered) = answers();
     let mut batch = turns(&owner);
-    take(&mut batch, &faulty, put(), Reply::shared(told.clone(), 1));
-    take(&mut batch, &sound, put(), Reply::shared(told.clone(), 2));
+    take(&mut batch, &faulty, put(), ReplyHandle::shared(told.clone(), 1));
+    take(&mut batch, &sound, put(), ReplyHandle::shared(told.clone(), 2));
     drop(batch);
     owner.apply();
     assert!(matches!(answered.recv().await, Some((1, Err(Refusal::Unavailable { .. })))));
@@ -201,8 +208,11 @@ async fn a_turn_that_panics_breaks_its_own_grain_and_the_batch_goes_on() {
     assert!(!sound.is_broken());
 
     // What waited for it computes nothing on what is left.
-    let reply = Reply::shared(told, 3);
-    turns(&owner).take_all(faulty.sit(), [Ask { command: Command::Read, reply, admission: (), span: Span::none() }]);
+    let reply = ReplyHandle::shared(told, 3);
+    turns(&owner).take_all(
+        faulty.sit(),
+        [QueuedCommand { command: TwinCommand::Read, reply, admission: (), span: Span::none() }],
+    );
     assert!(matches!(answered.recv().await, Some((3, Err(Refusal::Unavailable { .. })))));
     assert!(faulty.is_broken(), "it stays broken until it is replaced");
 }
@@ -213,7 +223,7 @@ fn two_batches_that_want_the_same_grains_do_not_wait_for_each_other() {
     let one = grain(&owner, "one");
     let (told, _answered) = answers();
     let mut batch = turns(&owner);
-    take(&mut batch, &one, put(), Reply::shared(told, 1));
+    take(&mut batch, &one, put(), ReplyHandle::shared(told, 1));
     std::thread::scope(|scope| assert!(scope.spawn(|| one.try_sit().is_none()).join().unwrap()));
     drop(batch);
     owner.apply();
@@ -231,6 +241,6 @@ fn a_grain_keeps_little_beside_its_twin() {
         grains.extend((0..GRAINS).map(|at| grain(&owner, &format!("lamp-{at}"))));
     });
     let per_grain = counted.bytes_current / i64::try_from(GRAINS).unwrap();
-    println!("{per_grain} bytes a grain, {} an ask", size_of::<Ask<()>>());
+    println!("{per_grain} bytes a grain, {} an ask", size_of::<QueuedCommand<()>>());
     assert!(per_grain <= GRAIN_BYTES_MAX, "{per_grain} bytes a grain");
 }

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tracing::Span;
 
-use super::ask::Ask;
-use super::done::{Done, Ready, Settled};
-use super::owner::{Change, Owner, Ticket};
-use super::reply::Reply;
-use super::seat::{Seat, SeatTaken, Turned};
-use crate::command::Command;
-use crate::event::Outbound;
+use super::ask::QueuedCommand;
+use super::done::{CommitCompletion, ReadyAnswer, ReadyAnswers};
+use super::owner::{CommitTicket, OwningCell, TwinCommit};
+use super::reply::ReplyHandle;
+use super::seat::{GrainGuard, GrainState, TurnResult};
+use crate::command::TwinCommand;
+use crate::event::TwinEvent;
 use crate::limits::{HISTORY_BYTES_MAX, TURNS_BYTES_MAX, TURNS_MAX};
 use crate::numbers::WallTime;
 use crate::refusal::Refusal;
 
 /// Commands that have their seats, and wait for their turns.
-pub type Seated = SmallVec<[(SeatTaken, Command, Reply); SEATED_MAX]>;
+pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); SEATED_MAX]>;
 
 /// Most of them.
 pub const SEATED_MAX: usize = 16;
@@ -26,16 +26,16 @@ pub const SEATED_MAX: usize = 16;
 /// The turns of a batch. A batch only ever *tries* seats ([`Grain::try_sit`](super::Grain::try_sit)), so that two batches
 /// cannot wait for each other; and all are held until what changed is given to the owner, which keeps the order of each twin's
 /// changes.
-pub struct Turns<'a, O: Owner> {
+pub struct TurnBatch<'a, O: OwningCell> {
     /// And whether the turn changed something.
-    seats: Vec<(SeatTaken, bool)>,
-    outcomes: Outcomes<'a, O>,
+    seats: Vec<(GrainGuard, bool)>,
+    outcomes: TurnOutcomes<'a, O>,
 }
 
-impl<'a, O: Owner> Turns<'a, O> {
+impl<'a, O: OwningCell> TurnBatch<'a, O> {
     /// No turns yet.
     pub fn new(owner: &'a Arc<O>, now: WallTime) -> Self {
-        Self { seats: Vec::new(), outcomes: Outcomes::new(owner, now) }
+        Self { seats: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
     }
 
     /// No seats are held. Where some are, a seat that could not be taken may be one of them.
@@ -43,14 +43,14 @@ impl<'a, O: Owner> Turns<'a, O> {
         self.seats.is_empty()
     }
 
-    /// Holds `admission` until the commands of the turns since the last [`Turns::give`] are answered.
+    /// Holds `admission` until the commands of the turns since the last [`TurnBatch::give`] are answered.
     pub fn hold(&mut self, admission: O::Admission) {
         self.outcomes.admissions.push(admission);
     }
 
     /// Carries out commands that found their seats free, in their order. All of their twins are looked at first: each is a few reads of
     /// memory that is in no cache, and so they are waited for together.
-    pub fn take_seated(&mut self, seated: &mut Seated, admission: &O::Admission, span: &Span) {
+    pub fn take_seated(&mut self, seated: &mut LockedCommands, admission: &O::Admission, span: &Span) {
         if seated.len() > 1 {
             let lives: usize = seated.iter().map(|(seat, ..)| seat.touch()).sum();
             let documents: usize = seated.iter().map(|(seat, ..)| seat.touch_reported()).sum();
@@ -65,15 +65,15 @@ impl<'a, O: Owner> Turns<'a, O> {
     }
 
     /// Carries out a command on the twin of the seat. With a `span`, the turn and its commit get one below it.
-    pub fn take(&mut self, mut seat: SeatTaken, command: Command, reply: Reply, span: &Span) {
+    pub fn take(&mut self, mut seat: GrainGuard, command: TwinCommand, reply: ReplyHandle, span: &Span) {
         let has_changed = self.outcomes.turn(&mut seat, command, reply, span);
         self.push(seat, has_changed);
     }
 
     /// Carries out commands that waited for the seat, in their order.
-    pub fn take_all(&mut self, mut seat: SeatTaken, asks: impl IntoIterator<Item = Ask<O::Admission>>) {
+    pub fn take_all(&mut self, mut seat: GrainGuard, asks: impl IntoIterator<Item = QueuedCommand<O::Admission>>) {
         let mut has_changed = false;
-        for (at, Ask { command, reply, admission, span }) in asks.into_iter().enumerate() {
+        for (at, QueuedCommand { command, reply, admission, span }) in asks.into_iter().enumerate() {
             // This turn rests on the one before, which the owner must know of first.
             if at > 0
                 && let Some(ticket) = self.give().filter(|_| has_changed)
@@ -86,7 +86,7 @@ impl<'a, O: Owner> Turns<'a, O> {
         self.push(seat, has_changed);
     }
 
-    fn push(&mut self, seat: SeatTaken, has_changed: bool) {
+    fn push(&mut self, seat: GrainGuard, has_changed: bool) {
         self.seats.push((seat, has_changed));
         if self.seats.len() >= TURNS_MAX || self.outcomes.bytes >= TURNS_BYTES_MAX {
             self.give();
@@ -94,7 +94,7 @@ impl<'a, O: Owner> Turns<'a, O> {
     }
 
     /// Gives what changed to the owner, and the seats back. The ticket of what changed, if something did.
-    pub fn give(&mut self) -> Option<Ticket> {
+    pub fn give(&mut self) -> Option<CommitTicket> {
         let ticket = self.outcomes.give();
         for (mut seat, has_changed) in self.seats.drain(..) {
             if let Some(ticket) = ticket.filter(|_| has_changed) {
@@ -105,31 +105,31 @@ impl<'a, O: Owner> Turns<'a, O> {
     }
 }
 
-impl<O: Owner> Drop for Turns<'_, O> {
+impl<O: OwningCell> Drop for TurnBatch<'_, O> {
     fn drop(&mut self) {
         self.give();
     }
 }
 
 /// The results of turns that are not yet handed to the owner.
-struct Outcomes<'a, O: Owner> {
+struct TurnOutcomes<'a, O: OwningCell> {
     owner: &'a Arc<O>,
     now: WallTime,
-    /// See [`Turns::hold`].
+    /// See [`TurnBatch::hold`].
     admissions: SmallVec<[O::Admission; 1]>,
     spans: Vec<Span>,
-    changes: Vec<Change>,
+    changes: Vec<TwinCommit>,
     /// Of the changed rows, of events that are kept, and the most that changed histories may have.
     bytes: usize,
     /// Answers to what changed something.
-    changed: SmallVec<[Settled; 1]>,
+    changed: SmallVec<[ReadyAnswer; 1]>,
     /// Answers that rest on applied state alone.
-    at_rest: SmallVec<[Settled; 1]>,
+    at_rest: SmallVec<[ReadyAnswer; 1]>,
     /// Answers that rest on changes in flight.
-    in_flight: SmallVec<[Settled; 1]>,
+    in_flight: SmallVec<[ReadyAnswer; 1]>,
 }
 
-impl<'a, O: Owner> Outcomes<'a, O> {
+impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
     fn new(owner: &'a Arc<O>, now: WallTime) -> Self {
         Self {
             owner,
@@ -144,10 +144,10 @@ impl<'a, O: Owner> Outcomes<'a, O> {
         }
     }
 
-    /// Carries out one command. True: it changed something, which waits for [`Outcomes::give`].
+    /// Carries out one command. True: it changed something, which waits for [`TurnOutcomes::give`].
     ///
     /// A step that panics breaks its own grain and nobody else's: the rest of the batch goes on.
-    fn turn(&mut self, seat: &mut Seat, command: Command, reply: Reply, parent: &Span) -> bool {
+    fn turn(&mut self, seat: &mut GrainState, command: TwinCommand, reply: ReplyHandle, parent: &Span) -> bool {
         let span = child_of(parent, || match seat.twin() {
             Some(twin) => tracing::info_span!(parent: parent, "grain", twin = %twin.id()),
             None => Span::none(),
@@ -155,12 +155,12 @@ impl<'a, O: Owner> Outcomes<'a, O> {
         let inside = span.enter();
         let turned = catch_unwind(AssertUnwindSafe(|| seat.turn(&**self.owner, command, self.now)));
         drop(inside);
-        let Ok(Turned { answer, change }) = turned else {
+        let Ok(TurnResult { answer, change }) = turned else {
             let message = "the command failed inside the twin; this is a fault of the node, see its log".into();
             reply.send(Err(Refusal::Unavailable { message, retry_after_ms: 1000 }));
             return false;
         };
-        let settled = Settled { reply, answer };
+        let settled = ReadyAnswer { reply, answer };
         let Some(change) = change else {
             let rests_on_in_flight = seat.rests_on_in_flight(&**self.owner);
             if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest }.push(settled);
@@ -169,19 +169,19 @@ impl<'a, O: Owner> Outcomes<'a, O> {
         let commit = child_of(&span, || tracing::info_span!(parent: &span, "commit", rows = change.rows.len()));
         if change.delete_floor.is_some() {
             // The floor is raised in the same commit, which is this twin's alone.
-            let ready = Ready {
+            let ready = ReadyAnswers {
                 answers: SmallVec::from_buf([settled]),
                 spans: vec![commit, span],
                 admissions: self.admissions.clone(),
             };
-            seat.committed_as(self.owner.commit(vec![change], Done::answer(ready)));
+            seat.committed_as(self.owner.commit(vec![change], CommitCompletion::answer(ready)));
             return false;
         }
         if !span.is_none() {
             self.spans.extend([commit, span]);
         }
         self.bytes += change.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>();
-        self.bytes += change.events.iter().map(Outbound::kept_bytes).sum::<usize>();
+        self.bytes += change.events.iter().map(TwinEvent::kept_bytes).sum::<usize>();
         self.bytes += change.history.as_ref().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX);
         self.changes.push(change);
         self.changed.push(settled);
@@ -189,7 +189,7 @@ impl<'a, O: Owner> Outcomes<'a, O> {
     }
 
     /// Gives everything to the owner. The ticket of what changed, if something did.
-    fn give(&mut self) -> Option<Ticket> {
+    fn give(&mut self) -> Option<CommitTicket> {
         let admissions = std::mem::take(&mut self.admissions);
         self.confirm(false, &admissions);
         self.confirm(true, &admissions);
@@ -197,16 +197,20 @@ impl<'a, O: Owner> Outcomes<'a, O> {
             return None;
         }
         self.bytes = 0;
-        let ready =
-            Ready { answers: std::mem::take(&mut self.changed), spans: std::mem::take(&mut self.spans), admissions };
-        Some(self.owner.commit(std::mem::take(&mut self.changes), Done::answer(ready)))
+        let ready = ReadyAnswers {
+            answers: std::mem::take(&mut self.changed),
+            spans: std::mem::take(&mut self.spans),
+            admissions,
+        };
+        Some(self.owner.commit(std::mem::take(&mut self.changes), CommitCompletion::answer(ready)))
     }
 
     fn confirm(&mut self, rests_on_in_flight: bool, admissions: &SmallVec<[O::Admission; 1]>) {
         let answers = if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest };
         if !answers.is_empty() {
-            let ready = Ready { answers: std::mem::take(answers), spans: Vec::new(), admissions: admissions.clone() };
-            self.owner.confirm(rests_on_in_flight, Done::answer(ready));
+            let ready =
+                ReadyAnswers { answers: std::mem::take(answers), spans: Vec::new(), admissions: admissions.clone() };
+            self.owner.confirm(rests_on_in_flight, CommitCompletion::answer(ready));
         }
     }
 }

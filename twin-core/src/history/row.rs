@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 
-use super::{HistoryEntry, NewEntry};
+use super::{HistoryEntry, NewHistoryEntry};
 use crate::limits::{HISTORY_BYTES_MAX, HISTORY_ENTRIES_MAX};
 use crate::numbers::Incarnation;
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 use crate::rows::{FORMAT, encode};
 
 /// Most bytes of the row beside its entries: format, incarnation, and the lengths of two arrays.
@@ -54,7 +54,7 @@ impl History {
     }
 
     /// Appends an entry, shortened if it alone would not fit, drops the oldest that no longer fit, and gives the row.
-    pub fn append(mut self, NewEntry { incarnation, mut entry, .. }: NewEntry) -> Bytes {
+    pub fn append(mut self, NewHistoryEntry { incarnation, mut entry, .. }: NewHistoryEntry) -> Bytes {
         const ROOM: usize = HISTORY_BYTES_MAX - ROW_OVERHEAD_BYTES;
         let weight = |entry: &Bytes| entry.len() + ENTRY_OVERHEAD_BYTES;
         let mut encoded = encode(&entry);
@@ -76,7 +76,7 @@ impl History {
     }
 
     /// Takes a row into a later lineage. Entries keep the versions that clients were told.
-    pub fn raised(row: &[u8], raise: Raise) -> Result<Bytes, HistoryError> {
+    pub fn raised(row: &[u8], raise: CounterRaise) -> Result<Bytes, HistoryError> {
         let history: Self = decode(row)?;
         Ok(encode(&Self { incarnation: Incarnation::new(raise.number(history.incarnation.get())), ..history }))
     }

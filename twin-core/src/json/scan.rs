@@ -114,7 +114,7 @@ impl BadNumber {
     }
 }
 
-enum Level<'a> {
+enum NestingLevel<'a> {
     Array(usize),
     Object(&'a str),
 }
@@ -165,24 +165,24 @@ pub fn is_rounded(literal: &str) -> bool {
 /// before it is looked at, and a literal that goes on there is none: something was left unquoted.
 pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Option<BadNumber> {
     let bytes = &text.as_bytes()[..malformed_at.unwrap_or(text.len())];
-    let mut levels: Vec<Level<'_>> = Vec::new();
+    let mut levels: Vec<NestingLevel<'_>> = Vec::new();
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         match byte {
-            b'[' => levels.push(Level::Array(0)),
-            b'{' => levels.push(Level::Object("")),
+            b'[' => levels.push(NestingLevel::Array(0)),
+            b'{' => levels.push(NestingLevel::Object("")),
             b']' | b'}' => {
                 levels.pop();
             }
             b',' => {
-                if let Some(Level::Array(index)) = levels.last_mut() {
+                if let Some(NestingLevel::Array(index)) = levels.last_mut() {
                     *index += 1;
                 }
             }
             b'"' => {
                 let end = string_end(bytes, at);
                 let next = bytes.iter().skip(end + 1).find(|byte| !byte.is_ascii_whitespace());
-                if let (Some(b':'), Some(Level::Object(key))) = (next, levels.last_mut()) {
+                if let (Some(b':'), Some(NestingLevel::Object(key))) = (next, levels.last_mut()) {
                     *key = text.get(at..=end).unwrap_or_default();
                 }
                 at = end;
@@ -213,14 +213,14 @@ pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Optio
 /// Pointer to the first member that its object has already. Meant for text that is well-formed up to it.
 pub(super) fn first_duplicate(text: &str) -> Option<String> {
     let bytes = text.as_bytes();
-    let mut levels: Vec<Level<'_>> = Vec::new();
+    let mut levels: Vec<NestingLevel<'_>> = Vec::new();
     // Of each level; an array's stay empty.
     let mut seen: Vec<HashSet<String>> = Vec::new();
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
         match byte {
             b'[' | b'{' => {
-                levels.push(if byte == b'[' { Level::Array(0) } else { Level::Object("") });
+                levels.push(if byte == b'[' { NestingLevel::Array(0) } else { NestingLevel::Object("") });
                 seen.push(HashSet::new());
             }
             b']' | b'}' => {
@@ -228,14 +228,14 @@ pub(super) fn first_duplicate(text: &str) -> Option<String> {
                 seen.pop();
             }
             b',' => {
-                if let Some(Level::Array(index)) = levels.last_mut() {
+                if let Some(NestingLevel::Array(index)) = levels.last_mut() {
                     *index += 1;
                 }
             }
             b'"' => {
                 let end = string_end(bytes, at);
                 let next = bytes.iter().skip(end + 1).find(|byte| !byte.is_ascii_whitespace());
-                if let (Some(b':'), Some(Level::Object(key))) = (next, levels.last_mut()) {
+                if let (Some(b':'), Some(NestingLevel::Object(key))) = (next, levels.last_mut()) {
                     *key = text.get(at..=end).unwrap_or_default();
                     let name: String = serde_json::from_str(key).unwrap_or_default();
                     if seen.last_mut().is_some_and(|seen| !seen.insert(name)) {
@@ -251,12 +251,12 @@ pub(super) fn first_duplicate(text: &str) -> Option<String> {
     None
 }
 
-fn pointer(levels: &[Level<'_>]) -> String {
+fn pointer(levels: &[NestingLevel<'_>]) -> String {
     levels
         .iter()
         .map(|level| match level {
-            Level::Array(index) => format!("/{index}"),
-            Level::Object(quoted) => {
+            NestingLevel::Array(index) => format!("/{index}"),
+            NestingLevel::Object(quoted) => {
                 let key: String = serde_json::from_str(quoted).unwrap_or_default();
                 format!("/{}", key.replace('~', "~0").replace('/', "~1"))
             }

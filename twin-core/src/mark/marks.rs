@@ -3,7 +3,7 @@
 use super::Mark;
 use crate::ids::GatewayId;
 use crate::limits::MARKS_MAX;
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 
 crate::record! {
     /// At most [`MARKS_MAX`] marks together with the current one, which the hot row holds.
@@ -44,7 +44,7 @@ impl Marks {
     }
 
     /// As they are in a new lineage.
-    pub(crate) fn recover(&mut self, raise: Raise) {
+    pub(crate) fn recover(&mut self, raise: CounterRaise) {
         self.others.iter_mut().for_each(|mark| raise.mark(mark));
     }
 

@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use super::hot_head::HotHead;
 use super::{FORMAT, RowError, RowKind};
 use crate::mark::Mark;
-use crate::msgpack::{Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader};
 use crate::numbers::AttachmentNo;
 use crate::section::PackedReported;
 
@@ -46,7 +46,7 @@ impl HotRow {
 
     fn read(body: &Bytes) -> Result<Self, rmp_serde::decode::Error> {
         let wrong = |error: Malformed| rmp_serde::decode::Error::custom(format_args!("HotRow: {error}"));
-        let mut reader = Reader::new(body);
+        let mut reader = MsgpackReader::new(body);
         if reader.array().map_err(wrong)? < 4 {
             return Err(rmp_serde::decode::Error::custom("HotRow lacks a field"));
         }

@@ -40,7 +40,7 @@ impl<S: Stamp> Section<S> {
         let mut effective = self.apply(ops, now)?.unwrap_or_default();
         // What has just changed counts already, and what a later operation took away is not set.
         again.retain(|op| !self.is_effective(op) && !effective.iter().any(|done| done.path().covers(op.path())));
-        let mut change = Change { version, now, size_bytes: self.size_bytes, nodes: self.nodes };
+        let mut change = VersionBuilder { version, now, size_bytes: self.size_bytes, nodes: self.nodes };
         for op in &again {
             self.carry_out(op, &mut change);
         }
@@ -105,7 +105,8 @@ impl<S: Stamp> Section<S> {
     }
 
     fn apply_disjoint(&mut self, ops: Vec<Op>, now: WallTime) -> Option<Vec<Op>> {
-        let mut change = Change { version: self.version.next(), now, size_bytes: self.size_bytes, nodes: self.nodes };
+        let mut change =
+            VersionBuilder { version: self.version.next(), now, size_bytes: self.size_bytes, nodes: self.nodes };
         let mut effective = Vec::with_capacity(ops.len());
         for op in ops {
             match op {
@@ -129,7 +130,7 @@ impl<S: Stamp> Section<S> {
     }
 
     /// Replaces an object by applying the difference to the current one, so that equal members keep their version, time and convergence state.
-    fn replace(&mut self, path: Path, members: Members, change: &mut Change, effective: &mut Vec<Op>) {
+    fn replace(&mut self, path: Path, members: Members, change: &mut VersionBuilder, effective: &mut Vec<Op>) {
         let standing = if path.is_root() {
             Some(&self.root)
         } else {
@@ -172,7 +173,7 @@ impl<S: Stamp> Section<S> {
         }
     }
 
-    fn carry_out(&mut self, op: &Op, change: &mut Change) {
+    fn carry_out(&mut self, op: &Op, change: &mut VersionBuilder) {
         match op {
             Op::Set { path, value } | Op::Replace { path, value } => {
                 let node = Node::from_value(value.clone(), change.version, change.now);
@@ -189,14 +190,14 @@ fn sets_leaf(op: &Op) -> bool {
 }
 
 /// A version under construction: its stamp, and the section's running size and node count.
-struct Change {
+struct VersionBuilder {
     version: Version,
     now: WallTime,
     size_bytes: usize,
     nodes: usize,
 }
 
-impl Change {
+impl VersionBuilder {
     fn put<S: Stamp>(&mut self, object: &mut Object<S>, keys: &[Box<str>], node: Node<S>) {
         object.stamp = S::new(self.version, self.now);
         let Some((key, below)) = keys.split_first() else { return };

@@ -18,23 +18,23 @@ use crate::value::Value;
 /// The key under which an object keeps its stamp.
 pub(crate) const STAMP_KEY: &str = "$";
 
-struct Stored<'a, T> {
+struct EncodedNode<'a, T> {
     item: &'a T,
     base: Base,
 }
 
-impl<S: Stamp> Serialize for Stored<'_, Object<S>> {
+impl<S: Stamp> Serialize for EncodedNode<'_, Object<S>> {
     fn serialize<Z: Serializer>(&self, serializer: Z) -> Result<Z::Ok, Z::Error> {
         let mut map = serializer.serialize_map(Some(self.item.members.len() + 1))?;
         map.serialize_entry(STAMP_KEY, &self.item.stamp.object_to_wire(self.item.born, self.base))?;
         for (key, node) in &self.item.members {
-            map.serialize_entry(key, &Stored { item: node, base: self.base })?;
+            map.serialize_entry(key, &EncodedNode { item: node, base: self.base })?;
         }
         map.end()
     }
 }
 
-impl<S: Stamp> Serialize for Stored<'_, Node<S>> {
+impl<S: Stamp> Serialize for EncodedNode<'_, Node<S>> {
     fn serialize<Z: Serializer>(&self, serializer: Z) -> Result<Z::Ok, Z::Error> {
         match self.item {
             Node::Leaf { value, stamp } => {
@@ -43,7 +43,7 @@ impl<S: Stamp> Serialize for Stored<'_, Node<S>> {
                 leaf.serialize_element(value)?;
                 leaf.end()
             }
-            Node::Object(object) => Stored { item: object, base: self.base }.serialize(serializer),
+            Node::Object(object) => EncodedNode { item: object, base: self.base }.serialize(serializer),
         }
     }
 }
@@ -54,7 +54,7 @@ impl<S: Stamp> Serialize for Section<S> {
         let mut tuple = serializer.serialize_tuple(3)?;
         tuple.serialize_element(&self.version)?;
         tuple.serialize_element(&self.updated)?;
-        tuple.serialize_element(&Stored { item: &self.root, base })?;
+        tuple.serialize_element(&EncodedNode { item: &self.root, base })?;
         tuple.end()
     }
 }

@@ -4,14 +4,14 @@ use smallvec::SmallVec;
 
 use super::encode::STAMP_KEY;
 use crate::limits::{DEPTH_MAX, INTEGER_MAX, STRING_BYTES_MAX};
-use crate::msgpack::{Item, Malformed, Reader};
-use crate::report::{Effective, OpCursor, PackedReport, RawOp};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::report::{EffectiveOps, OpCursor, PackedReport, RawOp};
 use crate::value::Number;
 
 /// A leaf is an array of its time and its value.
 const LEAF_HEAD: u8 = 0x92;
 /// Most operations that are looked for one by one; a longer report is for the tree.
-const OVERWRITES_MAX: usize = Effective::OPS_MAX;
+const OVERWRITES_MAX: usize = EffectiveOps::OPS_MAX;
 
 /// Appends to `out` the root object with the report's values in it, stamped `later_ms` after the stored one, and returns which
 /// operations had an effect. If none had, what was appended is worth nothing.
@@ -20,9 +20,9 @@ pub(super) fn merge(
     report: &PackedReport,
     later_ms: i64,
     out: &mut Vec<u8>,
-) -> Result<Effective, NeedsTree> {
-    let mut merge = Merge { ops: Ops::new(report.cursor())?, root, copied: 0, out: Some(out), later_ms };
-    let mut stored = Reader::new(root);
+) -> Result<EffectiveOps, NeedsTree> {
+    let mut merge = InPlaceMerge { ops: PendingOps::new(report.cursor())?, root, copied: 0, out: Some(out), later_ms };
+    let mut stored = MsgpackReader::new(root);
     merge.object(&mut stored, 0, &[])?;
     merge.copy_upto(stored.at());
     if merge.ops.left > 0 {
@@ -43,17 +43,17 @@ impl From<Malformed> for NeedsTree {
 
 /// A scalar that obeys the rules, encoded as this crate would encode it: it can stand as it is.
 #[derive(Clone, Copy, Debug)]
-struct Scalar<'a>(&'a [u8]);
+struct CanonicalScalar<'a>(&'a [u8]);
 
-impl<'a> Scalar<'a> {
+impl<'a> CanonicalScalar<'a> {
     /// `raw` is one value, checked as every report is. What is not encoded in its shortest form is for the tree.
     fn read(raw: &'a [u8]) -> Result<Self, NeedsTree> {
         let marker = raw.first().copied().unwrap_or(0xc1);
         let stands = match marker {
             // Small integers, truth values, short texts, floats.
             0x00..=0x7f | 0xe0..=0xff | 0xc2 | 0xc3 | 0xa0..=0xbf | 0xcb => true,
-            0xcc..=0xd3 => match Reader::new(raw).next_item()? {
-                Item::Integer(integer) => {
+            0xcc..=0xd3 => match MsgpackReader::new(raw).next_item()? {
+                MsgpackToken::Integer(integer) => {
                     (-INTEGER_MAX..=INTEGER_MAX).contains(&integer)
                         && raw.len() == shortest_bytes(integer)
                         && (marker >= 0xd0) == (integer < 0)
@@ -88,11 +88,11 @@ impl<'a> Scalar<'a> {
     /// Of a float and another number.
     fn equals_by_value(self, stored: &[u8]) -> Result<bool, NeedsTree> {
         let number = |item| match item {
-            Item::Integer(integer) => Some(Number::Integer(integer)),
-            Item::Float(float) => Some(Number::Float(float)),
+            MsgpackToken::Integer(integer) => Some(Number::Integer(integer)),
+            MsgpackToken::Float(float) => Some(Number::Float(float)),
             _ => None,
         };
-        let (a, b) = (number(Reader::new(self.0).next_item()?), number(Reader::new(stored).next_item()?));
+        let (a, b) = (number(MsgpackReader::new(self.0).next_item()?), number(MsgpackReader::new(stored).next_item()?));
         Ok(a.is_some() && a == b)
     }
 }
@@ -124,40 +124,40 @@ fn shortest_bytes(integer: i64) -> usize {
 
 /// The operations, and which of them are still to be carried out.
 #[derive(Clone)]
-struct Ops<'a> {
-    list: SmallVec<[Op<'a>; 16]>,
+struct PendingOps<'a> {
+    list: SmallVec<[OverwriteOp<'a>; 16]>,
     /// Still to be carried out.
     left: usize,
-    effective: Effective,
+    effective: EffectiveOps,
     /// Most reports say the same properties in the same order each time, and mostly in that of the document: the next is
     /// probably here.
     hint: usize,
 }
 
 #[derive(Clone, Copy)]
-struct Op<'a> {
+struct OverwriteOp<'a> {
     keys: &'a [Box<str>],
-    scalar: Scalar<'a>,
+    scalar: CanonicalScalar<'a>,
     done: bool,
 }
 
-impl<'a> Ops<'a> {
+impl<'a> PendingOps<'a> {
     fn new(mut cursor: OpCursor<'a>) -> Result<Self, NeedsTree> {
         let mut list = SmallVec::new();
         while let Some((path, op)) = cursor.next_op() {
             match op {
                 RawOp::Set(value) if path.keys().len() <= DEPTH_MAX && list.len() < OVERWRITES_MAX => {
-                    list.push(Op { keys: path.keys(), scalar: Scalar::read(value)?, done: false });
+                    list.push(OverwriteOp { keys: path.keys(), scalar: CanonicalScalar::read(value)?, done: false });
                 }
                 _ => return Err(NeedsTree),
             }
         }
-        Ok(Self { left: list.len(), list, effective: Effective::default(), hint: 0 })
+        Ok(Self { left: list.len(), list, effective: EffectiveOps::default(), hint: 0 })
     }
 
     /// Finds the operation, if any, that concerns this member of the object at `trail`, and marks it as done if it sets the member.
     #[inline]
-    fn take(&mut self, trail: &[&[u8]], key: &[u8]) -> Says<'a> {
+    fn take(&mut self, trail: &[&[u8]], key: &[u8]) -> MemberEffect<'a> {
         for at in (self.hint..self.list.len()).chain(0..self.hint.min(self.list.len())) {
             let op = &mut self.list[at];
             let Some(first) = op.keys.get(trail.len()) else { continue };
@@ -165,31 +165,31 @@ impl<'a> Ops<'a> {
                 continue;
             }
             if op.keys.len() > trail.len() + 1 {
-                return Says::Holds;
+                return MemberEffect::Holds;
             }
             op.done = true;
             let scalar = op.scalar;
             self.left -= 1;
             self.hint = at + 1;
-            return Says::Is(at, scalar);
+            return MemberEffect::Is(at, scalar);
         }
-        Says::Nothing
+        MemberEffect::Nothing
     }
 }
 
 /// The effect of the report's operations on a member.
-enum Says<'a> {
+enum MemberEffect<'a> {
     Nothing,
     /// The member is an object, and an operation concerns something inside it.
     Holds,
     /// The operation at this index sets the member to this scalar.
-    Is(usize, Scalar<'a>),
+    Is(usize, CanonicalScalar<'a>),
 }
 
 /// A single pass that merges a report into the stored object. Unchanged bytes are copied in runs, from one change to the next; every
 /// timestamp is rewritten, as all are relative to the section's last change.
-struct Merge<'a, 'o> {
-    ops: Ops<'a>,
+struct InPlaceMerge<'a, 'o> {
+    ops: PendingOps<'a>,
     root: &'a [u8],
     /// So many bytes of it are copied, or replaced.
     copied: usize,
@@ -199,9 +199,9 @@ struct Merge<'a, 'o> {
     later_ms: i64,
 }
 
-impl<'a> Merge<'a, '_> {
+impl<'a> InPlaceMerge<'a, '_> {
     /// Copies the object that comes next in `stored`, overwriting as the operations say; returns whether any had an effect.
-    fn object(&mut self, stored: &mut Reader<'a>, depth: usize, trail: &[&'a [u8]]) -> Result<bool, NeedsTree> {
+    fn object(&mut self, stored: &mut MsgpackReader<'a>, depth: usize, trail: &[&'a [u8]]) -> Result<bool, NeedsTree> {
         if depth > DEPTH_MAX {
             return Err(NeedsTree);
         }
@@ -226,7 +226,7 @@ impl<'a> Merge<'a, '_> {
     #[inline]
     fn member(
         &mut self,
-        stored: &mut Reader<'a>,
+        stored: &mut MsgpackReader<'a>,
         key: &'a [u8],
         depth: usize,
         trail: &[&'a [u8]],
@@ -241,9 +241,9 @@ impl<'a> Merge<'a, '_> {
         let value_at = stored.at();
         let value = stored.raw()?;
         let change = match self.ops.take(trail, key) {
-            Says::Nothing => None,
-            Says::Holds => return Err(NeedsTree),
-            Says::Is(at, scalar) => (!scalar.equals(value)?).then_some((at, scalar)),
+            MemberEffect::Nothing => None,
+            MemberEffect::Holds => return Err(NeedsTree),
+            MemberEffect::Is(at, scalar) => (!scalar.equals(value)?).then_some((at, scalar)),
         };
         let Some((at, scalar)) = change else {
             self.age(age_at, value_at, age_ms.wrapping_add(self.later_ms));
@@ -260,12 +260,13 @@ impl<'a> Merge<'a, '_> {
     /// Would any of the operations that concern this object have an effect? Walks ahead without writing.
     fn would_change(
         &self,
-        mut stored: Reader<'a>,
+        mut stored: MsgpackReader<'a>,
         members: usize,
         depth: usize,
         trail: &[&'a [u8]],
     ) -> Result<bool, NeedsTree> {
-        let mut ahead = Merge { ops: self.ops.clone(), root: self.root, copied: 0, out: None, later_ms: self.later_ms };
+        let mut ahead =
+            InPlaceMerge { ops: self.ops.clone(), root: self.root, copied: 0, out: None, later_ms: self.later_ms };
         let mut changed = false;
         for _ in 0..members {
             let key = stored.text()?;

@@ -2,17 +2,17 @@
 //! tree is built only where one is needed.
 //!
 //! **Invariant:** [`PackedReported::overwrite`] gives the bytes that the tree would give, or says that it cannot
-//! ([`Overwrite::NeedsTree`]). The tree is the definition; the property test beside it compares the two.
+//! ([`OverwriteOutcome::NeedsTree`]). The tree is the definition; the property test beside it compares the two.
 
 use bytes::Bytes;
 
 use super::overwrite::{NeedsTree, merge};
 use super::sound::is_sound;
 use super::{Reported, SectionKind};
-use crate::msgpack::{Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader};
 use crate::numbers::{Version, WallTime};
-use crate::recovery::Raise;
-use crate::report::{Effective, PackedReport};
+use crate::recovery::CounterRaise;
+use crate::report::{EffectiveOps, PackedReport};
 
 /// A compact JSON text is at most this many times as long as the MessagePack of the same values (a control character takes
 /// one byte here and six there): below its bound divided by this, a section certainly fits.
@@ -31,17 +31,17 @@ pub struct PackedReported {
     version: Version,
     updated: WallTime,
     /// The root object as [`super::encode`] writes it, its stamps relative to `updated`.
-    root: Root,
+    root: PackedRoot,
 }
 
 #[derive(Clone, Debug)]
-enum Root {
+enum PackedRoot {
     Kept(Bytes),
     /// Behind [`HEAD_ROOM_BYTES`]; in no row yet.
     Fresh(Vec<u8>),
 }
 
-impl Root {
+impl PackedRoot {
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Kept(bytes) => bytes,
@@ -58,11 +58,11 @@ impl PartialEq for PackedReported {
 
 /// The result of merging a report directly into the stored bytes.
 #[derive(Debug, PartialEq)]
-pub enum Overwrite {
+pub enum OverwriteOutcome {
     /// All of it stood there already.
     Unchanged,
     /// The section at its next version, and the operations of the report that had an effect.
-    Changed(PackedReported, Effective),
+    Changed(PackedReported, EffectiveOps),
     /// Not all of it overwrites a leaf by a scalar that obeys the rules: ask the tree.
     NeedsTree,
 }
@@ -78,17 +78,17 @@ impl PackedReported {
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         use serde::de::Error as _;
         let wrong = |error: Malformed| rmp_serde::decode::Error::custom(format_args!("stored reported: {error}"));
-        let mut reader = Reader::new(bytes);
+        let mut reader = MsgpackReader::new(bytes);
         let whole = reader.raw().map_err(wrong)?;
         if !is_sound(whole) {
             rmp_serde::from_slice::<Reported>(whole)?;
         }
-        let mut inside = Reader::new(whole);
+        let mut inside = MsgpackReader::new(whole);
         inside.array().map_err(wrong)?;
         let version = Version::new(inside.unsigned().map_err(wrong)?);
         let updated = WallTime::new(inside.integer().map_err(wrong)?);
         let root = bytes.slice_ref(inside.raw().map_err(wrong)?);
-        Ok((Self { version, updated, root: Root::Kept(root) }, reader.at()))
+        Ok((Self { version, updated, root: PackedRoot::Kept(root) }, reader.at()))
     }
 
     /// Appends its stored form.
@@ -99,8 +99,8 @@ impl PackedReported {
 
     /// A row of `head` and its stored form, whose memory they share from then on.
     pub(crate) fn row(&mut self, head: &[u8]) -> Bytes {
-        match std::mem::replace(&mut self.root, Root::Kept(Bytes::new())) {
-            Root::Fresh(mut buffer) if head.len() + SECTION_HEAD_BYTES_MAX <= HEAD_ROOM_BYTES => {
+        match std::mem::replace(&mut self.root, PackedRoot::Kept(Bytes::new())) {
+            PackedRoot::Fresh(mut buffer) if head.len() + SECTION_HEAD_BYTES_MAX <= HEAD_ROOM_BYTES => {
                 let mut section_head = [0; SECTION_HEAD_BYTES_MAX];
                 let mut room = &mut section_head[..];
                 write_head(&mut room, self.version, self.updated);
@@ -110,7 +110,7 @@ impl PackedReported {
                 buffer[from..middle].copy_from_slice(head);
                 buffer[middle..HEAD_ROOM_BYTES].copy_from_slice(&section_head[..length]);
                 let row = Bytes::from(buffer);
-                self.root = Root::Kept(row.slice(HEAD_ROOM_BYTES..));
+                self.root = PackedRoot::Kept(row.slice(HEAD_ROOM_BYTES..));
                 row.slice(from..)
             }
             root => {
@@ -120,7 +120,7 @@ impl PackedReported {
                 let head_bytes = row.len();
                 row.extend_from_slice(root.bytes());
                 let row = Bytes::from(row);
-                self.root = Root::Kept(row.slice(head_bytes..));
+                self.root = PackedRoot::Kept(row.slice(head_bytes..));
                 row
             }
         }
@@ -137,7 +137,7 @@ impl PackedReported {
     }
 
     /// Raises the version; no node has one of its own.
-    pub(crate) fn raise(&mut self, by: Raise) {
+    pub(crate) fn raise(&mut self, by: CounterRaise) {
         self.version = Version::new(by.number(self.version.get()));
     }
 
@@ -149,7 +149,7 @@ impl PackedReported {
     /// Reads a byte of each cache line of it.
     pub(crate) fn touch(&self) -> usize {
         // Whether it is shared stands where its last holder will look.
-        let is_shared = matches!(&self.root, Root::Kept(bytes) if !bytes.is_unique());
+        let is_shared = matches!(&self.root, PackedRoot::Kept(bytes) if !bytes.is_unique());
         self.root.bytes().iter().step_by(64).map(|byte| usize::from(*byte)).sum::<usize>() + usize::from(is_shared)
     }
 
@@ -161,24 +161,24 @@ impl PackedReported {
         rmp_serde::from_slice(&stored).unwrap_or_else(|error| unreachable!("a stored section is readable: {error}"))
     }
 
-    /// Merges a report into the stored bytes, if all it does is to overwrite leaves. The operations that [`Overwrite::Changed`] names
+    /// Merges a report into the stored bytes, if all it does is to overwrite leaves. The operations that [`OverwriteOutcome::Changed`] names
     /// are those that the tree would call effective.
-    pub fn overwrite(&self, report: &PackedReport, now: WallTime) -> Overwrite {
+    pub fn overwrite(&self, report: &PackedReport, now: WallTime) -> OverwriteOutcome {
         let length = self.size_bytes() + report.size_bytes();
         if length * JSON_BYTES_PER_BYTE_MAX > SectionKind::Reported.size_bytes_max() {
-            return Overwrite::NeedsTree;
+            return OverwriteOutcome::NeedsTree;
         }
         let later_ms = now.get().wrapping_sub(self.updated.get());
         // Most reports leave the length about as it was.
         let mut buffer = Vec::with_capacity(HEAD_ROOM_BYTES + self.size_bytes() + GROWTH_BYTES);
         buffer.resize(HEAD_ROOM_BYTES, 0);
         match merge(self.root.bytes(), report, later_ms, &mut buffer) {
-            Ok(effective) if effective.is_none() => Overwrite::Unchanged,
+            Ok(effective) if effective.is_none() => OverwriteOutcome::Unchanged,
             Ok(effective) => {
-                let changed = Self { version: self.version.next(), updated: now, root: Root::Fresh(buffer) };
-                Overwrite::Changed(changed, effective)
+                let changed = Self { version: self.version.next(), updated: now, root: PackedRoot::Fresh(buffer) };
+                OverwriteOutcome::Changed(changed, effective)
             }
-            Err(NeedsTree) => Overwrite::NeedsTree,
+            Err(NeedsTree) => OverwriteOutcome::NeedsTree,
         }
     }
 }
@@ -191,7 +191,7 @@ impl From<&Reported> for PackedReported {
         }
         let mut head = Vec::with_capacity(SECTION_HEAD_BYTES_MAX);
         write_head(&mut head, section.version(), section.updated());
-        let root = Root::Kept(Bytes::from(stored).slice(head.len()..));
+        let root = PackedRoot::Kept(Bytes::from(stored).slice(head.len()..));
         Self { version: section.version(), updated: section.updated(), root }
     }
 }
@@ -228,7 +228,7 @@ mod tests {
         Op::Set { path: Path::from_pointer(pointer).unwrap(), value: value.into() }
     }
 
-    fn overwritten(section: &Reported, ops: &[Op]) -> Overwrite {
+    fn overwritten(section: &Reported, ops: &[Op]) -> OverwriteOutcome {
         PackedReported::from(section).overwrite(&PackedReport::from(ops), at(9000))
     }
 
@@ -243,7 +243,7 @@ mod tests {
         ] {
             let mut tree = before.clone();
             let told = tree.apply(ops.clone(), at(9000)).unwrap().unwrap();
-            let Overwrite::Changed(changed, effective) = overwritten(&before, &ops) else { panic!("{ops:?}") };
+            let OverwriteOutcome::Changed(changed, effective) = overwritten(&before, &ops) else { panic!("{ops:?}") };
             assert_eq!(changed, PackedReported::from(&tree), "{ops:?}");
             assert_eq!(PackedReport::from(&ops[..]).only(effective).unpack(), told, "{ops:?}");
         }
@@ -253,7 +253,7 @@ mod tests {
     fn what_stands_there_already_changes_nothing_numbers_by_value() {
         let before = section(r#"{"a": 3, "b": {"c": "x"}, "z": 0.0}"#);
         for ops in [vec![], vec![set("/a", 3.0)], vec![set("/a", 3), set("/b/c", "x")], vec![set("/z", -0.0)]] {
-            assert_eq!(overwritten(&before, &ops), Overwrite::Unchanged, "{ops:?}");
+            assert_eq!(overwritten(&before, &ops), OverwriteOutcome::Unchanged, "{ops:?}");
         }
     }
 
@@ -273,7 +273,7 @@ mod tests {
             vec![Op::Remove { path: Path::from_pointer("/a").unwrap() }],
             vec![Op::Replace { path: Path::root(), value: Value::empty_object() }],
         ] {
-            assert_eq!(overwritten(&before, &ops), Overwrite::NeedsTree, "{ops:?}");
+            assert_eq!(overwritten(&before, &ops), OverwriteOutcome::NeedsTree, "{ops:?}");
         }
     }
 
@@ -294,12 +294,14 @@ mod tests {
             &[0xda, 0x00, 0x01, b'x'],
             &[0xca, 0x3f, 0x80, 0x00, 0x00],
         ] {
-            assert_eq!(before.overwrite(&report(longer), at(9000)), Overwrite::NeedsTree, "{longer:?}");
+            assert_eq!(before.overwrite(&report(longer), at(9000)), OverwriteOutcome::NeedsTree, "{longer:?}");
         }
         for ours in [&[0xcc, 0x80][..], &[0xd0, 0x80], &[0xcd, 0x01, 0x00], &[0xff], &[0xa1, b'x']] {
             let mut tree = before.to_section();
             tree.apply(report(ours).unpack(), at(9000)).unwrap().unwrap();
-            let Overwrite::Changed(changed, _) = before.overwrite(&report(ours), at(9000)) else { panic!("{ours:?}") };
+            let OverwriteOutcome::Changed(changed, _) = before.overwrite(&report(ours), at(9000)) else {
+                panic!("{ours:?}")
+            };
             assert_eq!(changed, (&tree).into(), "{ours:?}");
         }
     }
@@ -347,9 +349,9 @@ mod tests {
                 let merged = packed.overwrite(&report, at(now));
                 let effect = tree.apply(ops, at(now)).unwrap();
                 match merged {
-                    Overwrite::NeedsTree => {}
-                    Overwrite::Unchanged => prop_assert_eq!(effect, None),
-                    Overwrite::Changed(changed, effective) => {
+                    OverwriteOutcome::NeedsTree => {}
+                    OverwriteOutcome::Unchanged => prop_assert_eq!(effect, None),
+                    OverwriteOutcome::Changed(changed, effective) => {
                         prop_assert_eq!(changed, PackedReported::from(&tree));
                         let told = report.only(effective);
                         prop_assert_eq!(told.table_paths(), told.paths().count(), "no path that it does not need");

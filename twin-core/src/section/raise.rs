@@ -4,12 +4,12 @@ use super::Section;
 use super::node::{Node, Object};
 use super::stamp::{Base, Stamp};
 use crate::numbers::Version;
-use crate::recovery::Raise;
+use crate::recovery::CounterRaise;
 
 impl<S: Stamp> Section<S> {
     /// Raises the version, and with it those of all that stands in the section: stamps stay as old against it as they were, which is
     /// how they are stored.
-    pub(crate) fn raise(&mut self, by: Raise) {
+    pub(crate) fn raise(&mut self, by: CounterRaise) {
         let from = Base { version: self.version, updated: self.updated };
         let to = Base { version: Version::new(by.number(self.version.get())), ..from };
         raise(&mut self.root, from, to);

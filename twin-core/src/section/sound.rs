@@ -4,24 +4,24 @@ use std::str;
 
 use super::encode::STAMP_KEY;
 use crate::limits::DEPTH_MAX;
-use crate::msgpack::{Item, Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 
 /// Is `[version, updated, root]` certainly a `reported` that the tree reads? Where it says no, only the tree knows.
 pub(super) fn is_sound(stored: &[u8]) -> bool {
-    let mut reader = Reader::new(stored);
+    let mut reader = MsgpackReader::new(stored);
     let head = reader.array().and_then(|parts| reader.unsigned().and(reader.integer()).map(|_| parts));
     head == Ok(3) && reader.map().is_ok_and(|pairs| object(&mut reader, pairs, 0).is_ok()) && reader.is_at_end()
 }
 
-struct Unsure;
+struct SoundnessUnknown;
 
-impl From<Malformed> for Unsure {
+impl From<Malformed> for SoundnessUnknown {
     fn from(_: Malformed) -> Self {
         Self
     }
 }
 
-fn object(reader: &mut Reader<'_>, pairs: usize, depth: usize) -> Result<(), Unsure> {
+fn object(reader: &mut MsgpackReader<'_>, pairs: usize, depth: usize) -> Result<(), SoundnessUnknown> {
     let mut has_stamp = false;
     for _ in 0..pairs {
         if key(reader)? == STAMP_KEY.as_bytes() {
@@ -30,42 +30,42 @@ fn object(reader: &mut Reader<'_>, pairs: usize, depth: usize) -> Result<(), Uns
             continue;
         }
         match reader.next_item()? {
-            Item::Map(pairs) if depth < DEPTH_MAX => object(reader, pairs, depth + 1)?,
-            Item::Array(2) => {
+            MsgpackToken::Map(pairs) if depth < DEPTH_MAX => object(reader, pairs, depth + 1)?,
+            MsgpackToken::Array(2) => {
                 reader.integer()?;
                 value(reader, 0)?;
             }
-            _ => return Err(Unsure),
+            _ => return Err(SoundnessUnknown),
         }
     }
-    if has_stamp { Ok(()) } else { Err(Unsure) }
+    if has_stamp { Ok(()) } else { Err(SoundnessUnknown) }
 }
 
-fn key<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], Unsure> {
+fn key<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], SoundnessUnknown> {
     text(reader.text()?)
 }
 
-fn text(text: &[u8]) -> Result<&[u8], Unsure> {
-    str::from_utf8(text).map(|_| text).map_err(|_| Unsure)
+fn text(text: &[u8]) -> Result<&[u8], SoundnessUnknown> {
+    str::from_utf8(text).map(|_| text).map_err(|_| SoundnessUnknown)
 }
 
-fn value(reader: &mut Reader<'_>, depth: usize) -> Result<(), Unsure> {
+fn value(reader: &mut MsgpackReader<'_>, depth: usize) -> Result<(), SoundnessUnknown> {
     match reader.next_item()? {
-        Item::Null | Item::Bool(_) | Item::Integer(_) => {}
-        Item::Float(float) if float.is_finite() => {}
-        Item::Text(found) => drop(text(found)?),
-        Item::Array(items) if depth < DEPTH_MAX => {
+        MsgpackToken::Null | MsgpackToken::Bool(_) | MsgpackToken::Integer(_) => {}
+        MsgpackToken::Float(float) if float.is_finite() => {}
+        MsgpackToken::Text(found) => drop(text(found)?),
+        MsgpackToken::Array(items) if depth < DEPTH_MAX => {
             for _ in 0..items {
                 value(reader, depth + 1)?;
             }
         }
-        Item::Map(pairs) if depth < DEPTH_MAX => {
+        MsgpackToken::Map(pairs) if depth < DEPTH_MAX => {
             for _ in 0..pairs {
                 key(reader)?;
                 value(reader, depth + 1)?;
             }
         }
-        _ => return Err(Unsure),
+        _ => return Err(SoundnessUnknown),
     }
     Ok(())
 }

@@ -4,22 +4,22 @@
 //! for long from taking the device away from the gateway that serves it now.
 //!
 //! A gateway that lost its state, or took the place of a broken one, has seen no number, and a device that only listens gives it no
-//! occasion to see one. So a stay of its present boot needs none where nobody else serves the device ([`Life::is_free_for`]). What an
+//! occasion to see one. So a stay of its present boot needs none where nobody else serves the device ([`ExistingTwin::is_free_for`]). What an
 //! earlier boot stamped may be weeks old: its stays take the device from no other gateway, whatever they saw.
 
-use super::life::Life;
-use super::{Effect, StepContext, Twin};
-use crate::command::{Answer, Held, Sender};
-use crate::event::OutboundKind;
-use crate::mark::{Mark, StayIs};
+use super::life::ExistingTwin;
+use super::{CommandEffect, StepContext, Twin};
+use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
+use crate::event::TwinEventKind;
+use crate::mark::{Mark, StayRelation};
 use crate::numbers::{AttachmentNo, Seq};
 use crate::recovery::carried_over;
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 
 /// A stay that asks for the device.
-pub(super) struct Attaching {
-    pub(super) sender: Sender,
+pub(super) struct AttachAttempt {
+    pub(super) sender: MessageSender,
     /// The last attachment number that its gateway saw.
     pub(super) saw: AttachmentNo,
     /// The stay was opened in the gateway's current boot.
@@ -29,10 +29,10 @@ pub(super) struct Attaching {
 impl Twin {
     pub(super) fn attach(
         &mut self,
-        attaching: &Attaching,
+        attaching: &AttachAttempt,
         may_create: bool,
         context: StepContext,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         let sender = &attaching.sender;
         if sender.stay.boot.get() == 0 {
             return Err(Refusal::Invalid { message: "a stay's boot is 1 or above".to_owned() });
@@ -43,27 +43,27 @@ impl Twin {
         if !may_create {
             return Err(Refusal::NotFound { twin: self.id.to_string() });
         }
-        let mut life = Life::begin(sender.gateway.site.clone(), context.floor, context.now);
+        let mut life = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
         let mut effect = life.attach(attaching, context)?;
         self.life = Some(Box::new(life));
         effect.changed = ChangedRows::BORN;
-        effect.events.insert(0, OutboundKind::Created);
+        effect.events.insert(0, TwinEventKind::Created);
         Ok(effect)
     }
 }
 
-impl Life {
-    fn attach(&mut self, attaching: &Attaching, context: StepContext) -> Result<Effect, Refusal> {
-        let Attaching { sender, saw, is_new } = attaching;
+impl ExistingTwin {
+    fn attach(&mut self, attaching: &AttachAttempt, context: StepContext) -> Result<CommandEffect, Refusal> {
+        let AttachAttempt { sender, saw, is_new } = attaching;
         if sender.gateway.site != self.head.site {
             return Err(Refusal::OtherSite { site: self.head.site.clone() });
         }
         let last = self.hot.attachment;
         if let Some(mark) = self.mark_of(sender) {
             match mark.stay_of(sender) {
-                StayIs::Older => return Err(Refusal::Superseded),
-                StayIs::Marked => return Ok(self.attach_again(mark.attachment)),
-                StayIs::Unknown => {}
+                StayRelation::Older => return Err(Refusal::Superseded),
+                StayRelation::Marked => return Ok(self.attach_again(mark.attachment)),
+                StayRelation::Unknown => {}
             }
         }
         // What a gateway saw after the backup that this twin was restored from is more than the twin knows: see `recovery`.
@@ -71,7 +71,7 @@ impl Life {
         // The first of a life takes the device from nobody, so it needs to have seen nothing.
         if last.get() != self.base() && ahead.is_none() && !self.is_free_for(attaching, context) {
             let held = self.held().filter(|_| *is_new).ok_or(Refusal::Superseded)?;
-            return Ok(Effect::unchanged(Answer::Held(Box::new(held))));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Held(Box::new(held))));
         }
         // Above what it saw: of two that were attached after the backup, the later one must win, whichever comes first.
         let attachment = ahead.unwrap_or(last).next();
@@ -95,19 +95,19 @@ impl Life {
         self.hot.mark = Some(mark);
         self.hot.attachment = attachment;
         self.hot.attached = true;
-        let event = OutboundKind::Attached { gateway: sender.gateway.clone(), attachment, before };
-        Ok(Effect { answer: self.attached(attachment), ..Effect::done(changed) }.event(event))
+        let event = TwinEventKind::Attached { gateway: sender.gateway.clone(), attachment, before };
+        Ok(CommandEffect { answer: self.attached(attachment), ..CommandEffect::done(changed) }.event(event))
     }
 
     /// The latest attachment, if there was one.
-    fn held(&self) -> Option<Held> {
+    fn held(&self) -> Option<LatestAttachment> {
         let gateway = self.hot.mark.as_ref()?.gateway.clone();
-        Some(Held { last: self.hot.attachment, gateway })
+        Some(LatestAttachment { last: self.hot.attachment, gateway })
     }
 
     /// May the stay take the device from the present attachment?
-    fn is_free_for(&self, attaching: &Attaching, context: StepContext) -> bool {
-        let Attaching { sender, saw, is_new } = attaching;
+    fn is_free_for(&self, attaching: &AttachAttempt, context: StepContext) -> bool {
+        let AttachAttempt { sender, saw, is_new } = attaching;
         let saw_last = *saw == self.hot.attachment;
         match &self.hot.mark {
             // Stays of one outbox come in their order. Another outbox of the gateway is the one before it: a gateway has one at a time.
@@ -118,52 +118,52 @@ impl Life {
 
     /// A known stay gets its number again: the answer to its attach was lost. If it has been superseded since, its next
     /// message says so.
-    fn attach_again(&mut self, attachment: AttachmentNo) -> Effect {
+    fn attach_again(&mut self, attachment: AttachmentNo) -> CommandEffect {
         let mut answer = self.attached(attachment);
-        if let Answer::Attached { lost_to, .. } = &mut answer {
+        if let CommandAnswer::Attached { lost_to, .. } = &mut answer {
             *lost_to = self.held().filter(|held| held.last != attachment).map(Box::new);
         }
         if attachment == self.hot.attachment && !self.hot.attached {
             self.hot.attached = true;
-            return Effect { answer, ..Effect::done(RowKind::Hot) };
+            return CommandEffect { answer, ..CommandEffect::done(RowKind::Hot) };
         }
-        Effect::unchanged(answer)
+        CommandEffect::unchanged(answer)
     }
 
-    fn attached(&self, attachment: AttachmentNo) -> Answer {
-        Answer::Attached { attachment, desired_version: self.desired.section().version(), lost_to: None }
+    fn attached(&self, attachment: AttachmentNo) -> CommandAnswer {
+        CommandAnswer::Attached { attachment, desired_version: self.desired.section().version(), lost_to: None }
     }
 
-    pub(super) fn detach(&mut self, sender: &Sender) -> Result<Effect, Refusal> {
+    pub(super) fn detach(&mut self, sender: &MessageSender) -> Result<CommandEffect, Refusal> {
         let current = self.is_current(sender)?;
         if !current {
             return Err(Refusal::Superseded);
         }
         if !self.hot.attached {
-            return Ok(Effect::unchanged(Answer::Duplicate));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         self.hot.attached = false;
-        Ok(Effect::done(RowKind::Hot).event(OutboundKind::Detached { gateway: sender.gateway.clone() }))
+        Ok(CommandEffect::done(RowKind::Hot).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))
     }
 
     /// The gateway's mark, wherever it is kept.
-    pub(super) fn mark_of(&self, sender: &Sender) -> Option<&Mark> {
+    pub(super) fn mark_of(&self, sender: &MessageSender) -> Option<&Mark> {
         self.hot.mark.as_ref().filter(|mark| mark.gateway == sender.gateway).or_else(|| self.marks.get(&sender.gateway))
     }
 
     /// Is the sender's stay, which must be one that attached, the latest attachment?
-    pub(super) fn is_current(&self, sender: &Sender) -> Result<bool, Refusal> {
+    pub(super) fn is_current(&self, sender: &MessageSender) -> Result<bool, Refusal> {
         let mark = self.mark_of(sender).ok_or(Refusal::NotAttached)?;
         match mark.stay_of(sender) {
-            StayIs::Unknown => Err(Refusal::NotAttached),
-            StayIs::Older => Err(Refusal::Superseded),
-            StayIs::Marked => Ok(mark.attachment == self.hot.attachment),
+            StayRelation::Unknown => Err(Refusal::NotAttached),
+            StayRelation::Older => Err(Refusal::Superseded),
+            StayRelation::Marked => Ok(mark.attachment == self.hot.attachment),
         }
     }
 
     /// A mark for a gateway that has none. Where marks were evicted, or an earlier life knew the gateway, events go on
     /// from wherever the gateway's numbers are; else they begin at 1.
-    pub(super) fn unknown_gateway(&self, sender: &Sender) -> Mark {
+    pub(super) fn unknown_gateway(&self, sender: &MessageSender) -> Mark {
         let events = if self.may_have_forgotten() { None } else { Some(Seq::default()) };
         Mark::new(sender.gateway.clone(), sender.outbox, events)
     }

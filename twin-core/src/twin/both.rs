@@ -5,10 +5,10 @@
 //!
 //! **Invariant:** a twin that such a change makes holds the change from its first entry on.
 
-use super::life::Life;
-use super::{Effect, StepContext, Twin};
-use crate::command::{Answer, ChangeKind, SectionChange};
-use crate::event::OutboundKind;
+use super::life::ExistingTwin;
+use super::{CommandEffect, StepContext, Twin};
+use crate::command::{ChangeKind, CommandAnswer, SectionChange};
+use crate::event::TwinEventKind;
 use crate::ids::SiteId;
 use crate::recovery::short_version;
 use crate::refusal::Refusal;
@@ -18,7 +18,7 @@ use crate::section::PackedReported;
 use crate::view::state_version;
 
 /// Changes to `desired` and `reported` that are made in one step.
-pub(super) struct BothChanges {
+pub(super) struct DesiredAndReportedChange {
     pub(super) desired: Option<SectionChange>,
     pub(super) reported: Option<SectionChange>,
     /// The version that the change must find.
@@ -31,9 +31,9 @@ impl Twin {
         &mut self,
         site: SiteId,
         may_create: bool,
-        changes: BothChanges,
+        changes: DesiredAndReportedChange,
         context: StepContext,
-    ) -> Result<(Effect, u64), Refusal> {
+    ) -> Result<(CommandEffect, u64), Refusal> {
         if self.exists() || !may_create {
             let life = self.life_mut()?;
             if site != life.head.site {
@@ -45,22 +45,26 @@ impl Twin {
             let message = format!("version {expected} was given, but there is no twin {}", self.id);
             return Err(Refusal::PreconditionFailed { message });
         }
-        let mut life = Life::begin(site, context.floor, context.now);
+        let mut life = ExistingTwin::begin(site, context.floor, context.now);
         let (mut effect, before) = life.change_both(changes, context)?;
         self.life = Some(Box::new(life));
         effect.changed = ChangedRows::BORN;
-        effect.events.insert(0, OutboundKind::Created);
+        effect.events.insert(0, TwinEventKind::Created);
         Ok((effect, before))
     }
 }
 
-impl Life {
+impl ExistingTwin {
     fn state_version(&self) -> u64 {
         state_version(self.desired.section().version(), self.hot.reported.version())
     }
 
-    fn change_both(&mut self, changes: BothChanges, context: StepContext) -> Result<(Effect, u64), Refusal> {
-        let BothChanges { desired, reported, state_version } = changes;
+    fn change_both(
+        &mut self,
+        changes: DesiredAndReportedChange,
+        context: StepContext,
+    ) -> Result<(CommandEffect, u64), Refusal> {
+        let DesiredAndReportedChange { desired, reported, state_version } = changes;
         let before = self.state_version();
         let is_other = |expected: &u64| short_version(*expected) != short_version(before);
         if let Some(expected) = state_version.filter(is_other) {
@@ -84,9 +88,9 @@ impl Life {
             effect.changed.insert(RowKind::Hot);
             if context.observed {
                 let (version, ops) = (next.version(), PackedReport::from(&ops[..]));
-                effect = effect.event(OutboundKind::Reported { version, ops });
+                effect = effect.event(TwinEventKind::Reported { version, ops });
             }
         }
-        Ok((Effect { answer: Answer::Done, ..effect }, before))
+        Ok((CommandEffect { answer: CommandAnswer::Done, ..effect }, before))
     }
 }

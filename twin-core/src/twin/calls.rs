@@ -1,8 +1,8 @@
 //! Direct method calls: numbered and committed before they are sent, sent once, never again.
 
-use super::Effect;
-use super::life::Life;
-use crate::command::{Answer, CallEnd};
+use super::CommandEffect;
+use super::life::ExistingTwin;
+use crate::command::{CommandAnswer, MethodCallOutcome};
 use crate::limits::{CALL_BYTES_MAX, OPEN_CALLS_MAX};
 use crate::numbers::CallNo;
 use crate::payload::Payload;
@@ -13,8 +13,8 @@ use crate::rules::check_name;
 /// When a caller may hope for an open call to have ended.
 const CALLS_RETRY_AFTER_MS: u64 = 1000;
 
-impl Life {
-    pub(super) fn call(&mut self, method: String, payload: &Payload) -> Result<Effect, Refusal> {
+impl ExistingTwin {
+    pub(super) fn call(&mut self, method: String, payload: &Payload) -> Result<CommandEffect, Refusal> {
         check_name(&method, "method")?;
         // What the gateway takes is known where it is sent.
         payload.check_within("method call", CALL_BYTES_MAX)?;
@@ -30,17 +30,17 @@ impl Life {
         let call = self.head.last_call.next();
         self.head.last_call = call;
         self.head.open_calls.push(OpenCall { call, method, gateway: gateway.clone() });
-        Ok(Effect { answer: Answer::CallOpened { call, gateway }, ..Effect::done(RowKind::Head) })
+        Ok(CommandEffect { answer: CommandAnswer::CallOpened { call, gateway }, ..CommandEffect::done(RowKind::Head) })
     }
 
-    pub(super) fn close_call(&mut self, call: CallNo, end: CallEnd) -> Effect {
+    pub(super) fn close_call(&mut self, call: CallNo, end: MethodCallOutcome) -> CommandEffect {
         let open = self.head.open_calls.len();
         self.head.open_calls.retain(|open| open.call != call);
         // Also of a call that is no longer open here: a grain that was loaded again takes open calls for stale.
         let is_news = self.call_ended(call, end);
         if self.head.open_calls.len() == open && !is_news {
-            return Effect::unchanged(Answer::Duplicate);
+            return CommandEffect::unchanged(CommandAnswer::Duplicate);
         }
-        Effect::done(RowKind::Head)
+        CommandEffect::done(RowKind::Head)
     }
 }

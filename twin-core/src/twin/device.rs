@@ -1,13 +1,13 @@
 //! Handles messages from the device: reports, acknowledgements, rejections, events.
 
-use super::life::Life;
-use super::{Effect, StepContext};
-use crate::command::{Answer, Note, Sender, StateBody};
+use super::life::ExistingTwin;
+use super::{CommandEffect, StepContext};
+use crate::command::{CommandAnswer, DeviceNote, MessageSender, StateBody};
 use crate::convergence::{Rejection, concerns, keep};
-use crate::event::OutboundKind;
+use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
 use crate::limits::{EVENT_BYTES_MAX, NOTE_BYTES_MAX, REASON_BYTES_MAX};
-use crate::mark::{Place, check_range, place};
+use crate::mark::{SequencePosition, check_range, place};
 use crate::numbers::{Boot, Seq, Version};
 use crate::path::Path;
 use crate::payload::Payload;
@@ -15,56 +15,58 @@ use crate::refusal::Refusal;
 use crate::report::PackedReport;
 use crate::rows::{ChangedRows, RowKind};
 use crate::rules::{check_name, check_ops, check_path};
-use crate::section::{Overwrite, PackedReported, SectionKind};
+use crate::section::{OverwriteOutcome, PackedReported, SectionKind};
 
 /// The content of a numbered message of the twin-state class.
 #[derive(Debug, PartialEq)]
-pub(super) enum Said {
+pub(super) enum StateMessageContent {
     /// A report as it came.
     Report(PackedReport),
     Other(StateBody),
 }
 
-impl From<StateBody> for Said {
+impl From<StateBody> for StateMessageContent {
     fn from(body: StateBody) -> Self {
         Self::Other(body)
     }
 }
 
-impl Life {
+impl ExistingTwin {
     /// A message of the twin-state class.
     ///
     /// **Invariant:** only the latest attachment writes; what its gateway held when the device roamed is superseded. A
     /// number that took effect before is a duplicate whichever gateway serves the device now, and a refusal moves no number.
     pub(super) fn state(
         &mut self,
-        sender: &Sender,
+        sender: &MessageSender,
         first: Seq,
         last: Seq,
-        said: Said,
+        said: StateMessageContent,
         context: StepContext,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         check_range(first, last)?;
         let current = self.is_current(sender)?;
         let seen = self.mark_of(sender).map(|mark| mark.state).unwrap_or_default();
         match place(seen, first, last) {
-            Place::Duplicate => return Ok(Effect::unchanged(Answer::Duplicate)),
-            Place::Gap { next } if current || said == Said::Other(StateBody::Lost) => {
+            SequencePosition::Duplicate => return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate)),
+            SequencePosition::Gap { next } if current || said == StateMessageContent::Other(StateBody::Lost) => {
                 return Err(Refusal::Gap { next });
             }
-            Place::Gap { .. } | Place::Next => {}
+            SequencePosition::Gap { .. } | SequencePosition::Next => {}
         }
-        if !current && said != Said::Other(StateBody::Lost) {
+        if !current && said != StateMessageContent::Other(StateBody::Lost) {
             return Err(Refusal::Superseded);
         }
         let mut effect = match said {
-            Said::Report(report) => self.report(&report, context)?,
-            Said::Other(StateBody::Report(ops)) => self.report(&PackedReport::from(&ops[..]), context)?,
-            Said::Other(StateBody::DesiredApplied(version)) => self.applied(version),
-            Said::Other(StateBody::DesiredRejected { path, version, reason }) => {
+            StateMessageContent::Report(report) => self.report(&report, context)?,
+            StateMessageContent::Other(StateBody::Report(ops)) => {
+                self.report(&PackedReport::from(&ops[..]), context)?
+            }
+            StateMessageContent::Other(StateBody::DesiredApplied(version)) => self.applied(version),
+            StateMessageContent::Other(StateBody::DesiredRejected { path, version, reason }) => {
                 self.rejected(path, version, reason)?
             }
-            Said::Other(StateBody::Lost) => Effect::done(ChangedRows::NONE),
+            StateMessageContent::Other(StateBody::Lost) => CommandEffect::done(ChangedRows::NONE),
         };
         // The mark moves even where nothing else did: the number is taken.
         if current {
@@ -82,15 +84,15 @@ impl Life {
     }
 
     /// Nearly every report overwrites what stands: that is done in the stored bytes. The tree is for the others.
-    pub(super) fn report(&mut self, report: &PackedReport, context: StepContext) -> Result<Effect, Refusal> {
-        let effect = Effect::done(RowKind::Hot);
+    pub(super) fn report(&mut self, report: &PackedReport, context: StepContext) -> Result<CommandEffect, Refusal> {
+        let effect = CommandEffect::done(RowKind::Hot);
         let ops = match self.hot.reported.overwrite(report, context.now) {
-            Overwrite::Unchanged => return Ok(effect),
-            Overwrite::Changed(reported, effective) => {
+            OverwriteOutcome::Unchanged => return Ok(effect),
+            OverwriteOutcome::Changed(reported, effective) => {
                 self.hot.reported = reported;
                 context.observed.then(|| report.only(effective))
             }
-            Overwrite::NeedsTree => {
+            OverwriteOutcome::NeedsTree => {
                 let ops = report.unpack();
                 check_ops(&ops, SectionKind::Reported)?;
                 let mut reported = self.hot.reported.to_section();
@@ -101,22 +103,22 @@ impl Life {
         };
         let version = self.hot.reported.version();
         Ok(match ops {
-            Some(ops) => effect.event(OutboundKind::Reported { version, ops }),
+            Some(ops) => effect.event(TwinEventKind::Reported { version, ops }),
             None => effect,
         })
     }
 
-    fn applied(&mut self, version: Version) -> Effect {
+    fn applied(&mut self, version: Version) -> CommandEffect {
         let version = version.min(self.desired.section().version());
         if version <= self.head.acked {
-            return Effect::done(ChangedRows::NONE);
+            return CommandEffect::done(ChangedRows::NONE);
         }
         self.head.acked = version;
         self.head.delivered = self.head.delivered.max(version);
-        Effect::done(RowKind::Head).event(OutboundKind::Applied { version })
+        CommandEffect::done(RowKind::Head).event(TwinEventKind::Applied { version })
     }
 
-    fn rejected(&mut self, path: Path, version: Version, reason: String) -> Result<Effect, Refusal> {
+    fn rejected(&mut self, path: Path, version: Version, reason: String) -> Result<CommandEffect, Refusal> {
         check_path(&path, SectionKind::Desired)?;
         if reason.len() > REASON_BYTES_MAX {
             return Err(Refusal::TooLarge {
@@ -130,24 +132,24 @@ impl Life {
         let rejection = Rejection { path, version, reason };
         if !concerns(self.desired.section(), &rejection) {
             // Superseded: another value, or none, is desired by now.
-            return Ok(Effect::done(ChangedRows::NONE));
+            return Ok(CommandEffect::done(ChangedRows::NONE));
         }
         self.head.delivered = self.head.delivered.max(version);
         let Rejection { path, version, reason } = rejection.clone();
         keep(&mut self.head.rejections, rejection);
-        Ok(Effect::done(RowKind::Head).event(OutboundKind::Rejected { path, version, reason }))
+        Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Rejected { path, version, reason }))
     }
 
     /// An event. It needs no attachment, but a twin that may have forgotten the gateway wants to be attached first,
     /// or the first number.
     pub(super) fn event(
         &mut self,
-        sender: Sender,
+        sender: MessageSender,
         boot: Boot,
         seq: Seq,
         name: String,
         payload: Payload,
-    ) -> Result<Effect, Refusal> {
+    ) -> Result<CommandEffect, Refusal> {
         if sender.gateway.site != self.head.site {
             return Err(Refusal::OtherSite { site: self.head.site.clone() });
         }
@@ -171,50 +173,50 @@ impl Life {
             }
         };
         if !taken {
-            return Ok(Effect::unchanged(Answer::Duplicate));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
-        Ok(Effect::done(row).event(OutboundKind::Event { name, payload }))
+        Ok(CommandEffect::done(row).event(TwinEventKind::Event { name, payload }))
     }
 
     /// The attached gateway has `desired` up to a version.
-    pub(super) fn delivered(&mut self, gateway: &GatewayId, version: Version) -> Result<Effect, Refusal> {
+    pub(super) fn delivered(&mut self, gateway: &GatewayId, version: Version) -> Result<CommandEffect, Refusal> {
         if self.hot.mark.as_ref().is_none_or(|mark| mark.gateway != *gateway) {
             return Err(Refusal::NotAttached);
         }
         let version = version.min(self.desired.section().version());
         if version <= self.head.delivered {
-            return Ok(Effect::unchanged(Answer::Duplicate));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         self.head.delivered = version;
-        Ok(Effect::done(RowKind::Head).event(OutboundKind::Delivered { version }))
+        Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Delivered { version }))
     }
 
     /// The device listens for something else than before.
-    pub(super) fn listens(&mut self, gateway: &GatewayId, listens: u32) -> Result<Effect, Refusal> {
+    pub(super) fn listens(&mut self, gateway: &GatewayId, listens: u32) -> Result<CommandEffect, Refusal> {
         if self.hot.mark.as_ref().is_none_or(|mark| mark.gateway != *gateway) {
             return Err(Refusal::NotAttached);
         }
         if self.head.listens == listens {
-            return Ok(Effect::unchanged(Answer::Duplicate));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         self.head.listens = listens;
-        Ok(Effect::done(RowKind::Head))
+        Ok(CommandEffect::done(RowKind::Head))
     }
 
     /// Keeps what is said of the device.
-    pub(super) fn note(&mut self, note: Note) -> Result<Effect, Refusal> {
+    pub(super) fn note(&mut self, note: DeviceNote) -> Result<CommandEffect, Refusal> {
         let (kept, text, what) = match note {
-            Note::Model(text) => (&mut self.head.model_id, text, "the id of its model"),
-            Note::StatusReason(text) => (&mut self.head.status_reason, text, "the reason for its status"),
+            DeviceNote::Model(text) => (&mut self.head.model_id, text, "the id of its model"),
+            DeviceNote::StatusReason(text) => (&mut self.head.status_reason, text, "the reason for its status"),
         };
         if text.len() > NOTE_BYTES_MAX {
             let message = format!("{what} has {} bytes, the limit is {NOTE_BYTES_MAX}", text.len());
             return Err(Refusal::Invalid { message });
         }
         if *kept == text {
-            return Ok(Effect::unchanged(Answer::Duplicate));
+            return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate));
         }
         *kept = text;
-        Ok(Effect::done(RowKind::Head))
+        Ok(CommandEffect::done(RowKind::Head))
     }
 }

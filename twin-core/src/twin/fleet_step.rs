@@ -1,9 +1,10 @@
 //! The twin's step of a change of many twins.
 
-use super::{Step, StepContext, Twin, refused};
+use super::{StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, SectionChange};
 use crate::fleet_change::{
-    FleetStep, FleetStepDone, FleetWork, Left, Touched, before, is_left_in_desired, is_left_in_tags, undoing,
+    FleetStep, FleetStepDone, FleetWork, PropertyAfterChange, Touched, before, is_left_in_desired, is_left_in_tags,
+    undoing,
 };
 use crate::op::Op;
 use crate::path::Path;
@@ -12,9 +13,9 @@ use crate::value::Value;
 
 impl Twin {
     /// Changes the twin, and gives the record that is to be committed with that, also where nothing had to be changed.
-    pub(super) fn fleet_step(&mut self, step: FleetStep, context: StepContext) -> Step {
+    pub(super) fn fleet_step(&mut self, step: FleetStep, context: StepContext) -> StepResult {
         match self.carried_out(step, context) {
-            Ok((effect, done)) => Step { fleet_step: Some(Box::new(done)), ..self.step_of(Ok(effect), context) },
+            Ok((effect, done)) => StepResult { fleet_step: Some(Box::new(done)), ..self.step_of(Ok(effect), context) },
             Err(refusal) => refused(refusal),
         }
     }
@@ -23,7 +24,7 @@ impl Twin {
         &mut self,
         FleetStep { change, site, work }: FleetStep,
         context: StepContext,
-    ) -> Result<(super::Effect, FleetStepDone), Refusal> {
+    ) -> Result<(super::CommandEffect, FleetStepDone), Refusal> {
         let life = self.life_mut()?;
         if life.head.site != site {
             return Err(Refusal::OtherSite { site: life.head.site.clone() });
@@ -47,7 +48,7 @@ impl Twin {
         let tag = |(op, before): (&Op, crate::fleet_change::Before)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = life.head.tags.get(&place) != before.value;
-            let left = Left::Tag(life.head.tags.get(op.path()));
+            let left = PropertyAfterChange::Tag(life.head.tags.get(op.path()));
             Touched { path: op.path().clone(), left, before: is_new.then_some(before) }
         };
         let section = life.desired.section();
@@ -55,8 +56,8 @@ impl Twin {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = section.get(&place) != before.value;
             let left = match section.node(op.path()) {
-                Some(node) => Left::Desired(node.stamp().version),
-                None => Left::Undesired(section.version()),
+                Some(node) => PropertyAfterChange::Desired(node.stamp().version),
+                None => PropertyAfterChange::Undesired(section.version()),
             };
             Touched { path: op.path().clone(), left, before: is_new.then_some(before) }
         };
@@ -70,7 +71,7 @@ impl Twin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, Precondition};
+    use crate::command::{Precondition, TwinCommand};
     use crate::ids::{SiteId, TwinId};
     use crate::json::{parse, to_compact};
     use crate::numbers::{Floor, WallTime};
@@ -85,14 +86,14 @@ mod tests {
     fn twin(tags: &str, desired: &str) -> Twin {
         let mut twin = Twin::absent(TwinId::new("label").unwrap());
         let site = Some(SiteId::new("s").unwrap());
-        let put = Command::Put { site, tags: json(tags), desired: json(desired), precondition: Precondition::None };
+        let put = TwinCommand::Put { site, tags: json(tags), desired: json(desired), precondition: Precondition::None };
         twin.step(put, CONTEXT).answer.unwrap();
         twin
     }
 
     fn change(twin: &mut Twin, work: FleetWork) -> Vec<Touched> {
         let step = FleetStep { change: 1, site: SiteId::new("s").unwrap(), work };
-        let step = twin.step(Command::FleetStep(Box::new(step)), CONTEXT);
+        let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         step.answer.unwrap();
         step.fleet_step.unwrap().touched
     }
@@ -146,7 +147,7 @@ mod tests {
     fn a_twin_that_went_to_another_site_is_not_changed() {
         let mut twin = twin("{}", "{}");
         let step = FleetStep { change: 1, site: SiteId::new("t").unwrap(), work: merge("{}", r#"{"price":2}"#) };
-        let step = twin.step(Command::FleetStep(Box::new(step)), CONTEXT);
+        let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         assert!(matches!(step.answer, Err(Refusal::OtherSite { .. })) && step.fleet_step.is_none());
     }
 }

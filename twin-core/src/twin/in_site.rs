@@ -1,19 +1,19 @@
 //! Commands of callers who are limited to one site.
 
 use super::Twin;
-use crate::command::Command;
+use crate::command::TwinCommand;
 use crate::ids::SiteId;
 use crate::refusal::Refusal;
 
 impl Twin {
-    /// Gives back the command of a [`Command::InSite`], if this twin is in the site or the command registers it there.
+    /// Gives back the command of a [`TwinCommand::InSite`], if this twin is in the site or the command registers it there.
     ///
     /// **Invariant:** the check and the command are one turn, so the id cannot pass to another site between the two.
     ///
     /// # Errors
     /// [`Refusal::NotFound`], alike for a twin of another site and for none. [`Refusal::OtherSite`] where the command would register an id
     /// that another site has.
-    pub fn unwrap_in_site(&self, site: &SiteId, command: Command) -> Result<Command, Refusal> {
+    pub fn unwrap_in_site(&self, site: &SiteId, command: TwinCommand) -> Result<TwinCommand, Refusal> {
         let registers_here = command.names_site() == Some(site);
         match self.site() {
             Some(own) if own == site => Ok(command),

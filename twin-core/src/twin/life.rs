@@ -11,7 +11,7 @@ use crate::section::{PackedReported, Section};
 
 /// The rows of an existing twin, in memory.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Life {
+pub(super) struct ExistingTwin {
     pub(super) hot: HotRow,
     pub(super) head: HeadRow,
     pub(super) desired: Desired,
@@ -19,7 +19,7 @@ pub(super) struct Life {
     pub(super) alarms: Alarms,
 }
 
-impl Life {
+impl ExistingTwin {
     /// A new life. Every number of it starts above the floor, so that none of an earlier life comes again.
     pub(super) fn begin(site: SiteId, floor: Floor, now: WallTime) -> Self {
         let base = floor.get();

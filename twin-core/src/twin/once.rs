@@ -1,12 +1,15 @@
 //! Changes with an idempotency key.
 
-use super::life::Life;
-use super::{Effect, Step, StepContext, Twin};
-use crate::command::{Answer, CallEnd, Command};
+use super::life::ExistingTwin;
+use super::{CommandEffect, StepContext, StepResult, Twin};
+use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
 use crate::ids::{IdempotencyKey, TwinId};
 use crate::limits::{CALL_ANSWER_KEPT_BYTES_MAX, IDEMPOTENCY_KEPT_MIN, IDEMPOTENCY_KEYS_MAX};
 use crate::numbers::CallNo;
-use crate::once::{CallAnswer, Fingerprint, KeyRecord, KnownCall, Once, OnceAnswer, OnceOutcome, OwnerTime};
+use crate::once::{
+    CallAnswer, IdempotentAnswer, IdempotentChange, IdempotentOutcome, KeyRecord, KnownCall, OwnerTime,
+    RequestFingerprint,
+};
 use crate::refusal::Refusal;
 use crate::rows::RowKind;
 use crate::value::Value;
@@ -17,16 +20,21 @@ impl Twin {
     ///
     /// **Invariant:** a change that is accepted is remembered in the same step, also where it changed nothing: its repeat must not
     /// undo what others wrote meanwhile.
-    pub fn step_once(&mut self, once: Once, time: OwnerTime, context: StepContext) -> Step {
+    pub fn step_once(&mut self, once: IdempotentChange, time: OwnerTime, context: StepContext) -> StepResult {
         let effect = self.once(once, time, context);
         self.step_of(effect, context)
     }
 
-    fn once(&mut self, once: Once, time: OwnerTime, context: StepContext) -> Result<Effect, Refusal> {
-        let Once { key, fingerprint, change } = once;
-        let is_call = matches!(change, Command::CallMethod { .. });
-        let is_brief = matches!(change, Command::PutBriefly { .. } | Command::SteerBriefly { .. });
-        if !is_call && !is_brief && !matches!(change, Command::Put { .. } | Command::Steer { .. }) {
+    fn once(
+        &mut self,
+        once: IdempotentChange,
+        time: OwnerTime,
+        context: StepContext,
+    ) -> Result<CommandEffect, Refusal> {
+        let IdempotentChange { key, fingerprint, change } = once;
+        let is_call = matches!(change, TwinCommand::CallMethod { .. });
+        let is_brief = matches!(change, TwinCommand::PutBriefly { .. } | TwinCommand::SteerBriefly { .. });
+        if !is_call && !is_brief && !matches!(change, TwinCommand::Put { .. } | TwinCommand::Steer { .. }) {
             let message = "only a change of tags and desired, or a method call, takes an idempotency key".to_owned();
             return Err(Refusal::Invalid { message });
         }
@@ -34,40 +42,40 @@ impl Twin {
             // Before the condition: the first time may be what made it fail.
             if let Some(record) = life.remembered(&self.id, &key, fingerprint)? {
                 if let Some(KnownCall { call, answer }) = record.call.clone() {
-                    return Ok(Effect::unchanged(Answer::CallKnown { call, answer }));
+                    return Ok(CommandEffect::unchanged(CommandAnswer::CallKnown { call, answer }));
                 }
                 let document = if is_brief { None } else { Some(Box::new(self.document()?)) };
                 let outcome = record.outcome(life.head.incarnation);
-                let answer = OnceAnswer { replayed: true, outcome, document };
-                return Ok(Effect::unchanged(Answer::Once(Box::new(answer))));
+                let answer = IdempotentAnswer { replayed: true, outcome, document };
+                return Ok(CommandEffect::unchanged(CommandAnswer::Once(Box::new(answer))));
             }
             // Before the change: what is refused changes nothing.
             life.check_room_for_key(&self.id, is_call, time)?;
         }
         let effect = self.effect_of(change, context)?;
-        if let Answer::CallOpened { call, .. } = effect.answer {
+        if let CommandAnswer::CallOpened { call, .. } = effect.answer {
             let life = self.life_mut()?;
             life.remember(key, fingerprint, false, Some(KnownCall { call, answer: None }), time);
-            return Ok(Effect { changed: effect.changed.with(RowKind::Head), ..effect });
+            return Ok(CommandEffect { changed: effect.changed.with(RowKind::Head), ..effect });
         }
         let (document, created) = match effect.answer {
-            Answer::Document { document, created } => (Some(document), created),
-            Answer::Steered { created, .. } => (None, created),
+            CommandAnswer::Document { document, created } => (Some(document), created),
+            CommandAnswer::Steered { created, .. } => (None, created),
             _ => (None, false),
         };
         let life = self.life_mut()?;
         let outcome = life.remember(key, fingerprint, created, None, time);
-        let answer = Answer::Once(Box::new(OnceAnswer { replayed: false, outcome, document }));
-        Ok(Effect { answer, changed: effect.changed.with(RowKind::Head), ..effect })
+        let answer = CommandAnswer::Once(Box::new(IdempotentAnswer { replayed: false, outcome, document }));
+        Ok(CommandEffect { answer, changed: effect.changed.with(RowKind::Head), ..effect })
     }
 }
 
-impl Life {
+impl ExistingTwin {
     fn remembered(
         &self,
         twin: &TwinId,
         key: &IdempotencyKey,
-        fingerprint: Fingerprint,
+        fingerprint: RequestFingerprint,
     ) -> Result<Option<&KeyRecord>, Refusal> {
         let record = self.head.keys.iter().find(|record| record.key == *key);
         match record {
@@ -98,15 +106,15 @@ impl Life {
         Err(Refusal::KeysUsedUp { keys: IDEMPOTENCY_KEYS_MAX as u64, of, retry_after_ms })
     }
 
-    /// In place of the oldest if there are too many, which [`Life::check_room_for_key`] allowed.
+    /// In place of the oldest if there are too many, which [`ExistingTwin::check_room_for_key`] allowed.
     fn remember(
         &mut self,
         key: IdempotencyKey,
-        fingerprint: Fingerprint,
+        fingerprint: RequestFingerprint,
         created: bool,
         call: Option<KnownCall>,
         time: OwnerTime,
-    ) -> OnceOutcome {
+    ) -> IdempotentOutcome {
         let record = KeyRecord {
             key,
             fingerprint,
@@ -131,17 +139,17 @@ impl Life {
     }
 
     /// Remembers how a call with a key ended. `false`: it had none, or that is known already.
-    pub(super) fn call_ended(&mut self, call: CallNo, end: CallEnd) -> bool {
+    pub(super) fn call_ended(&mut self, call: CallNo, end: MethodCallOutcome) -> bool {
         let keys = &mut self.head.keys;
         let of_call = |record: &KeyRecord| record.call.as_ref().is_some_and(|known| known.call == call);
         match end {
-            CallEnd::Unknown => false,
-            CallEnd::NotDone => {
+            MethodCallOutcome::Unknown => false,
+            MethodCallOutcome::NotDone => {
                 let before = keys.len();
                 keys.retain(|record| !of_call(record));
                 keys.len() != before
             }
-            CallEnd::Answered { status, payload } => {
+            MethodCallOutcome::Answered { status, payload } => {
                 let known = keys.iter_mut().find(|record| of_call(record)).and_then(|record| record.call.as_mut());
                 let Some(known) = known.filter(|known| known.answer.is_none()) else { return false };
                 let is_cut = payload.len_at_most() > CALL_ANSWER_KEPT_BYTES_MAX;

@@ -2,13 +2,13 @@
 
 use super::Twin;
 use crate::alarm::Alarms;
-use crate::command::Answer;
-use crate::convergence::Progress;
+use crate::command::CommandAnswer;
+use crate::convergence::ConvergenceInputs;
 use crate::document::TwinDocument;
 use crate::ids::GatewayId;
 use crate::refusal::Refusal;
 use crate::rows::OpenCall;
-use crate::view::{Audience, Shown, TwinView, pack};
+use crate::view::{Audience, TwinView, ViewFields, pack};
 
 impl Twin {
     /// The gateway that attached the device last, whether it still serves it or not.
@@ -46,8 +46,8 @@ impl Twin {
         })
     }
 
-    pub(super) fn document_answer(&self, created: bool) -> Result<Answer, Refusal> {
-        Ok(Answer::Document { document: Box::new(self.document()?), created })
+    pub(super) fn document_answer(&self, created: bool) -> Result<CommandAnswer, Refusal> {
+        Ok(CommandAnswer::Document { document: Box::new(self.document()?), created })
     }
 
     /// The whole document, packed for its audience.
@@ -61,7 +61,7 @@ impl Twin {
             Audience::Site(_) => None,
             Audience::BackOffice => Some((&life.head.site, life.gateway(), &life.head.tags, life.head.listens)),
         };
-        Ok(pack(&Shown {
+        Ok(pack(&ViewFields {
             incarnation: life.head.incarnation,
             attachment: life.hot.attachment,
             tags_version: life.head.tags.version(),
@@ -74,9 +74,9 @@ impl Twin {
         }))
     }
 
-    pub(super) fn view_answer(&self, audience: &Audience) -> Result<Answer, Refusal> {
+    pub(super) fn view_answer(&self, audience: &Audience) -> Result<CommandAnswer, Refusal> {
         let last_activity = self.life()?.heard_at();
-        Ok(Answer::View { view: self.view(audience)?, last_activity })
+        Ok(CommandAnswer::View { view: self.view(audience)?, last_activity })
     }
 
     /// The latest alarms; `None`: there is no such twin.
@@ -85,9 +85,9 @@ impl Twin {
     }
 
     /// How far the device has followed.
-    pub fn progress(&self) -> Result<Progress<'_>, Refusal> {
+    pub fn progress(&self) -> Result<ConvergenceInputs<'_>, Refusal> {
         let life = self.life()?;
-        Ok(Progress {
+        Ok(ConvergenceInputs {
             desired: life.desired.section(),
             reported: life.hot.reported.to_section(),
             delivered: life.head.delivered,

@@ -1,12 +1,12 @@
 //! The back office's writes: tags, desired, existence.
 
-use super::life::Life;
-use super::{Effect, Step, StepContext, Twin, refused};
-use crate::command::{Answer, ChangeKind, Precondition, SectionChange};
+use super::life::ExistingTwin;
+use super::{CommandEffect, StepContext, StepResult, Twin, refused};
+use crate::command::{ChangeKind, CommandAnswer, Precondition, SectionChange};
 use crate::convergence::concerns;
-use crate::credentials::{Credentials, Registered};
+use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::delta::Desired;
-use crate::event::OutboundKind;
+use crate::event::TwinEventKind;
 use crate::history::{HistoryEntry, SectionDiff};
 use crate::ids::SiteId;
 use crate::numbers::{Floor, Version, WallTime};
@@ -15,7 +15,7 @@ use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 use crate::section::{Section, Stamp};
 use crate::value::Value;
-use crate::will::KeptWill;
+use crate::will::StoredWillUpdate;
 
 impl Twin {
     pub(super) fn check_precondition(&self, precondition: &Precondition) -> Result<(), Refusal> {
@@ -53,7 +53,7 @@ impl Twin {
         desired: Option<Value>,
         precondition: &Precondition,
         context: StepContext,
-    ) -> Result<(Effect, bool), Refusal> {
+    ) -> Result<(CommandEffect, bool), Refusal> {
         self.check_precondition(precondition)?;
         let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
         if let Some(life) = self.life.as_deref_mut() {
@@ -64,13 +64,13 @@ impl Twin {
         }
         let site = site.unwrap_or_else(SiteId::default_site);
         let or_empty = |section: Option<Value>| section.unwrap_or_else(Value::empty_object);
-        let life = Life::with_sections(site, context, or_empty(tags), or_empty(desired))?;
-        let effect = Effect { history: life.first_entry(), ..Effect::done(ChangedRows::BORN) };
+        let life = ExistingTwin::with_sections(site, context, or_empty(tags), or_empty(desired))?;
+        let effect = CommandEffect { history: life.first_entry(), ..CommandEffect::done(ChangedRows::BORN) };
         self.life = Some(Box::new(life));
-        Ok((effect.event(OutboundKind::Created), true))
+        Ok((effect.event(TwinEventKind::Created), true))
     }
 
-    pub(super) fn delete(&mut self, precondition: &Precondition, context: StepContext) -> Step {
+    pub(super) fn delete(&mut self, precondition: &Precondition, context: StepContext) -> StepResult {
         if let Err(refusal) = self.check_precondition(precondition) {
             return refused(refusal);
         }
@@ -78,28 +78,28 @@ impl Twin {
             return refused(Refusal::NotFound { twin: self.id.to_string() });
         };
         let floor = Floor::new(life.highest().max(context.floor.get()));
-        let events = self.dress(vec![OutboundKind::Deleted { gateway: life.gateway().cloned() }], context.now);
+        let events = self.dress(vec![TwinEventKind::Deleted { gateway: life.gateway().cloned() }], context.now);
         self.life = None;
         let changed = ChangedRows::ALL;
-        Step {
-            answer: Ok(Answer::Done),
+        StepResult {
+            answer: Ok(CommandAnswer::Done),
             changed,
             events,
             delete_floor: Some(floor),
             registered: None,
             fleet_step: None,
-            will: Some(KeptWill::Gone),
+            will: Some(StoredWillUpdate::Gone),
             history: None,
         }
     }
 
-    pub(super) fn deregister(&mut self, precondition: &Precondition, context: StepContext) -> Step {
+    pub(super) fn deregister(&mut self, precondition: &Precondition, context: StepContext) -> StepResult {
         let incarnation = self.life.as_ref().map(|life| life.head.incarnation);
         let step = self.delete(precondition, context);
-        let registered = incarnation
-            .filter(|_| step.answer.is_ok())
-            .map(|incarnation| Box::new(Registered { incarnation, credentials: Credentials::default() }));
-        Step { registered, ..step }
+        let registered = incarnation.filter(|_| step.answer.is_ok()).map(|incarnation| {
+            Box::new(CredentialRegistration { incarnation, credentials: DeviceCredentials::default() })
+        });
+        StepResult { registered, ..step }
     }
 }
 
@@ -110,7 +110,7 @@ fn shown(etags: &[String]) -> String {
     etags.iter().map(|etag| format!("\"{etag}\"")).collect::<Vec<_>>().join(", ")
 }
 
-impl Life {
+impl ExistingTwin {
     /// A new life that begins with these sections.
     fn with_sections(site: SiteId, context: StepContext, tags: Value, desired: Value) -> Result<Self, Refusal> {
         let mut life = Self::begin(site, context.floor, context.now);
@@ -133,8 +133,8 @@ impl Life {
     }
 
     /// What became of the twin, in brief.
-    pub(super) fn steered(&self, created: bool) -> Answer {
-        Answer::Steered {
+    pub(super) fn steered(&self, created: bool) -> CommandAnswer {
+        CommandAnswer::Steered {
             created,
             version: self.version(),
             desired_version: self.desired.section().version(),
@@ -148,8 +148,8 @@ impl Life {
         tags: Option<SectionChange>,
         desired: Option<SectionChange>,
         now: WallTime,
-    ) -> Result<Effect, Refusal> {
-        let mut effect = Effect::unchanged(Answer::Done);
+    ) -> Result<CommandEffect, Refusal> {
+        let mut effect = CommandEffect::unchanged(CommandAnswer::Done);
         let next_tags = match tags {
             Some(change) => {
                 let mut next = self.head.tags.clone();
@@ -174,7 +174,7 @@ impl Life {
                 effect.changed.insert(RowKind::Desired);
                 let (version, gateway) = (section.version(), self.gateway().cloned());
                 effect.history.get_or_insert_default().desired = Some(SectionDiff::of_ops(&old, &ops, version));
-                effect = effect.event(OutboundKind::Desired { version, ops, gateway });
+                effect = effect.event(TwinEventKind::Desired { version, ops, gateway });
             }
         }
         if let Some((next, ops)) = next_tags {
@@ -182,7 +182,7 @@ impl Life {
             effect.history.get_or_insert_default().tags = Some(SectionDiff::of_ops(&self.head.tags, &ops, version));
             self.head.tags = next;
             effect.changed.insert(RowKind::Head);
-            effect = effect.event(OutboundKind::Tags { version, ops });
+            effect = effect.event(TwinEventKind::Tags { version, ops });
         }
         Ok(effect)
     }

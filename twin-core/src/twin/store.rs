@@ -1,16 +1,16 @@
 //! To rows and back.
 
 use super::Twin;
-use super::life::Life;
+use super::life::ExistingTwin;
 use crate::alarm::Alarms;
 use crate::ids::TwinId;
 use crate::mark::Marks;
-use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, Rows, decode, encode};
+use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, TwinRows, decode, encode};
 use bytes::Bytes;
 
 impl Twin {
     /// From its rows. Without a home row the twin does not exist: that row decides.
-    pub fn load(id: TwinId, rows: Rows) -> Result<Self, RowError> {
+    pub fn load(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
         let Some(home) = rows.get(RowKind::Home) else {
             return Ok(Self::absent(id));
         };
@@ -20,7 +20,7 @@ impl Twin {
         if home.incarnation != head.incarnation || head.incarnation.get() == 0 {
             return Err(RowError::Torn { home: home.incarnation, head: head.incarnation });
         }
-        let life = Life {
+        let life = ExistingTwin {
             hot: HotRow::decode(row(RowKind::Hot)?)?,
             head,
             desired: decode(RowKind::Desired, row(RowKind::Desired)?)?,
@@ -42,7 +42,7 @@ impl Twin {
     }
 }
 
-impl Life {
+impl ExistingTwin {
     fn row(&mut self, kind: RowKind) -> Option<Bytes> {
         Some(match kind {
             RowKind::Home => encode(&HomeRow { site: self.head.site.clone(), incarnation: self.head.incarnation }),

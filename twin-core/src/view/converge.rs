@@ -1,19 +1,19 @@
 //! Convergence where the sections lie: the members of both stand in key order, so that one walk along the two finds what
-//! [`Progress`](crate::convergence::Progress) finds in the trees.
+//! [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) finds in the trees.
 
 use super::plain::value;
-use super::stored::{Entered, StoredSection, key, skip};
-use super::{Parts, ViewError};
+use super::stored::{EnteredNode, StoredSection, key, skip};
+use super::{ViewError, ViewParts};
 use crate::convergence::{Convergence, Rejection, derive};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader};
 use crate::numbers::{Version, WallTime};
 use crate::path::Path;
 use crate::value::{Members, Value};
 
 /// A property of `desired` with its convergence state.
 #[derive(Debug)]
-pub(super) struct Property {
+pub(super) struct PropertyConvergence {
     /// JSON pointer.
     pub(super) pointer: Box<str>,
     pub(super) version: Version,
@@ -32,8 +32,8 @@ pub struct Unapplied {
 }
 
 impl Unapplied {
-    pub(super) fn of(properties: &[Property]) -> Self {
-        let waits = |one: &&Property| matches!(one.state, Convergence::Pending | Convergence::Delivered);
+    pub(super) fn of(properties: &[PropertyConvergence]) -> Self {
+        let waits = |one: &&PropertyConvergence| matches!(one.state, Convergence::Pending | Convergence::Delivered);
         Self {
             since: properties.iter().filter(waits).map(|one| one.set_at).min(),
             is_rejected: properties.iter().any(|one| matches!(one.state, Convergence::Rejected { .. })),
@@ -43,27 +43,31 @@ impl Unapplied {
 
 /// Members of an object still to be passed.
 #[derive(Clone, Copy)]
-struct Side<'a> {
-    reader: Reader<'a>,
+struct MemberCursor<'a> {
+    reader: MsgpackReader<'a>,
     left: usize,
 }
 
-struct Walk<'a, 'p> {
-    parts: &'p Parts<'a>,
+struct ConvergenceWalk<'a, 'p> {
+    parts: &'p ViewParts<'a>,
     rejections: Vec<Rejection>,
     keys: Vec<&'a str>,
-    found: Vec<Property>,
+    found: Vec<PropertyConvergence>,
 }
 
 /// Every property of `desired`, by its pointer.
-pub(super) fn properties(parts: &Parts<'_>) -> Result<Vec<Property>, ViewError> {
+pub(super) fn properties(parts: &ViewParts<'_>) -> Result<Vec<PropertyConvergence>, ViewError> {
     let (desired, _, members) = parts.desired.enter_root()?;
     if members == 0 {
         return Ok(Vec::new());
     }
     let (reported, _, left) = parts.reported.enter_root()?;
-    let mut walk = Walk { parts, rejections: parts.rejections()?, keys: Vec::new(), found: Vec::new() };
-    walk.members(&mut Side { reader: desired, left: members }, Some(Side { reader: reported, left }), NESTING_MAX)?;
+    let mut walk = ConvergenceWalk { parts, rejections: parts.rejections()?, keys: Vec::new(), found: Vec::new() };
+    walk.members(
+        &mut MemberCursor { reader: desired, left: members },
+        Some(MemberCursor { reader: reported, left }),
+        NESTING_MAX,
+    )?;
     let mut found = walk.found;
     // Keys in order are pointers in order, unless a key holds what sorts before '/' or is escaped.
     found.sort_unstable_by(|a, b| a.pointer.cmp(&b.pointer));
@@ -71,15 +75,15 @@ pub(super) fn properties(parts: &Parts<'_>) -> Result<Vec<Property>, ViewError> 
 }
 
 /// How far the device has followed one property; `None`: none is desired there.
-pub(super) fn state_at(parts: &Progressed<'_>, at: &Path) -> Result<Option<Convergence>, ViewError> {
+pub(super) fn state_at(parts: &PackedConvergenceInputs<'_>, at: &Path) -> Result<Option<Convergence>, ViewError> {
     let Some(mut desired) = parts.desired.node(at.keys())? else { return Ok(None) };
     let shown = parts.reported.node(at.keys())?;
     let (changed, same) = match parts.desired.enter(&mut desired)? {
-        Entered::Leaf { changed, .. } => (changed, is_reported(&parts.reported, shown, desired.raw()?)?),
-        Entered::Object { changed, members: 0 } if !at.is_root() => {
+        EnteredNode::Leaf { changed, .. } => (changed, is_reported(&parts.reported, shown, desired.raw()?)?),
+        EnteredNode::Object { changed, members: 0 } if !at.is_root() => {
             (changed, object(&parts.reported, shown)?.is_some())
         }
-        Entered::Object { .. } => return Ok(None),
+        EnteredNode::Object { .. } => return Ok(None),
     };
     let version = changed.version.ok_or(Malformed::Expected("a version"))?;
     let rejections: Vec<Rejection> = if same { Vec::new() } else { super::record(parts.rejections)? };
@@ -87,7 +91,7 @@ pub(super) fn state_at(parts: &Progressed<'_>, at: &Path) -> Result<Option<Conve
 }
 
 /// All that the state of a property is derived from.
-pub(super) struct Progressed<'a> {
+pub(super) struct PackedConvergenceInputs<'a> {
     pub(super) desired: StoredSection<'a>,
     pub(super) reported: StoredSection<'a>,
     pub(super) delivered: Version,
@@ -96,9 +100,9 @@ pub(super) struct Progressed<'a> {
     pub(super) rejections: &'a [u8],
 }
 
-/// As [`Progress::to_json`](crate::convergence::Progress::to_json).
-pub(super) fn to_value(properties: Vec<Property>) -> Value {
-    let entry = |Property { pointer, version, state, .. }: Property| {
+/// As [`ConvergenceInputs::to_json`](crate::convergence::ConvergenceInputs::to_json).
+pub(super) fn to_value(properties: Vec<PropertyConvergence>) -> Value {
+    let entry = |PropertyConvergence { pointer, version, state, .. }: PropertyConvergence| {
         let mut entry = Members::new();
         entry.insert("state".into(), state.name().into());
         entry.insert("version".into(), i64::try_from(version.get()).unwrap_or(i64::MAX).into());
@@ -110,11 +114,11 @@ pub(super) fn to_value(properties: Vec<Property>) -> Value {
     Value::Object(properties.into_iter().map(entry).collect())
 }
 
-impl<'a> Walk<'a, '_> {
+impl<'a> ConvergenceWalk<'a, '_> {
     fn members(
         &mut self,
-        desired: &mut Side<'a>,
-        mut reported: Option<Side<'a>>,
+        desired: &mut MemberCursor<'a>,
+        mut reported: Option<MemberCursor<'a>>,
         levels: usize,
     ) -> Result<(), ViewError> {
         let levels = levels.checked_sub(1).ok_or(ViewError::Nesting)?;
@@ -132,17 +136,22 @@ impl<'a> Walk<'a, '_> {
     }
 
     /// The node of `desired` that comes next, beside what is reported in its place.
-    fn node(&mut self, desired: &mut Reader<'a>, shown: Option<Reader<'a>>, levels: usize) -> Result<(), ViewError> {
-        let Parts { desired: section, reported, .. } = self.parts;
+    fn node(
+        &mut self,
+        desired: &mut MsgpackReader<'a>,
+        shown: Option<MsgpackReader<'a>>,
+        levels: usize,
+    ) -> Result<(), ViewError> {
+        let ViewParts { desired: section, reported, .. } = self.parts;
         let (changed, same) = match section.enter(desired)? {
-            Entered::Leaf { changed, behind } => {
+            EnteredNode::Leaf { changed, behind } => {
                 let wanted = desired.raw()?;
                 skip(desired, behind)?;
                 (changed, is_reported(reported, shown, wanted)?)
             }
-            Entered::Object { changed, members: 0 } => (changed, object(reported, shown)?.is_some()),
-            Entered::Object { members, .. } => {
-                let mut side = Side { reader: *desired, left: members };
+            EnteredNode::Object { changed, members: 0 } => (changed, object(reported, shown)?.is_some()),
+            EnteredNode::Object { members, .. } => {
+                let mut side = MemberCursor { reader: *desired, left: members };
                 let shown = object(reported, shown)?;
                 self.members(&mut side, shown, levels)?;
                 *desired = side.reader;
@@ -154,12 +163,12 @@ impl<'a> Walk<'a, '_> {
         let rejections = &self.rejections;
         let covered = (!rejections.is_empty()).then(|| Path::from_keys(self.keys.iter().copied()));
         let state = derive(rejections, covered.as_ref(), version, same, self.parts.acked(), self.parts.delivered());
-        self.found.push(Property { pointer: pointer(&self.keys), version, set_at, state });
+        self.found.push(PropertyConvergence { pointer: pointer(&self.keys), version, set_at, state });
         Ok(())
     }
 }
 
-impl Parts<'_> {
+impl ViewParts<'_> {
     fn acked(&self) -> Version {
         Version::new(self.acked)
     }
@@ -169,9 +178,9 @@ impl Parts<'_> {
     }
 }
 
-impl<'a> Side<'a> {
+impl<'a> MemberCursor<'a> {
     /// Passes members up to the one of this key: at its node, if there is one. Keys are asked for in order.
-    fn find(&mut self, wanted: &str) -> Result<Option<Reader<'a>>, ViewError> {
+    fn find(&mut self, wanted: &str) -> Result<Option<MsgpackReader<'a>>, ViewError> {
         while self.left > 0 {
             let mut ahead = self.reader;
             let found = ahead.text()?;
@@ -191,23 +200,30 @@ impl<'a> Side<'a> {
 }
 
 /// Is this plain value what is reported here?
-fn is_reported<'a>(reported: &StoredSection<'a>, shown: Option<Reader<'a>>, wanted: &[u8]) -> Result<bool, ViewError> {
+fn is_reported<'a>(
+    reported: &StoredSection<'a>,
+    shown: Option<MsgpackReader<'a>>,
+    wanted: &[u8],
+) -> Result<bool, ViewError> {
     let Some(mut shown) = shown else { return Ok(false) };
-    let Entered::Leaf { .. } = reported.enter(&mut shown)? else { return Ok(false) };
+    let EnteredNode::Leaf { .. } = reported.enter(&mut shown)? else { return Ok(false) };
     let shown = shown.raw()?;
     if shown == wanted {
         return Ok(true);
     }
     // Equal by value all the same: 3 and 3.0.
-    Ok(value(&mut Reader::new(shown), NESTING_MAX)? == value(&mut Reader::new(wanted), NESTING_MAX)?)
+    Ok(value(&mut MsgpackReader::new(shown), NESTING_MAX)? == value(&mut MsgpackReader::new(wanted), NESTING_MAX)?)
 }
 
 /// The members of what is reported here, if it is an object.
-fn object<'a>(reported: &StoredSection<'a>, shown: Option<Reader<'a>>) -> Result<Option<Side<'a>>, ViewError> {
+fn object<'a>(
+    reported: &StoredSection<'a>,
+    shown: Option<MsgpackReader<'a>>,
+) -> Result<Option<MemberCursor<'a>>, ViewError> {
     let Some(mut reader) = shown else { return Ok(None) };
     Ok(match reported.enter(&mut reader)? {
-        Entered::Object { members, .. } => Some(Side { reader, left: members }),
-        Entered::Leaf { .. } => None,
+        EnteredNode::Object { members, .. } => Some(MemberCursor { reader, left: members }),
+        EnteredNode::Leaf { .. } => None,
     })
 }
 
@@ -229,7 +245,7 @@ fn pointer(keys: &[&str]) -> Box<str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::{Command, Precondition};
+    use crate::command::{Precondition, TwinCommand};
     use crate::ids::{SiteId, TwinId};
     use crate::json::parse;
     use crate::numbers::Floor;
@@ -242,7 +258,8 @@ mod tests {
         let mut put = |desired: &str, at| {
             let json = |text: &str| parse(text.as_bytes(), "test").unwrap();
             let site = Some(SiteId::new("s").unwrap());
-            let put = Command::Put { site, tags: json("{}"), desired: json(desired), precondition: Precondition::None };
+            let put =
+                TwinCommand::Put { site, tags: json("{}"), desired: json(desired), precondition: Precondition::None };
             let context =
                 StepContext { now: WallTime::new(at), floor: Floor::default(), observed: false, gateway_away: false };
             twin.step(put, context).answer.unwrap();

@@ -2,12 +2,12 @@
 //!
 //! **Invariant:** a field shows what [`Twin::document`](crate::twin::Twin::document) shows of the same twin; the property tests compare the two.
 
-use super::converge::{Progressed, state_at};
-use super::stored::{Changed, Entered, Kind, StoredSection, text};
+use super::converge::{PackedConvergenceInputs, state_at};
+use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, text};
 use super::{TwinView, ViewError};
 use crate::convergence::{Convergence, derive};
-use crate::fleet_change::{Left, Touched};
-use crate::msgpack::{Item, Reader};
+use crate::fleet_change::{PropertyAfterChange, Touched};
+use crate::msgpack::{MsgpackReader, MsgpackToken};
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::path::Path;
 use crate::rows::{FORMAT, RowKind};
@@ -43,11 +43,11 @@ pub enum Scalar<'a> {
 }
 
 /// The head row up to the tags.
-struct Head<'a> {
+struct HeadRowPrefix<'a> {
     site: &'a str,
     incarnation: Incarnation,
     /// At the tags.
-    rest: Reader<'a>,
+    rest: MsgpackReader<'a>,
     /// Fields of the row, with those before.
     fields: usize,
 }
@@ -67,7 +67,7 @@ impl<'a> StoredTwin<'a> {
     pub fn gateway(&self) -> Result<Option<(&'a str, &'a str)>, ViewError> {
         let (mut reader, _) = row(self.hot, RowKind::Hot, 4)?;
         reader.raw()?;
-        if !reader.bool()? || reader.next_item()? == Item::Null {
+        if !reader.bool()? || reader.next_item()? == MsgpackToken::Null {
             return Ok(None);
         }
         reader.array()?;
@@ -107,13 +107,13 @@ impl<'a> StoredTwin<'a> {
     pub fn scalar(&self, kind: SectionKind, at: &Path) -> Result<Option<Scalar<'a>>, ViewError> {
         let section = self.section(kind)?;
         let Some(mut reader) = section.node(at.keys())? else { return Ok(None) };
-        let Entered::Leaf { .. } = section.enter(&mut reader)? else { return Ok(Some(Scalar::Other)) };
+        let EnteredNode::Leaf { .. } = section.enter(&mut reader)? else { return Ok(Some(Scalar::Other)) };
         Ok(Some(match reader.next_item()? {
-            Item::Bool(value) => Scalar::Bool(value),
-            Item::Integer(value) => Scalar::Integer(value),
-            Item::Float(value) if value.is_finite() => Scalar::Float(value),
-            Item::Float(_) => return Err(ViewError::NotFinite),
-            Item::Text(bytes) => Scalar::Text(text(bytes)?),
+            MsgpackToken::Bool(value) => Scalar::Bool(value),
+            MsgpackToken::Integer(value) => Scalar::Integer(value),
+            MsgpackToken::Float(value) if value.is_finite() => Scalar::Float(value),
+            MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
+            MsgpackToken::Text(bytes) => Scalar::Text(text(bytes)?),
             _ => Scalar::Other,
         }))
     }
@@ -125,7 +125,7 @@ impl<'a> StoredTwin<'a> {
 
     /// How far the device has followed a property of `desired`; `None`: none is desired there.
     pub fn convergence(&self, at: &Path) -> Result<Option<Convergence>, ViewError> {
-        let Head { mut rest, fields, .. } = self.head()?;
+        let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         rest.raw()?;
         let (delivered, acked) = (Version::new(rest.unsigned()?), Version::new(rest.unsigned()?));
         let rejections = if fields < 8 {
@@ -136,7 +136,7 @@ impl<'a> StoredTwin<'a> {
             }
             rest.raw()?
         };
-        let progressed = Progressed {
+        let progressed = PackedConvergenceInputs {
             desired: self.section(SectionKind::Desired)?,
             reported: self.section(SectionKind::Reported)?,
             delivered,
@@ -151,13 +151,13 @@ impl<'a> StoredTwin<'a> {
         let path = &touched.path;
         let applied_if = |is_left| if is_left { Convergence::Applied } else { Convergence::Superseded };
         match &touched.left {
-            Left::Tag(left) => Ok(applied_if(self.value(SectionKind::Tags, path)? == *left)),
-            Left::Desired(version) if self.changed_by(SectionKind::Desired, path)? == Some(*version) => {
+            PropertyAfterChange::Tag(left) => Ok(applied_if(self.value(SectionKind::Tags, path)? == *left)),
+            PropertyAfterChange::Desired(version) if self.changed_by(SectionKind::Desired, path)? == Some(*version) => {
                 // An object that was there has no state of its own.
                 Ok(self.convergence(path)?.unwrap_or(Convergence::Applied))
             }
-            Left::Desired(_) => Ok(Convergence::Superseded),
-            Left::Undesired(version) => {
+            PropertyAfterChange::Desired(_) => Ok(Convergence::Superseded),
+            PropertyAfterChange::Undesired(version) => {
                 if self.changed_by(SectionKind::Desired, path)?.is_some() {
                     return Ok(Convergence::Superseded);
                 }
@@ -171,7 +171,7 @@ impl<'a> StoredTwin<'a> {
 
     /// The whole twin for the back office, as [`Twin::view`](crate::twin::Twin::view) gives it.
     pub fn view(&self) -> Result<TwinView, ViewError> {
-        let Head { mut rest, fields, incarnation, .. } = self.head()?;
+        let HeadRowPrefix { mut rest, fields, incarnation, .. } = self.head()?;
         let tags = rest.raw()?;
         let (delivered, acked) = (rest.raw()?, rest.raw()?);
         let mut later = [NONE; 5];
@@ -183,8 +183,8 @@ impl<'a> StoredTwin<'a> {
         let attachment = hot.raw()?;
         let attached = hot.bool()?;
         let mark = hot.raw()?;
-        let mut gateway = Reader::new(mark);
-        let gateway = if attached && gateway.next_item()? != Item::Null { gateway.raw()? } else { &[0xc0] };
+        let mut gateway = MsgpackReader::new(mark);
+        let gateway = if attached && gateway.next_item()? != MsgpackToken::Null { gateway.raw()? } else { &[0xc0] };
         let reported = hot.raw()?;
         let desired = row(self.desired, RowKind::Desired, 1)?.0.raw()?;
         let mut site = row(self.head, RowKind::Head, 5)?.0;
@@ -205,15 +205,15 @@ impl<'a> StoredTwin<'a> {
         Ok(TwinView::new(out.into()))
     }
 
-    fn head(&self) -> Result<Head<'a>, ViewError> {
+    fn head(&self) -> Result<HeadRowPrefix<'a>, ViewError> {
         let (mut reader, fields) = row(self.head, RowKind::Head, 5)?;
         let site = text(reader.text()?)?;
-        Ok(Head { site, incarnation: Incarnation::new(reader.unsigned()?), rest: reader, fields })
+        Ok(HeadRowPrefix { site, incarnation: Incarnation::new(reader.unsigned()?), rest: reader, fields })
     }
 
     /// The head row from this field on, of which the site is the first. `None`: the row was written before there was such a field.
-    fn head_from(&self, field: usize) -> Result<Option<Reader<'a>>, ViewError> {
-        let Head { mut rest, fields, .. } = self.head()?;
+    fn head_from(&self, field: usize) -> Result<Option<MsgpackReader<'a>>, ViewError> {
+        let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         if fields < field {
             return Ok(None);
         }
@@ -226,24 +226,24 @@ impl<'a> StoredTwin<'a> {
 
     fn section(&self, kind: SectionKind) -> Result<StoredSection<'a>, ViewError> {
         let (reader, kind) = match kind {
-            SectionKind::Tags => (self.head()?.rest, Kind::Tags),
-            SectionKind::Desired => (row(self.desired, RowKind::Desired, 1)?.0, Kind::Desired),
+            SectionKind::Tags => (self.head()?.rest, StoredSectionKind::Tags),
+            SectionKind::Desired => (row(self.desired, RowKind::Desired, 1)?.0, StoredSectionKind::Desired),
             SectionKind::Reported => {
                 let (mut reader, _) = row(self.hot, RowKind::Hot, 4)?;
                 for _ in ["attachment", "attached", "mark"] {
                     reader.raw()?;
                 }
-                (reader, Kind::Reported)
+                (reader, StoredSectionKind::Reported)
             }
         };
         Ok(StoredSection::read(reader.rest(), kind)?)
     }
 
-    fn changed(&self, kind: SectionKind, at: &Path) -> Result<Option<Changed>, ViewError> {
+    fn changed(&self, kind: SectionKind, at: &Path) -> Result<Option<LastChange>, ViewError> {
         let section = self.section(kind)?;
         let Some(mut reader) = section.node(at.keys())? else { return Ok(None) };
         Ok(Some(match section.enter(&mut reader)? {
-            Entered::Leaf { changed, .. } | Entered::Object { changed, .. } => changed,
+            EnteredNode::Leaf { changed, .. } | EnteredNode::Object { changed, .. } => changed,
         }))
     }
 }
@@ -262,10 +262,10 @@ fn put_section(out: &mut Vec<u8>, section: &[u8]) {
 const NONE: &[u8] = &[0x90];
 
 /// The fields of a row, and how many there are: at least `fields`.
-fn row(bytes: Option<&[u8]>, kind: RowKind, fields: usize) -> Result<(Reader<'_>, usize), ViewError> {
+fn row(bytes: Option<&[u8]>, kind: RowKind, fields: usize) -> Result<(MsgpackReader<'_>, usize), ViewError> {
     let wrong = |why: &str| ViewError::Record(format!("the {kind} row {why}"));
     let mut reader = match bytes.and_then(<[u8]>::split_first) {
-        Some((&FORMAT, body)) => Reader::new(body),
+        Some((&FORMAT, body)) => MsgpackReader::new(body),
         Some((format, _)) => return Err(wrong(&format!("has format {format}, this release reads {FORMAT}"))),
         None => return Err(wrong("is missing")),
     };

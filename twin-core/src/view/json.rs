@@ -1,12 +1,12 @@
 //! A view as JSON, written as it is read. **Invariant:** byte for byte what serde_json writes of the document's values: ETags
 //! are hashes of it, whichever way it was made.
 
-use super::converge::{self, Property};
-use super::stored::{Changed, Entered, Kind, StoredSection, key, skip, text};
+use super::converge::{self, PropertyConvergence};
+use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, key, skip, text};
 use super::{OpenView, TwinView, ViewError};
 use crate::convergence::Convergence;
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Item, Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 use crate::numbers::WallTime;
 use crate::section::METADATA_KEY;
 use crate::time_text::rfc3339_bytes;
@@ -49,35 +49,37 @@ impl OpenView<'_> {
     /// Appends `tags`, plain. An error in a view that a gateway was sent.
     pub fn write_tags_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let (_, tags) = self.0.office()?.ok_or(Malformed::Expected("a view for the back office"))?;
-        Writer::new(&tags, out).node(&mut tags.root.clone(), NESTING_MAX)
+        SectionJsonWriter::new(&tags, out).node(&mut tags.root.clone(), NESTING_MAX)
     }
 
     /// Appends `desired` with `$version` and `$metadata`.
     pub fn write_desired_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
-        Writer::new(&self.0.desired, out).section()
+        SectionJsonWriter::new(&self.0.desired, out).section()
     }
 
     /// Appends `reported` with `$version` and `$metadata`.
     pub fn write_reported_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
-        Writer::new(&self.0.reported, out).section()
+        SectionJsonWriter::new(&self.0.reported, out).section()
     }
 
     /// Appends `desired`, plain: as it may be sent back.
     pub fn write_plain_desired_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let desired = &self.0.desired;
-        Writer::new(desired, out).node(&mut desired.root.clone(), NESTING_MAX)
+        SectionJsonWriter::new(desired, out).node(&mut desired.root.clone(), NESTING_MAX)
     }
 
     /// Appends `reported`, plain.
     pub fn write_plain_reported_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         let reported = &self.0.reported;
-        Writer::new(reported, out).node(&mut reported.root.clone(), NESTING_MAX)
+        SectionJsonWriter::new(reported, out).node(&mut reported.root.clone(), NESTING_MAX)
     }
 
     /// Appends [`TwinView::convergence`].
     pub fn write_convergence_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
         out.push(b'{');
-        for (at, Property { pointer, version, state, .. }) in converge::properties(&self.0)?.into_iter().enumerate() {
+        for (at, PropertyConvergence { pointer, version, state, .. }) in
+            converge::properties(&self.0)?.into_iter().enumerate()
+        {
             comma(out, at);
             string(out, &pointer);
             out.extend_from_slice(b":{");
@@ -97,14 +99,14 @@ impl OpenView<'_> {
     }
 }
 
-struct Writer<'a, 'o> {
+struct SectionJsonWriter<'a, 'o> {
     section: StoredSection<'a>,
     out: &'o mut Vec<u8>,
     /// The time written last: most nodes of a section changed together.
     time: Option<(WallTime, [u8; 24])>,
 }
 
-impl<'a, 'o> Writer<'a, 'o> {
+impl<'a, 'o> SectionJsonWriter<'a, 'o> {
     fn new(section: &StoredSection<'a>, out: &'o mut Vec<u8>) -> Self {
         Self { section: *section, out, time: None }
     }
@@ -142,13 +144,13 @@ impl<'a, 'o> Writer<'a, 'o> {
     }
 
     /// The plain value of the node that comes next.
-    fn node(&mut self, reader: &mut Reader<'a>, levels: usize) -> Result<(), ViewError> {
+    fn node(&mut self, reader: &mut MsgpackReader<'a>, levels: usize) -> Result<(), ViewError> {
         match self.section.enter(reader)? {
-            Entered::Leaf { behind, .. } => {
+            EnteredNode::Leaf { behind, .. } => {
                 value(self.out, reader, levels)?;
                 skip(reader, behind)
             }
-            Entered::Object { members, .. } => {
+            EnteredNode::Object { members, .. } => {
                 let levels = levels.checked_sub(1).ok_or(ViewError::Nesting)?;
                 self.out.push(b'{');
                 for at in 0..members {
@@ -164,14 +166,14 @@ impl<'a, 'o> Writer<'a, 'o> {
     }
 
     /// When, and by which version, the node that comes next changed, and what is below it.
-    fn metadata(&mut self, reader: &mut Reader<'a>, levels: usize) -> Result<(), ViewError> {
+    fn metadata(&mut self, reader: &mut MsgpackReader<'a>, levels: usize) -> Result<(), ViewError> {
         self.out.push(b'{');
         match self.section.enter(reader)? {
-            Entered::Leaf { changed, behind } => {
+            EnteredNode::Leaf { changed, behind } => {
                 self.stamp(changed, 0);
                 skip(reader, 1 + behind)?;
             }
-            Entered::Object { changed, members } => {
+            EnteredNode::Object { changed, members } => {
                 let levels = levels.checked_sub(1).ok_or(ViewError::Nesting)?;
                 let mut own = None;
                 for at in 0..members {
@@ -194,7 +196,7 @@ impl<'a, 'o> Writer<'a, 'o> {
     }
 
     /// The stamp's members, behind so many others; says how many.
-    fn stamp(&mut self, changed: Changed, behind: usize) -> usize {
+    fn stamp(&mut self, changed: LastChange, behind: usize) -> usize {
         let mut members = 0;
         if let Some(at) = changed.at {
             let text = match self.time {
@@ -213,24 +215,24 @@ impl<'a, 'o> Writer<'a, 'o> {
             number(self.out, version.get());
             members += 1;
         }
-        debug_assert!(members > 0 || self.section.kind == Kind::Tags, "only tags remember nothing");
+        debug_assert!(members > 0 || self.section.kind == StoredSectionKind::Tags, "only tags remember nothing");
         members
     }
 }
 
 /// The plain value that comes next.
-fn value(out: &mut Vec<u8>, reader: &mut Reader<'_>, levels: usize) -> Result<(), ViewError> {
+fn value(out: &mut Vec<u8>, reader: &mut MsgpackReader<'_>, levels: usize) -> Result<(), ViewError> {
     let below = || levels.checked_sub(1).ok_or(ViewError::Nesting);
     match reader.next_item()? {
-        Item::Null => out.extend_from_slice(b"null"),
-        Item::Bool(true) => out.extend_from_slice(b"true"),
-        Item::Bool(false) => out.extend_from_slice(b"false"),
-        Item::Integer(value) => json(out, &value),
-        Item::Float(value) if value.is_finite() => json(out, &value),
-        Item::Float(_) => return Err(ViewError::NotFinite),
-        Item::Text(bytes) => string(out, text(bytes)?),
-        Item::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
-        Item::Array(elements) => {
+        MsgpackToken::Null => out.extend_from_slice(b"null"),
+        MsgpackToken::Bool(true) => out.extend_from_slice(b"true"),
+        MsgpackToken::Bool(false) => out.extend_from_slice(b"false"),
+        MsgpackToken::Integer(value) => json(out, &value),
+        MsgpackToken::Float(value) if value.is_finite() => json(out, &value),
+        MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
+        MsgpackToken::Text(bytes) => string(out, text(bytes)?),
+        MsgpackToken::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Array(elements) => {
             let levels = below()?;
             out.push(b'[');
             for at in 0..elements {
@@ -239,7 +241,7 @@ fn value(out: &mut Vec<u8>, reader: &mut Reader<'_>, levels: usize) -> Result<()
             }
             out.push(b']');
         }
-        Item::Map(members) => {
+        MsgpackToken::Map(members) => {
             let levels = below()?;
             out.push(b'{');
             for at in 0..members {

@@ -13,7 +13,7 @@ use crate::section::{PackedReported, Section, Tags, Versioned};
 const HEAD_BYTES: usize = 160;
 
 /// The fields to be packed into a view.
-pub(crate) struct Shown<'a> {
+pub(crate) struct ViewFields<'a> {
     pub(crate) incarnation: Incarnation,
     pub(crate) attachment: AttachmentNo,
     pub(crate) tags_version: Version,
@@ -25,7 +25,7 @@ pub(crate) struct Shown<'a> {
     pub(crate) office: Option<(&'a SiteId, Option<&'a GatewayId>, &'a Tags, u32)>,
 }
 
-pub(crate) fn pack(shown: &Shown<'_>) -> TwinView {
+pub(crate) fn pack(shown: &ViewFields<'_>) -> TwinView {
     let mut out = Vec::with_capacity(HEAD_BYTES + shown.reported.size_bytes());
     out.push(0x99);
     for number in [

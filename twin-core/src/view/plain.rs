@@ -1,9 +1,9 @@
 //! Plain values of a stored section, and of a path in it.
 
 use super::ViewError;
-use super::stored::{Entered, StoredSection, key, skip, text};
+use super::stored::{EnteredNode, StoredSection, key, skip, text};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Item, Malformed, Reader};
+use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
 use crate::path::Path;
 use crate::value::{Members, Value};
 
@@ -18,14 +18,14 @@ impl<'a> StoredSection<'a> {
         self.node_value(&mut reader, NESTING_MAX).map(Some)
     }
 
-    fn node_value(&self, reader: &mut Reader<'a>, levels: usize) -> Result<Value, ViewError> {
+    fn node_value(&self, reader: &mut MsgpackReader<'a>, levels: usize) -> Result<Value, ViewError> {
         match self.enter(reader)? {
-            Entered::Leaf { behind, .. } => {
+            EnteredNode::Leaf { behind, .. } => {
                 let value = value(reader, levels)?;
                 skip(reader, behind)?;
                 Ok(value)
             }
-            Entered::Object { members, .. } => {
+            EnteredNode::Object { members, .. } => {
                 let levels = levels.checked_sub(1).ok_or(ViewError::Nesting)?;
                 object(reader, members, |reader| self.node_value(reader, levels))
             }
@@ -34,17 +34,17 @@ impl<'a> StoredSection<'a> {
 }
 
 /// The plain value that comes next.
-pub(super) fn value(reader: &mut Reader<'_>, levels: usize) -> Result<Value, ViewError> {
+pub(super) fn value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<Value, ViewError> {
     let below = || levels.checked_sub(1).ok_or(ViewError::Nesting);
     Ok(match reader.next_item()? {
-        Item::Null => Value::Null,
-        Item::Bool(value) => value.into(),
-        Item::Integer(value) => value.into(),
-        Item::Float(value) if value.is_finite() => value.into(),
-        Item::Float(_) => return Err(ViewError::NotFinite),
-        Item::Text(bytes) => text(bytes)?.into(),
-        Item::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
-        Item::Array(elements) => {
+        MsgpackToken::Null => Value::Null,
+        MsgpackToken::Bool(value) => value.into(),
+        MsgpackToken::Integer(value) => value.into(),
+        MsgpackToken::Float(value) if value.is_finite() => value.into(),
+        MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
+        MsgpackToken::Text(bytes) => text(bytes)?.into(),
+        MsgpackToken::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Array(elements) => {
             let levels = below()?;
             // No capacity from the claim, which may be any.
             let mut items = Vec::new();
@@ -53,7 +53,7 @@ pub(super) fn value(reader: &mut Reader<'_>, levels: usize) -> Result<Value, Vie
             }
             Value::Array(items)
         }
-        Item::Map(members) => {
+        MsgpackToken::Map(members) => {
             let levels = below()?;
             object(reader, members, |reader| value(reader, levels))?
         }
@@ -61,9 +61,9 @@ pub(super) fn value(reader: &mut Reader<'_>, levels: usize) -> Result<Value, Vie
 }
 
 fn object<'a>(
-    reader: &mut Reader<'a>,
+    reader: &mut MsgpackReader<'a>,
     members: usize,
-    mut member: impl FnMut(&mut Reader<'a>) -> Result<Value, ViewError>,
+    mut member: impl FnMut(&mut MsgpackReader<'a>) -> Result<Value, ViewError>,
 ) -> Result<Value, ViewError> {
     let mut object = Members::new();
     for _ in 0..members {

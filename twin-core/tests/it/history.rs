@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use twin_core::command::{ChangeKind, Command, Precondition, SectionChange};
-use twin_core::history::{Author, History, HistoryEntry, NewEntry};
+use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
+use twin_core::history::{Author, History, HistoryEntry, NewHistoryEntry};
 use twin_core::ids::TwinId;
 use twin_core::json::{parse, to_compact};
 use twin_core::limits::HISTORY_BYTES_MAX;
@@ -34,15 +34,15 @@ impl Recorded {
     fn new() -> Self {
         let mut twin = Twin::absent(TwinId::new("label").unwrap());
         let empty = Value::empty_object;
-        let put = Command::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
+        let put = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
         assert_eq!(twin.step(put, CONTEXT).history, None, "an empty twin is no change of a section");
         Self { twin, row: None }
     }
 
-    fn change(&mut self, at: Path, kind: ChangeKind) -> Option<NewEntry> {
+    fn change(&mut self, at: Path, kind: ChangeKind) -> Option<NewHistoryEntry> {
         let desired = Some(SectionChange { at, kind });
         let author = Arc::new(Author { token: Some("ci".into()), ..Author::default() });
-        let command = Command::SteerBriefly { tags: None, desired, precondition: Precondition::None };
+        let command = TwinCommand::SteerBriefly { tags: None, desired, precondition: Precondition::None };
         let new = *self.twin.step(command.by(author), CONTEXT).history?;
         let row = History::of_life(LIFE, self.row.as_deref()).unwrap().append(new.clone());
         assert!(row.len() <= HISTORY_BYTES_MAX, "{} bytes", row.len());

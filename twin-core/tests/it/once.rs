@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::limits::{IDEMPOTENCY_KEPT_MIN, IDEMPOTENCY_KEYS_MAX};
 use twin_core::numbers::{CellId, Floor, OwnerClock, WallTime};
-use twin_core::once::{Fingerprint, Once, OnceAnswer, OwnerTime};
+use twin_core::once::{IdempotentAnswer, IdempotentChange, OwnerTime, RequestFingerprint};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::rows::Rows;
-use twin_core::twin::{Step, StepContext, Twin};
+use twin_core::rows::TwinRows;
+use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_core::value::Value;
 
 /// A twin that is stored after each step, its owners, and the time that passes for all of them.
 struct Bench {
     twin: Twin,
-    rows: Rows,
+    rows: TwinRows,
     floor: Floor,
     owner: OwnerTime,
     /// Since the beginning; an owner's clock counts from its own start.
@@ -28,7 +28,7 @@ impl Bench {
     fn new() -> Self {
         Self {
             twin: Twin::absent(TwinId::new("label").unwrap()),
-            rows: Rows::default(),
+            rows: TwinRows::default(),
             floor: Floor::default(),
             owner: OwnerTime { owner: clock(1), ..OwnerTime::default() },
             now: Duration::ZERO,
@@ -60,7 +60,7 @@ impl Bench {
         StepContext { now: WallTime::new(7), floor: self.floor, observed: true, gateway_away: false }
     }
 
-    fn stored(&mut self, before: &Twin, step: Step) -> Result<Answer, Refusal> {
+    fn stored(&mut self, before: &Twin, step: StepResult) -> Result<CommandAnswer, Refusal> {
         if step.changed.is_empty() {
             assert_eq!(self.twin, *before);
         }
@@ -70,18 +70,22 @@ impl Bench {
         step.answer
     }
 
-    fn plain(&mut self, command: Command) {
+    fn plain(&mut self, command: TwinCommand) {
         let before = self.twin.clone();
         let step = self.twin.step(command, self.context());
         self.stored(&before, step).unwrap();
     }
 
-    fn once(&mut self, key: &str, body: u64, change: Command) -> Result<OnceAnswer, Refusal> {
+    fn once(&mut self, key: &str, body: u64, change: TwinCommand) -> Result<IdempotentAnswer, Refusal> {
         let before = self.twin.clone();
-        let once = Once { key: IdempotencyKey::new(key).unwrap(), fingerprint: Fingerprint(body, 9), change };
+        let once = IdempotentChange {
+            key: IdempotencyKey::new(key).unwrap(),
+            fingerprint: RequestFingerprint(body, 9),
+            change,
+        };
         let step = self.twin.step_once(once, self.owner, self.context());
         match self.stored(&before, step)? {
-            Answer::Once(answer) => Ok(*answer),
+            CommandAnswer::Once(answer) => Ok(*answer),
             other => panic!("{other:?}"),
         }
     }
@@ -105,25 +109,25 @@ fn desired(n: i64) -> Value {
     Value::Object(members)
 }
 
-fn put(n: i64) -> Command {
-    Command::Put { site: None, tags: Value::empty_object(), desired: desired(n), precondition: Precondition::None }
+fn put(n: i64) -> TwinCommand {
+    TwinCommand::Put { site: None, tags: Value::empty_object(), desired: desired(n), precondition: Precondition::None }
 }
 
-fn patch(n: i64) -> Command {
+fn patch(n: i64) -> TwinCommand {
     patch_if(n, Precondition::None)
 }
 
-fn patch_if(n: i64, precondition: Precondition) -> Command {
+fn patch_if(n: i64, precondition: Precondition) -> TwinCommand {
     let change = SectionChange { at: Path::root(), kind: ChangeKind::Merge(desired(n)) };
-    Command::Steer { tags: None, desired: Some(change), precondition }
+    TwinCommand::Steer { tags: None, desired: Some(change), precondition }
 }
 
 #[test]
 fn a_twin_that_is_put_in_bulk_is_made_once_and_the_repeat_says_that_it_was() {
     let mut bench = Bench::new();
     let brief = |n| match put(n) {
-        Command::Put { site, tags, desired, precondition } => {
-            Command::PutBriefly { site, tags: Some(tags), desired: Some(desired), precondition, credentials: None }
+        TwinCommand::Put { site, tags, desired, precondition } => {
+            TwinCommand::PutBriefly { site, tags: Some(tags), desired: Some(desired), precondition, credentials: None }
         }
         other => panic!("{other:?}"),
     };
@@ -194,8 +198,8 @@ fn used_up(what: &str, left: Duration) -> Refusal {
 #[test]
 fn only_changes_take_a_key() {
     let mut bench = Bench::registered();
-    let delete = Command::Delete { precondition: Precondition::None };
-    for command in [delete, Command::Read] {
+    let delete = TwinCommand::Delete { precondition: Precondition::None };
+    for command in [delete, TwinCommand::Read] {
         assert!(matches!(bench.once("k", 1, command), Err(Refusal::Invalid { .. })));
     }
 }
@@ -204,7 +208,7 @@ fn only_changes_take_a_key() {
 #[test]
 fn a_repeat_that_meets_a_later_life_is_a_change_of_that_life_unless_its_condition_forbids_it() {
     let mut bench = Bench::new();
-    let create = || Command::Put {
+    let create = || TwinCommand::Put {
         site: None,
         tags: Value::empty_object(),
         desired: desired(1),
@@ -212,7 +216,7 @@ fn a_repeat_that_meets_a_later_life_is_a_change_of_that_life_unless_its_conditio
     };
     bench.once("bound", 1, create()).unwrap();
     bench.once("k", 2, patch(3)).unwrap();
-    bench.plain(Command::Delete { precondition: Precondition::None });
+    bench.plain(TwinCommand::Delete { precondition: Precondition::None });
     bench.plain(put(7));
     let refused = bench.once("bound", 1, create());
     assert!(matches!(refused, Err(Refusal::PreconditionFailed { .. })), "{refused:?}");
@@ -296,7 +300,7 @@ fn act() -> impl Strategy<Value = Act> {
 #[derive(Default)]
 struct Model {
     /// Key, body, when by the time of the world, and the answer's outcome.
-    effects: Vec<(u8, u8, Duration, twin_core::once::OnceOutcome)>,
+    effects: Vec<(u8, u8, Duration, twin_core::once::IdempotentOutcome)>,
     n: i64,
 }
 
@@ -320,7 +324,7 @@ proptest! {
                 }
                 Act::Delete => {
                     if model.take().is_some() {
-                        bench.plain(Command::Delete { precondition: Precondition::None });
+                        bench.plain(TwinCommand::Delete { precondition: Precondition::None });
                     }
                 }
                 Act::Pass(seconds) => bench.pass(Duration::from_secs(seconds)),
@@ -334,8 +338,8 @@ proptest! {
                     values += 1;
                     let change = match patch(values) {
                         _ if puts => put(values),
-                        Command::Steer { tags, desired, precondition } if brief => {
-                            Command::SteerBriefly { tags, desired, precondition }
+                        TwinCommand::Steer { tags, desired, precondition } if brief => {
+                            TwinCommand::SteerBriefly { tags, desired, precondition }
                         }
                         patch => patch,
                     };
@@ -384,7 +388,7 @@ proptest! {
 }
 
 mod calls {
-    use twin_core::command::{CallEnd, Sender};
+    use twin_core::command::{MessageSender, MethodCallOutcome};
     use twin_core::ids::{GatewayId, GatewayName, SiteId};
     use twin_core::limits::CALL_ANSWER_KEPT_BYTES_MAX;
     use twin_core::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Stay};
@@ -397,43 +401,47 @@ mod calls {
         let name = GatewayName::new("bs1").unwrap();
         let gateway = GatewayId { site: SiteId::default_site(), name };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
-        let sender = Sender { gateway, outbox: OutboxId([1; 16]), stay };
-        bench.plain(Command::Attach { sender, saw: AttachmentNo::default(), may_create: false, is_new: true });
+        let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
+        bench.plain(TwinCommand::Attach { sender, saw: AttachmentNo::default(), may_create: false, is_new: true });
         bench
     }
 
-    fn call(bench: &mut Bench, key: &str, body: u64) -> Result<Answer, Refusal> {
+    fn call(bench: &mut Bench, key: &str, body: u64) -> Result<CommandAnswer, Refusal> {
         let before = bench.twin.clone();
-        let change = Command::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1000 };
-        let once = Once { key: IdempotencyKey::new(key).unwrap(), fingerprint: Fingerprint(body, 9), change };
+        let change = TwinCommand::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1000 };
+        let once = IdempotentChange {
+            key: IdempotencyKey::new(key).unwrap(),
+            fingerprint: RequestFingerprint(body, 9),
+            change,
+        };
         let step = bench.twin.step_once(once, bench.owner, bench.context());
         bench.stored(&before, step)
     }
 
-    fn opened(answer: Result<Answer, Refusal>) -> CallNo {
+    fn opened(answer: Result<CommandAnswer, Refusal>) -> CallNo {
         match answer.unwrap() {
-            Answer::CallOpened { call, .. } => call,
+            CommandAnswer::CallOpened { call, .. } => call,
             other => panic!("{other:?}"),
         }
     }
 
-    fn end(bench: &mut Bench, call: CallNo, end: CallEnd) {
-        bench.plain(Command::CloseCall { call, end });
+    fn end(bench: &mut Bench, call: CallNo, end: MethodCallOutcome) {
+        bench.plain(TwinCommand::CloseCall { call, end });
     }
 
     #[test]
     fn a_call_is_opened_once_and_its_repeats_hear_what_is_known() {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
-        let unknown = Ok(Answer::CallKnown { call: number, answer: None });
+        let unknown = Ok(CommandAnswer::CallKnown { call: number, answer: None });
         assert_eq!(call(&mut bench, "k", 1), unknown);
         bench.restart(Duration::ZERO);
         assert_eq!(call(&mut bench, "k", 1), unknown, "it is never opened again");
-        let answered = CallEnd::Answered { status: 207, payload: "done".into() };
+        let answered = MethodCallOutcome::Answered { status: 207, payload: "done".into() };
         end(&mut bench, number, answered);
         bench.restart(Duration::ZERO);
         let answer = Some(CallAnswer { status: 207, payload: "done".into(), is_cut: false });
-        assert_eq!(call(&mut bench, "k", 1), Ok(Answer::CallKnown { call: number, answer }));
+        assert_eq!(call(&mut bench, "k", 1), Ok(CommandAnswer::CallKnown { call: number, answer }));
         let used_for = format!("method call {number} of twin label");
         assert_eq!(call(&mut bench, "k", 2), Err(Refusal::KeyReused { key: "k".into(), used_for: used_for.clone() }));
         assert_eq!(bench.once("k", 2, patch(2)), Err(Refusal::KeyReused { key: "k".into(), used_for }));
@@ -449,7 +457,7 @@ mod calls {
         assert_eq!(bench.once("one-more", 1, patch(9)), Err(used_up("changes", IDEMPOTENCY_KEPT_MIN)));
         for n in 0..8 {
             let number = opened(call(&mut bench, &format!("call-{n}"), 1));
-            end(&mut bench, number, CallEnd::Answered { status: 200, payload: Value::Null.into() });
+            end(&mut bench, number, MethodCallOutcome::Answered { status: 200, payload: Value::Null.into() });
         }
         assert_eq!(call(&mut bench, "one-more", 1), Err(used_up("method calls", IDEMPOTENCY_KEPT_MIN)));
         bench.pass(IDEMPOTENCY_KEPT_MIN);
@@ -457,7 +465,7 @@ mod calls {
         opened(call(&mut bench, "one-more", 1));
         assert!(bench.once("change-0", 1, patch(0)).unwrap().replayed);
         bench.once("another", 1, patch(9)).unwrap();
-        assert!(matches!(call(&mut bench, "call-1", 1), Ok(Answer::CallKnown { .. })));
+        assert!(matches!(call(&mut bench, "call-1", 1), Ok(CommandAnswer::CallKnown { .. })));
         assert!(!bench.once("change-0", 1, patch(10)).unwrap().replayed);
     }
 
@@ -465,7 +473,7 @@ mod calls {
     fn a_call_that_reached_no_device_frees_its_key() {
         let mut bench = served();
         let first = opened(call(&mut bench, "k", 1));
-        end(&mut bench, first, CallEnd::NotDone);
+        end(&mut bench, first, MethodCallOutcome::NotDone);
         assert_eq!(opened(call(&mut bench, "k", 1)).get(), first.get() + 1);
     }
 
@@ -473,9 +481,9 @@ mod calls {
     fn the_answer_of_a_call_that_a_loaded_grain_took_for_stale_is_kept_all_the_same() {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
-        end(&mut bench, number, CallEnd::Unknown);
-        end(&mut bench, number, CallEnd::Answered { status: 200, payload: Value::Null.into() });
-        let Ok(Answer::CallKnown { answer: Some(answer), .. }) = call(&mut bench, "k", 1) else { panic!() };
+        end(&mut bench, number, MethodCallOutcome::Unknown);
+        end(&mut bench, number, MethodCallOutcome::Answered { status: 200, payload: Value::Null.into() });
+        let Ok(CommandAnswer::CallKnown { answer: Some(answer), .. }) = call(&mut bench, "k", 1) else { panic!() };
         assert_eq!((answer.status, answer.is_cut), (200, false));
     }
 
@@ -484,8 +492,8 @@ mod calls {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
         let payload = "x".repeat(CALL_ANSWER_KEPT_BYTES_MAX).as_str().into();
-        end(&mut bench, number, CallEnd::Answered { status: 200, payload });
-        let Ok(Answer::CallKnown { answer: Some(answer), .. }) = call(&mut bench, "k", 1) else { panic!() };
+        end(&mut bench, number, MethodCallOutcome::Answered { status: 200, payload });
+        let Ok(CommandAnswer::CallKnown { answer: Some(answer), .. }) = call(&mut bench, "k", 1) else { panic!() };
         assert_eq!(answer, CallAnswer { status: 200, payload: Value::Null.into(), is_cut: true });
     }
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use twin_core::command::{Answer, ChangeKind, Command, Note, StateBody};
+use twin_core::command::{ChangeKind, CommandAnswer, DeviceNote, StateBody, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::numbers::Version;
 use twin_core::op::Op;
@@ -167,8 +167,8 @@ fn a_view_shows_what_the_document_shows_whatever_the_keys_are() {
     assert_eq!(stored.convergence("/a/x"), "rejected");
     stored.state(&who, 3, 3, StateBody::DesiredApplied(Version::new(2))).answer.unwrap();
     check(&stored.twin);
-    for note in [Note::Model("dtmi:store:Label;1".to_owned()), Note::StatusReason("sold".to_owned())] {
-        stored.step(Command::Note(note)).answer.unwrap();
+    for note in [DeviceNote::Model("dtmi:store:Label;1".to_owned()), DeviceNote::StatusReason("sold".to_owned())] {
+        stored.step(TwinCommand::Note(note)).answer.unwrap();
         check(&stored.twin);
     }
 }
@@ -176,12 +176,12 @@ fn a_view_shows_what_the_document_shows_whatever_the_keys_are() {
 #[test]
 fn asking_for_a_view_is_a_read() {
     let mut stored = Stored::registered();
-    let step = stored.step(Command::View { audience: Audience::BackOffice });
+    let step = stored.step(TwinCommand::View { audience: Audience::BackOffice });
     assert!(step.changed.is_empty() && step.events.is_empty());
-    let Ok(Answer::View { view, last_activity }) = step.answer else { panic!("no view: {:?}", step.answer) };
+    let Ok(CommandAnswer::View { view, last_activity }) = step.answer else { panic!("no view: {:?}", step.answer) };
     assert_eq!(view, stored.twin.view(&Audience::BackOffice).unwrap());
     assert_eq!(last_activity, stored.document().last_activity);
-    assert!(Command::View { audience: Audience::BackOffice }.is_read());
+    assert!(TwinCommand::View { audience: Audience::BackOffice }.is_read());
 }
 
 fn read_all(view: &TwinView) {

@@ -9,12 +9,12 @@ use twin_storage::ChainLink;
 
 /// Hands out the links of one term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Chain {
+pub(super) struct TermChain {
     term: u64,
     last: u64,
 }
 
-impl Chain {
+impl TermChain {
     /// The chain of `term`, behind everything that any earlier chain of the term can have numbered: `last` is the highest
     /// number handed out in it.
     pub(super) fn behind(term: u64, last: u64) -> Self {

@@ -6,12 +6,12 @@
 //! **Invariants**
 //! - Changes are applied in the order in which they were given, or not at all from some point on ([`super::chain`]).
 //! - `done(Ok)` is called only after the entry is applied, in the same order.
-//! - Work of an older [`Epoch`] is never proposed: it was computed on a state that was thrown away.
+//! - Work of an older [`LeaderEpoch`] is never proposed: it was computed on a state that was thrown away.
 //! - A read is answered only after a round that proves this node's lead (`super::reads`).
 //! - Every caller gets an answer: work that is dropped drops its `done`, which answers "unavailable".
 //! - A chain whose entries wait for room on the disk stalls, and is not broken: they are in the log's order, and are applied once there
 //!   is room. Callers learn within [`DISK_FULL_ANSWER_AFTER`] that the outcome is not known; what is computed goes on to rest on
-//!   those entries. Until they are applied, nothing that is *not* computed from what is in flight may be written ([`Lead::settled`]).
+//!   those entries. Until they are applied, nothing that is *not* computed from what is in flight may be written ([`LeaderHandle::settled`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -26,17 +26,17 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-use twin_core::event::Outbound;
-use twin_core::grain::Ticket;
+use twin_core::event::TwinEvent;
+use twin_core::grain::CommitTicket;
 use twin_storage::consensus::{CommittedLeaderId, Raft, TypeConfig};
-use twin_storage::{Applied, Budgets, ChainLink, EntryData, Family, LogBudget, RowChange};
+use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, LogBudget, RowChange, StorageBudgets};
 
-use super::chain::Chain;
-use super::lead::{CommitterHandle, Done, Epoch, Host, Lead, Work};
-use super::pace::Pace;
+use super::chain::TermChain;
+use super::lead::{CommitCallback, CommitterHandle, CommitterRequest, GroupHost, LeaderEpoch, LeaderHandle};
+use super::pace::ProposalPacer;
 use super::planted::PlantedBug;
-use super::reads::Reads;
-use crate::counters::Counters;
+use super::reads::ReadConfirmer;
+use crate::counters::CommitCounters;
 use crate::group::is_sole_voter;
 use crate::limits::{
     COMMIT_DEADLINE, DISK_FULL_ANSWER_AFTER, ENTRIES_IN_FLIGHT_MAX, ENTRY_FILL_BYTES, ENTRY_ROWS_MAX,
@@ -54,33 +54,33 @@ const PLANTED_WRITE_BEHIND: Duration = Duration::from_millis(20);
 pub(crate) struct Committer<H> {
     raft: Raft,
     host: Arc<H>,
-    counters: Arc<Counters>,
+    counters: Arc<CommitCounters>,
     planted: Option<PlantedBug>,
     /// Room that the group's log has.
     log: Arc<LogBudget>,
     handle: CommitterHandle,
-    epoch: Epoch,
+    epoch: LeaderEpoch,
     /// Highest number handed out, by term.
-    last: Chain,
+    last: TermChain,
 }
 
-struct InFlight {
-    outcome: tokio::sync::oneshot::Receiver<Outcome>,
+struct InFlightEntry {
+    outcome: tokio::sync::oneshot::Receiver<ProposalResult>,
     deadline: tokio::time::Instant,
     /// When it is looked why it takes so long.
     look_at: tokio::time::Instant,
     /// The last of its commits.
-    newest: Ticket,
-    /// Without `Done`: it was answered already, see [`super::stall`].
-    commits: Vec<(Vec<Outbound>, Option<Done>)>,
-    confirms: Vec<Done>,
+    newest: CommitTicket,
+    /// Without `CommitCallback`: it was answered already, see [`super::stall`].
+    commits: Vec<(Vec<TwinEvent>, Option<CommitCallback>)>,
+    confirms: Vec<CommitCallback>,
 }
 
-type Outcome = openraft::raft::ClientWriteResult<TypeConfig>;
+type ProposalResult = openraft::raft::ClientWriteResult<TypeConfig>;
 
 /// Why an epoch ended.
 #[derive(Debug, thiserror::Error)]
-enum Broken {
+enum EpochEndReason {
     #[error("entry refused by the chain rule: {0}")]
     Refused(String),
     #[error("entry not accepted: {0}")]
@@ -96,19 +96,19 @@ enum Broken {
     Stopped,
 }
 
-impl<H: Host> Committer<H> {
+impl<H: GroupHost> Committer<H> {
     /// Starts the task; it ends with `stop`.
     pub(crate) fn start(
         raft: Raft,
         host: Arc<H>,
-        (budgets, log): (Arc<Budgets>, Arc<LogBudget>),
-        counters: Arc<Counters>,
+        (budgets, log): (Arc<StorageBudgets>, Arc<LogBudget>),
+        counters: Arc<CommitCounters>,
         planted: Option<PlantedBug>,
         stop: CancellationToken,
     ) -> JoinHandle<()> {
         let (work, queue) = mpsc::unbounded_channel();
-        let work = Arc::new(Mutex::new((work, Ticket::default())));
-        let reads = Reads::start(raft.clone(), planted, stop.clone());
+        let work = Arc::new(Mutex::new((work, CommitTicket::default())));
+        let reads = ReadConfirmer::start(raft.clone(), planted, stop.clone());
         let committer = Self {
             raft,
             host,
@@ -116,36 +116,36 @@ impl<H: Host> Committer<H> {
             planted,
             log,
             handle: CommitterHandle { work, applied: Arc::default(), stall: Arc::default(), reads, budgets },
-            epoch: Epoch::default(),
-            last: Chain::behind(0, 0),
+            epoch: LeaderEpoch::default(),
+            last: TermChain::behind(0, 0),
         };
         // What is still queued at the end is dropped with the queue, and answered "unavailable".
         tokio::spawn(committer.run(queue, stop))
     }
 
-    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Work>, stop: CancellationToken) {
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<CommitterRequest>, stop: CancellationToken) {
         loop {
             let chain = tokio::select! {
                 () = stop.cancelled() => return,
                 chain = self.lead(&mut queue) => chain,
             };
-            let epoch = Epoch(self.epoch.0 + 1);
+            let epoch = LeaderEpoch(self.epoch.0 + 1);
             self.epoch = epoch;
             // All that was in flight before is applied before the barrier, or never will be.
             self.handle.stall.end();
             self.handle.reads.begin(epoch, chain.term(), is_sole_voter(&self.raft).await);
-            self.host.begin(Lead { epoch, term: chain.term(), committer: self.handle.clone() });
+            self.host.begin(LeaderHandle { epoch, term: chain.term(), committer: self.handle.clone() });
             tracing::info!(term = chain.term(), epoch = epoch.0, "the chain begins");
             let broken = self.serve(chain, &mut queue, &stop).await;
             self.handle.reads.end();
             self.host.end(epoch);
-            if matches!(broken, Broken::NoQuorum | Broken::Stopped) || self.raft.as_leader().is_err() {
+            if matches!(broken, EpochEndReason::NoQuorum | EpochEndReason::Stopped) || self.raft.as_leader().is_err() {
                 self.host.lost();
             }
-            if matches!(broken, Broken::Stopped) {
+            if matches!(broken, EpochEndReason::Stopped) {
                 return;
             }
-            if matches!(broken, Broken::LeadOver(_) | Broken::NoQuorum) {
+            if matches!(broken, EpochEndReason::LeadOver(_) | EpochEndReason::NoQuorum) {
                 tracing::info!(%broken, epoch = epoch.0, "grains are thrown away");
                 continue;
             }
@@ -156,7 +156,7 @@ impl<H: Host> Committer<H> {
 
     /// Waits until this replica leads and its barrier is applied. Work that arrives meanwhile belongs to an older epoch
     /// and is dropped.
-    async fn lead(&mut self, queue: &mut mpsc::UnboundedReceiver<Work>) -> Chain {
+    async fn lead(&mut self, queue: &mut mpsc::UnboundedReceiver<CommitterRequest>) -> TermChain {
         // The same channel that `as_leader` reads: another one may show a change before this one has it, and the wake-up
         // would be lost.
         let mut metrics = self.raft.metrics();
@@ -167,12 +167,12 @@ impl<H: Host> Committer<H> {
             if let Ok(leader) = self.raft.as_leader() {
                 let term = leader.to_committed_leader_id().term;
                 let last = if self.last.term() == term { self.last.last() } else { 0 };
-                let mut chain = Chain::behind(term, last);
+                let mut chain = TermChain::behind(term, last);
                 let link = chain.next_link();
                 self.last = chain;
                 match self.propose(EntryData::barrier(link), &leader.to_committed_leader_id()).await {
                     Ok(outcome) => match self.outcome_of_barrier(term, outcome, queue).await {
-                        Some(Ok(response)) if matches!(response.data, Applied::Applied) => return chain,
+                        Some(Ok(response)) if matches!(response.data, ApplyOutcome::Applied) => return chain,
                         other => tracing::debug!(term, ?other, "the barrier was not applied; trying again"),
                     },
                     Err(broken) => tracing::debug!(term, %broken, "the barrier was not accepted; trying again"),
@@ -194,9 +194,9 @@ impl<H: Host> Committer<H> {
     async fn outcome_of_barrier(
         &self,
         term: u64,
-        mut outcome: tokio::sync::oneshot::Receiver<Outcome>,
-        queue: &mut mpsc::UnboundedReceiver<Work>,
-    ) -> Option<Outcome> {
+        mut outcome: tokio::sync::oneshot::Receiver<ProposalResult>,
+        queue: &mut mpsc::UnboundedReceiver<CommitterRequest>,
+    ) -> Option<ProposalResult> {
         let mut metrics = self.raft.server_metrics();
         while metrics.borrow_watched().vote.leader_id.term <= term {
             tokio::select! {
@@ -213,37 +213,37 @@ impl<H: Host> Committer<H> {
         &self,
         data: EntryData,
         leader: &CommittedLeaderId,
-    ) -> Result<tokio::sync::oneshot::Receiver<Outcome>, Broken> {
+    ) -> Result<tokio::sync::oneshot::Receiver<ProposalResult>, EpochEndReason> {
         let (responder, outcome) = ProgressResponder::complete_only();
         self.raft
             .write(data)
             .with_leader(*leader)
             .responder(responder)
             .await
-            .map_err(|fatal| Broken::NotAccepted(fatal.to_string()))?;
+            .map_err(|fatal| EpochEndReason::NotAccepted(fatal.to_string()))?;
         Ok(outcome)
     }
 
     /// Proposes until the chain breaks.
     async fn serve(
         &mut self,
-        mut chain: Chain,
-        queue: &mut mpsc::UnboundedReceiver<Work>,
+        mut chain: TermChain,
+        queue: &mut mpsc::UnboundedReceiver<CommitterRequest>,
         stop: &CancellationToken,
-    ) -> Broken {
+    ) -> EpochEndReason {
         let Ok(leader) = self.raft.as_leader() else {
-            return Broken::LeadOver("it was lost at once".into());
+            return EpochEndReason::LeadOver("it was lost at once".into());
         };
         let leader = leader.to_committed_leader_id();
         let mut metrics = self.raft.server_metrics();
         let begun = tokio::time::Instant::now();
         let mut quorum_looks = tokio::time::interval(QUORUM_LOOK_INTERVAL);
         quorum_looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut in_flight: VecDeque<InFlight> = VecDeque::new();
+        let mut in_flight: VecDeque<InFlightEntry> = VecDeque::new();
         let mut gathered = Vec::new();
         // Work that did not fit into the entry before.
-        let mut held: VecDeque<Work> = VecDeque::new();
-        let mut pace = Pace::default();
+        let mut held: VecDeque<CommitterRequest> = VecDeque::new();
+        let mut pace = ProposalPacer::default();
         loop {
             // Once stopping, what is in flight is finished and nothing is added. What waits for room is not waited for: it was answered.
             let idle = in_flight.is_empty() || stop.is_cancelled() && self.answered_all(&in_flight);
@@ -297,38 +297,38 @@ impl<H: Host> Committer<H> {
                     self.counters.entries_in_flight.store(in_flight.len() as u64, Ordering::Relaxed);
                     match outcome {
                         Ok(Ok(Ok(response))) => match response.data {
-                            Applied::Applied => self.complete(entry),
-                            refused @ Applied::ChainRefused { .. } => return Broken::Refused(format!("{refused:?}")),
+                            ApplyOutcome::Applied => self.complete(entry),
+                            refused @ ApplyOutcome::ChainRefused { .. } => return EpochEndReason::Refused(format!("{refused:?}")),
                         },
                         // Only a node that does not lead, or no longer, refuses an entry.
                         Ok(Ok(Err(error))) => {
                             tracing::debug!(%error, "an entry was refused");
-                            return Broken::LeadOver("this node does not lead any more".into());
+                            return EpochEndReason::LeadOver("this node does not lead any more".into());
                         }
-                        Ok(Err(_)) => return Broken::NotAccepted("the Raft group stopped".into()),
-                        Err(_) => return Broken::Deadline,
+                        Ok(Err(_)) => return EpochEndReason::NotAccepted("the Raft group stopped".into()),
+                        Err(_) => return EpochEndReason::Deadline,
                     }
                 }
                 changed = metrics.changed() => {
                     if changed.is_err() {
-                        return Broken::NotAccepted("the Raft group stopped".into());
+                        return EpochEndReason::NotAccepted("the Raft group stopped".into());
                     }
                     if metrics.borrow_watched().vote.leader_id.term != chain.term() {
-                        return Broken::LeadOver("another term began".into());
+                        return EpochEndReason::LeadOver("another term began".into());
                     }
                 }
                 _ = quorum_looks.tick(), if !self.handle.reads.is_sole_voter() => {
                     let acked = self.raft.as_leader().ok().and_then(|leader| leader.last_quorum_acked());
                     let silent_for = acked.map_or(begun.elapsed(), |acked| acked.elapsed().min(begun.elapsed()));
                     if silent_for > QUORUM_LOST_AFTER && !is_sole_voter(&self.raft).await {
-                        return Broken::NoQuorum;
+                        return EpochEndReason::NoQuorum;
                     }
                 }
                 () = pace.due(), if !is_due => {}
                 _ = queue.recv_many(&mut gathered, PROPOSALS_GATHERED_MAX), if may_propose => {
                     held.extend(gathered.drain(..));
                 }
-                () = stop.cancelled(), if idle => return Broken::Stopped,
+                () = stop.cancelled(), if idle => return EpochEndReason::Stopped,
             }
         }
     }
@@ -336,23 +336,23 @@ impl<H: Host> Committer<H> {
     /// Makes one entry of what is held (as far as it fits) and proposes it. Gives the bytes of its rows.
     async fn propose_held(
         &mut self,
-        held: &mut VecDeque<Work>,
-        chain: &mut Chain,
+        held: &mut VecDeque<CommitterRequest>,
+        chain: &mut TermChain,
         leader: &CommittedLeaderId,
-        in_flight: &mut VecDeque<InFlight>,
-    ) -> Result<u64, Broken> {
+        in_flight: &mut VecDeque<InFlightEntry>,
+    ) -> Result<u64, EpochEndReason> {
         let mut rows = Vec::new();
         let mut bytes = 0_u64;
-        let mut newest = Ticket::default();
+        let mut newest = CommitTicket::default();
         let mut commits = Vec::new();
         let mut confirms = Vec::new();
         while let Some(work) = held.pop_front() {
             match work {
-                Work::Commit(proposal) if proposal.epoch == self.epoch => {
+                CommitterRequest::Commit(proposal) if proposal.epoch == self.epoch => {
                     let proposal_bytes: u64 = proposal.rows.iter().map(RowChange::size_bytes).sum();
                     let is_full = bytes + proposal_bytes > ENTRY_FILL_BYTES || rows.len() >= ENTRY_ROWS_MAX;
                     if !commits.is_empty() && is_full {
-                        held.push_front(Work::Commit(proposal));
+                        held.push_front(CommitterRequest::Commit(proposal));
                         break;
                     }
                     bytes += proposal_bytes;
@@ -360,7 +360,7 @@ impl<H: Host> Committer<H> {
                     rows.extend(proposal.rows);
                     commits.push((proposal.events, proposal.done));
                 }
-                Work::Confirm(epoch, done) if epoch == self.epoch => {
+                CommitterRequest::Confirm(epoch, done) if epoch == self.epoch => {
                     if commits.is_empty() && in_flight.is_empty() {
                         // Nothing is in flight, so everything given before is applied.
                         self.handle.reads.prove(epoch, done);
@@ -373,7 +373,7 @@ impl<H: Host> Committer<H> {
                     }
                 }
                 // Of an older epoch: dropping it answers.
-                Work::Commit(_) | Work::Confirm(..) => {}
+                CommitterRequest::Commit(_) | CommitterRequest::Confirm(..) => {}
             }
         }
         if commits.is_empty() {
@@ -387,7 +387,7 @@ impl<H: Host> Committer<H> {
         // Without the directory's rows a node does not even start.
         let is_early =
             self.planted.is_some_and(PlantedBug::acks_early) && rows.iter().any(|row| row.family == Family::TwinHot);
-        let entry = EntryData::batch(link, rows).map_err(|error| Broken::NotAccepted(error.to_string()))?;
+        let entry = EntryData::batch(link, rows).map_err(|error| EpochEndReason::NotAccepted(error.to_string()))?;
         if is_early {
             for (events, done) in commits.drain(..) {
                 self.host.committed(events);
@@ -398,7 +398,7 @@ impl<H: Host> Committer<H> {
         let outcome = self.propose(entry, leader).await?;
         let now = tokio::time::Instant::now();
         let (deadline, look_at) = (now + COMMIT_DEADLINE, now + DISK_FULL_ANSWER_AFTER);
-        in_flight.push_back(InFlight { outcome, deadline, look_at, newest, commits, confirms });
+        in_flight.push_back(InFlightEntry { outcome, deadline, look_at, newest, commits, confirms });
         self.counters.entries_in_flight.store(in_flight.len() as u64, Ordering::Relaxed);
         Ok(bytes)
     }
@@ -407,9 +407,9 @@ impl<H: Host> Committer<H> {
     /// is: grains have computed on it.
     ///
     /// Bounded: while the log waits nothing that needs room is admitted.
-    fn answer_that_it_waits(&self, in_flight: &mut VecDeque<InFlight>, held: &mut VecDeque<Work>) {
-        let mut answered: Vec<Done> = Vec::new();
-        let mut newest = Ticket::default();
+    fn answer_that_it_waits(&self, in_flight: &mut VecDeque<InFlightEntry>, held: &mut VecDeque<CommitterRequest>) {
+        let mut answered: Vec<CommitCallback> = Vec::new();
+        let mut newest = CommitTicket::default();
         for entry in in_flight {
             newest = newest.max(entry.newest);
             answered.extend(entry.commits.iter_mut().filter_map(|(_, done)| done.take()));
@@ -418,12 +418,12 @@ impl<H: Host> Committer<H> {
         let mut kept = VecDeque::new();
         for work in held.drain(..) {
             match work {
-                Work::Commit(mut proposal) => {
+                CommitterRequest::Commit(mut proposal) => {
                     newest = newest.max(proposal.ticket);
                     answered.extend(proposal.done.take());
-                    kept.push_back(Work::Commit(proposal));
+                    kept.push_back(CommitterRequest::Commit(proposal));
                 }
-                Work::Confirm(_, done) => answered.push(done),
+                CommitterRequest::Confirm(_, done) => answered.push(done),
             }
         }
         *held = kept;
@@ -437,14 +437,14 @@ impl<H: Host> Committer<H> {
     }
 
     /// Has every caller that waited for one of these its answer?
-    fn answered_all(&self, in_flight: &VecDeque<InFlight>) -> bool {
+    fn answered_all(&self, in_flight: &VecDeque<InFlightEntry>) -> bool {
         let waits =
-            |entry: &InFlight| !entry.confirms.is_empty() || entry.commits.iter().any(|(_, done)| done.is_some());
+            |entry: &InFlightEntry| !entry.confirms.is_empty() || entry.commits.iter().any(|(_, done)| done.is_some());
         self.handle.budgets.log_waits_for_room() && !in_flight.iter().any(waits)
     }
 
     /// The entry is applied: answers its callers, in order.
-    fn complete(&self, entry: InFlight) {
+    fn complete(&self, entry: InFlightEntry) {
         // Before the answers: a caller that has one and reads finds nothing in flight.
         self.handle.applied.store(entry.newest.0, Ordering::Release);
         for (events, done) in entry.commits {
@@ -460,7 +460,7 @@ impl<H: Host> Committer<H> {
     }
 }
 
-fn answer_if_any(done: Option<Done>) {
+fn answer_if_any(done: Option<CommitCallback>) {
     if let Some(done) = done {
         done.tell(Ok(()));
     }

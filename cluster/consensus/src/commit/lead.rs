@@ -5,75 +5,75 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use twin_core::event::Outbound;
-use twin_core::grain::Ticket;
+use twin_core::event::TwinEvent;
+use twin_core::grain::CommitTicket;
 use twin_core::refusal::Refusal;
-use twin_storage::{Budgets, RowChange};
+use twin_storage::{RowChange, StorageBudgets};
 
-use super::reads::Reads;
-use super::stall::Stall;
+use super::reads::ReadConfirmer;
+use super::stall::StallWatermark;
 use crate::refusals::{disk_full, out_of, owner_changed};
 
 /// A resource that a change holds until it is answered, such as its share of a budget.
-pub type Permit = Arc<dyn Send + Sync>;
+pub type CommitPermit = Arc<dyn Send + Sync>;
 
 /// Hears what became of a change, or of a read.
-pub type Done = twin_core::grain::Done<Permit>;
+pub type CommitCallback = twin_core::grain::CommitCompletion<CommitPermit>;
 
 /// Numbers the periods in which this replica led with an unbroken chain. 0: none yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Epoch(pub u64);
+pub struct LeaderEpoch(pub u64);
 
 /// A change on its way into an entry.
 pub(crate) struct Proposal {
-    pub(crate) epoch: Epoch,
-    pub(crate) ticket: Ticket,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) ticket: CommitTicket,
     pub(crate) rows: Vec<RowChange>,
-    pub(crate) events: Vec<Outbound>,
-    /// `None`: it was answered already, see [`Stall`].
-    pub(crate) done: Option<Done>,
+    pub(crate) events: Vec<TwinEvent>,
+    /// `None`: it was answered already, see [`StallWatermark`].
+    pub(crate) done: Option<CommitCallback>,
 }
 
 /// A request to the committer.
-pub(crate) enum Work {
+pub(crate) enum CommitterRequest {
     Commit(Proposal),
     /// Answered once everything given before is applied, and it is [proven](super::reads) that this node still leads.
-    Confirm(Epoch, Done),
+    Confirm(LeaderEpoch, CommitCallback),
 }
 
 /// Computes on the group's state: learns when it may, and when it must forget everything.
-pub trait Host: Send + Sync + 'static {
+pub trait GroupHost: Send + Sync + 'static {
     /// The barrier of a new epoch is applied: state may be read and computed on, and given to the committer.
-    fn begin(&self, lead: Lead);
+    fn begin(&self, lead: LeaderHandle);
 
     /// The chain is broken: throw everything computed away. Nothing of that epoch will be committed any more.
-    fn end(&self, epoch: Epoch);
+    fn end(&self, epoch: LeaderEpoch);
 
     /// This node leads no longer, or nobody answers it: others may commit from here on.
     fn lost(&self) {}
 
     /// These events are committed. Called in the order of the commits.
-    fn committed(&self, events: Vec<Outbound>);
+    fn committed(&self, events: Vec<TwinEvent>);
 }
 
 /// An epoch, and the way to commit in it.
 #[derive(Clone)]
-pub struct Lead {
+pub struct LeaderHandle {
     /// The number of this period of leadership.
-    pub epoch: Epoch,
+    pub epoch: LeaderEpoch,
     /// The Raft term of this period of leadership.
     pub term: u64,
     pub(crate) committer: CommitterHandle,
 }
 
-impl Lead {
-    /// Commits a change, of which the [`Host`] hears first, and then `done`.
-    pub fn commit(&self, rows: Vec<RowChange>, events: Vec<Outbound>, done: Done) -> Ticket {
+impl LeaderHandle {
+    /// Commits a change, of which the [`GroupHost`] hears first, and then `done`.
+    pub fn commit(&self, rows: Vec<RowChange>, events: Vec<TwinEvent>, done: CommitCallback) -> CommitTicket {
         self.committer.commit(self.epoch, rows, events, done)
     }
 
     /// Is this commit, and every one before it, applied? Of an epoch that ended the answer means nothing.
-    pub fn is_applied(&self, ticket: Ticket) -> bool {
+    pub fn is_applied(&self, ticket: CommitTicket) -> bool {
         ticket.0 <= self.committer.applied.load(Ordering::Acquire)
     }
 
@@ -110,7 +110,7 @@ impl Lead {
 
     /// Do entries wait for room on the disk that were answered already?
     pub fn is_stalled(&self) -> bool {
-        self.committer.stall.is_on(Ticket(self.committer.applied.load(Ordering::Acquire)))
+        self.committer.stall.is_on(CommitTicket(self.committer.applied.load(Ordering::Acquire)))
     }
 
     /// To be called before a voter is added: from then on reads need a proof that this node leads.
@@ -119,12 +119,12 @@ impl Lead {
     }
 
     /// Calls `done` once it is proven that this node leads now, for an answer that rests on applied state alone.
-    pub fn prove(&self, done: Done) {
+    pub fn prove(&self, done: CommitCallback) {
         self.committer.reads.prove(self.epoch, done);
     }
 
     /// Calls `done` once everything given before is applied, and it is proven that this node still leads.
-    pub fn confirm(&self, done: Done) {
+    pub fn confirm(&self, done: CommitCallback) {
         self.committer.confirm(self.epoch, done);
     }
 
@@ -139,20 +139,20 @@ impl Lead {
 /// The right to read rows, compute on them and write them, held by one at a time.
 ///
 /// **Invariant:** what was read under one lead is committed under that lead, or refused: another node may have written in between.
-pub struct Writing<'a> {
-    lead: Lead,
+pub struct WriteGuard<'a> {
+    lead: LeaderHandle,
     _lock: tokio::sync::MutexGuard<'a, ()>,
 }
 
-impl<'a> Writing<'a> {
+impl<'a> WriteGuard<'a> {
     /// Refused while what the holder before wrote may not be applied yet.
-    pub fn new(lead: Lead, lock: tokio::sync::MutexGuard<'a, ()>) -> Result<Self, Refusal> {
+    pub fn new(lead: LeaderHandle, lock: tokio::sync::MutexGuard<'a, ()>) -> Result<Self, Refusal> {
         lead.settled()?;
         Ok(Self { lead, _lock: lock })
     }
 
     /// The lead under which it reads and writes.
-    pub fn lead(&self) -> &Lead {
+    pub fn lead(&self) -> &LeaderHandle {
         &self.lead
     }
 
@@ -167,8 +167,8 @@ impl<'a> Writing<'a> {
     }
 }
 
-fn complete(sender: tokio::sync::oneshot::Sender<Result<(), Refusal>>) -> Done {
-    Done::call(move |result| {
+fn complete(sender: tokio::sync::oneshot::Sender<Result<(), Refusal>>) -> CommitCallback {
+    CommitCallback::call(move |result| {
         // The caller may have gone.
         let _ = sender.send(result);
     })
@@ -178,29 +178,35 @@ fn complete(sender: tokio::sync::oneshot::Sender<Result<(), Refusal>>) -> Done {
 #[derive(Clone)]
 pub(crate) struct CommitterHandle {
     /// The queue, and the last ticket: tickets have the queue's order.
-    pub(crate) work: Arc<Mutex<(mpsc::UnboundedSender<Work>, Ticket)>>,
+    pub(crate) work: Arc<Mutex<(mpsc::UnboundedSender<CommitterRequest>, CommitTicket)>>,
     /// Highest ticket that is applied.
     pub(crate) applied: Arc<AtomicU64>,
-    pub(crate) stall: Arc<Stall>,
-    pub(crate) reads: Reads,
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) stall: Arc<StallWatermark>,
+    pub(crate) reads: ReadConfirmer,
+    pub(crate) budgets: Arc<StorageBudgets>,
 }
 
 impl CommitterHandle {
     /// The queue has no bound of its own: what waits in it was admitted by bytes before.
-    fn commit(&self, epoch: Epoch, rows: Vec<RowChange>, events: Vec<Outbound>, done: Done) -> Ticket {
+    fn commit(
+        &self,
+        epoch: LeaderEpoch,
+        rows: Vec<RowChange>,
+        events: Vec<TwinEvent>,
+        done: CommitCallback,
+    ) -> CommitTicket {
         let mut work = self.work.lock();
         work.1.0 += 1;
         let ticket = work.1;
-        let refused = work.0.send(Work::Commit(Proposal { epoch, ticket, rows, events, done: Some(done) }));
+        let refused = work.0.send(CommitterRequest::Commit(Proposal { epoch, ticket, rows, events, done: Some(done) }));
         drop(work);
         // A stopped committer drops the proposal, and `done` with it; outside the lock, as that answers.
         drop(refused);
         ticket
     }
 
-    fn confirm(&self, epoch: Epoch, done: Done) {
-        let refused = self.work.lock().0.send(Work::Confirm(epoch, done));
+    fn confirm(&self, epoch: LeaderEpoch, done: CommitCallback) {
+        let refused = self.work.lock().0.send(CommitterRequest::Confirm(epoch, done));
         drop(refused);
     }
 }

@@ -9,6 +9,6 @@ mod reads;
 mod stall;
 
 pub(crate) use committer::Committer;
-pub use lead::{Done, Epoch, Host, Lead, Permit, Writing};
+pub use lead::{CommitCallback, CommitPermit, GroupHost, LeaderEpoch, LeaderHandle, WriteGuard};
 pub use planted::PlantedBug;
 pub use reads::read_index;

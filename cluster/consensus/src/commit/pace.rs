@@ -9,9 +9,9 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// When the next entry may be proposed; `None`: at once.
 #[derive(Default)]
-pub(super) struct Pace(Option<Instant>);
+pub(super) struct ProposalPacer(Option<Instant>);
 
-impl Pace {
+impl ProposalPacer {
     /// An entry of so many bytes was proposed, and so many may be in a second; `None`: as many as come.
     pub(super) fn proposed(&mut self, bytes: u64, bytes_per_s: Option<u64>) {
         self.0 = bytes_per_s.map(|per_s| {
@@ -40,7 +40,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_entry_waits_as_long_as_the_one_before_takes_at_the_pace() {
-        let mut pace = Pace::default();
+        let mut pace = ProposalPacer::default();
         pace.proposed(1000, None);
         assert!(pace.is_due());
         pace.proposed(1000, Some(4000));

@@ -17,23 +17,23 @@ use tokio_util::sync::CancellationToken;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
-use super::lead::{Done, Epoch};
+use super::lead::{CommitCallback, LeaderEpoch};
 use super::planted::PlantedBug;
 use crate::refusals::owner_changed;
 
 /// Answers that wait for a round.
-type Waiting = (Epoch, Done);
+type PendingRead = (LeaderEpoch, CommitCallback);
 
 /// The way to the proof. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Reads {
-    state: Arc<State>,
-    waiting: mpsc::UnboundedSender<Waiting>,
+pub(crate) struct ReadConfirmer {
+    state: Arc<ReadConfirmerState>,
+    waiting: mpsc::UnboundedSender<PendingRead>,
     planted: Option<PlantedBug>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReadConfirmerState {
     /// No other replica has a vote.
     is_sole_voter: AtomicBool,
     /// Number of the running epoch; 0: none.
@@ -42,17 +42,17 @@ struct State {
     term: AtomicU64,
 }
 
-impl Reads {
+impl ReadConfirmer {
     /// Starts the task that runs the rounds; it ends with `stop`.
     pub(crate) fn start(raft: Raft, planted: Option<PlantedBug>, stop: CancellationToken) -> Self {
         let (waiting, queue) = mpsc::unbounded_channel();
-        let state = Arc::<State>::default();
+        let state = Arc::<ReadConfirmerState>::default();
         tokio::spawn(run(raft, Arc::clone(&state), queue, stop));
         Self { state, waiting, planted }
     }
 
     /// An epoch begins.
-    pub(crate) fn begin(&self, epoch: Epoch, term: u64, is_sole_voter: bool) {
+    pub(crate) fn begin(&self, epoch: LeaderEpoch, term: u64, is_sole_voter: bool) {
         self.state.is_sole_voter.store(is_sole_voter, Ordering::Release);
         self.state.term.store(term, Ordering::Release);
         self.state.epoch.store(epoch.0, Ordering::Release);
@@ -76,7 +76,7 @@ impl Reads {
     /// Calls `done` once it is proven that this node leads in the epoch, now or later.
     ///
     /// The queue has no bound of its own: what waits in it was admitted by bytes before.
-    pub(crate) fn prove(&self, epoch: Epoch, done: Done) {
+    pub(crate) fn prove(&self, epoch: LeaderEpoch, done: CommitCallback) {
         if self.is_sole_voter() || self.planted.is_some_and(PlantedBug::skips_proof) {
             return done.tell(self.state.verdict(epoch, None));
         }
@@ -85,9 +85,9 @@ impl Reads {
     }
 }
 
-impl State {
+impl ReadConfirmerState {
     /// `term` is the one in which a quorum answered this node as its leader.
-    fn verdict(&self, epoch: Epoch, term: Option<u64>) -> Result<(), Refusal> {
+    fn verdict(&self, epoch: LeaderEpoch, term: Option<u64>) -> Result<(), Refusal> {
         let is_current = self.epoch.load(Ordering::Acquire) == epoch.0
             && term.is_none_or(|term| self.term.load(Ordering::Acquire) == term);
         if is_current { Ok(()) } else { Err(owner_changed()) }
@@ -95,7 +95,12 @@ impl State {
 }
 
 /// Runs one ReadIndex round at a time, each for all reads that came before it began.
-async fn run(raft: Raft, state: Arc<State>, mut queue: mpsc::UnboundedReceiver<Waiting>, stop: CancellationToken) {
+async fn run(
+    raft: Raft,
+    state: Arc<ReadConfirmerState>,
+    mut queue: mpsc::UnboundedReceiver<PendingRead>,
+    stop: CancellationToken,
+) {
     let mut asked = Vec::new();
     loop {
         let count = tokio::select! {

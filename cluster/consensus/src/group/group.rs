@@ -9,14 +9,14 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use twin_storage::consensus::{Peer, Raft, ReplicaId, Vote};
-use twin_storage::{Budgets, Group as GroupFiles};
+use twin_storage::{GroupStores as GroupFiles, StorageBudgets};
 
-use super::log_keeper::LogKeeper;
+use super::log_keeper::LogPurger;
 use super::ticks::tick_while_the_core_hears;
-use crate::commit::{Committer, Host, PlantedBug};
-use crate::counters::Counters;
+use crate::commit::{Committer, GroupHost, PlantedBug};
+use crate::counters::CommitCounters;
 use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS, SNAPSHOT_TIMEOUT_MS};
-use crate::peers::{GroupPeers, Network};
+use crate::peers::{GroupPeers, ReplicaClientFactory};
 
 /// The replica that founds a group. Replicas that join later draw their numbers.
 pub const FOUNDING_REPLICA: ReplicaId = 1;
@@ -36,13 +36,13 @@ pub struct GroupOptions<H> {
     /// The group's log and state.
     pub files: GroupFiles,
     /// The storage budgets that changes must fit into.
-    pub budgets: Arc<Budgets>,
+    pub budgets: Arc<StorageBudgets>,
     /// The group's name, for display.
     pub name: String,
     /// The host that computes on the state while this replica leads.
     pub host: Arc<H>,
     /// Raised by the committer.
-    pub counters: Arc<Counters>,
+    pub counters: Arc<CommitCounters>,
     /// For tests of the auditor.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
@@ -56,7 +56,7 @@ pub struct GroupOptions<H> {
 }
 
 /// A running group.
-pub struct Group {
+pub struct RaftGroup {
     raft: Raft,
     name: String,
     committer: JoinHandle<()>,
@@ -65,14 +65,14 @@ pub struct Group {
     stop: CancellationToken,
 }
 
-impl Group {
+impl RaftGroup {
     /// Starts the replica and its committer.
-    pub async fn start<H: Host>(options: GroupOptions<H>) -> Result<Self, GroupError> {
+    pub async fn start<H: GroupHost>(options: GroupOptions<H>) -> Result<Self, GroupError> {
         let GroupOptions { files, budgets, name, host, counters, planted, replica, founders, peers } = options;
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
         let config = Arc::new(config(&name, peers.is_some()).validate().map_err(|error| failed(&error))?);
         let (log, log_budget) = (files.log.clone(), files.log.budget());
-        let raft = Raft::new(replica, config, Network(peers.clone()), files.log, files.state_machine);
+        let raft = Raft::new(replica, config, ReplicaClientFactory(peers.clone()), files.log, files.state_machine);
         let raft = match &peers {
             // Its tasks run where it is made.
             Some(peers) => peers.links().on_threads(raft).await.map_err(|error| failed(&error))?,
@@ -96,7 +96,7 @@ impl Group {
         }
         let of_group = (Arc::clone(&budgets), Arc::clone(&log_budget));
         let committer = Committer::start(raft.clone(), host, of_group, counters, planted, stop.clone());
-        let log_keeper = LogKeeper { raft: raft.clone(), budgets, log: log_budget, peers };
+        let log_keeper = LogPurger { raft: raft.clone(), budgets, log: log_budget, peers };
         let log_keeper = tokio::spawn(log_keeper.run(files.durable, stop.clone()));
         Ok(Self { raft, name, committer, log_keeper, ticks, stop })
     }

@@ -4,7 +4,7 @@ use crate::limits::{LOG_KEPT_PART, LOG_SHED_PART};
 
 /// The facts that decide how much of the log is kept. Indexes are of log entries.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Log {
+pub(super) struct LogRetentionInput {
     /// The durable checkpoint covers it up to here.
     pub(super) durable: u64,
     /// The least that any other replica has.
@@ -20,7 +20,7 @@ pub(super) struct Log {
 
 /// The decision on how much of the log to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Keep {
+pub(super) struct LogRetention {
     /// The log may be purged up to this index.
     pub(super) purge_upto: u64,
     /// A replica that has less gets no more of it, but a copy; 0: all get it.
@@ -29,12 +29,12 @@ pub(super) struct Keep {
     pub(super) gives_up_copies: bool,
 }
 
-impl Log {
-    pub(super) fn keep(&self) -> Keep {
+impl LogRetentionInput {
+    pub(super) fn keep(&self) -> LogRetention {
         let behind_copy = self.copied.filter(|_| self.bytes <= self.behind_copy_max);
         let may_go = behind_copy.unwrap_or(self.durable).min(self.durable);
         let is_long = self.bytes > self.bytes_max / LOG_KEPT_PART;
-        Keep {
+        LogRetention {
             purge_upto: if is_long { may_go } else { self.needed.min(may_go) },
             // openraft purges nothing that is being sent.
             shed_below: if self.bytes > self.bytes_max / LOG_SHED_PART { may_go } else { 0 },
@@ -47,21 +47,22 @@ impl Log {
 mod tests {
     use super::*;
 
-    const LOG: Log = Log { durable: 900, needed: 200, copied: None, bytes: 10, bytes_max: 100, behind_copy_max: 1000 };
+    const LOG: LogRetentionInput =
+        LogRetentionInput { durable: 900, needed: 200, copied: None, bytes: 10, bytes_max: 100, behind_copy_max: 1000 };
 
     #[test]
     fn a_replica_that_is_away_holds_up_nobody() {
-        assert_eq!(LOG.keep(), Keep { purge_upto: 200, shed_below: 0, gives_up_copies: false });
-        assert_eq!(Log { bytes: 30, ..LOG }.keep().purge_upto, 900);
-        assert_eq!(Log { bytes: 60, ..LOG }.keep().shed_below, 900);
-        assert_eq!(Log { needed: 950, ..LOG }.keep().purge_upto, 900, "what no checkpoint covers stays");
+        assert_eq!(LOG.keep(), LogRetention { purge_upto: 200, shed_below: 0, gives_up_copies: false });
+        assert_eq!(LogRetentionInput { bytes: 30, ..LOG }.keep().purge_upto, 900);
+        assert_eq!(LogRetentionInput { bytes: 60, ..LOG }.keep().shed_below, 900);
+        assert_eq!(LogRetentionInput { needed: 950, ..LOG }.keep().purge_upto, 900, "what no checkpoint covers stays");
     }
 
     #[test]
     fn what_follows_a_copy_is_kept_until_the_replica_has_it() {
-        let log = Log { needed: 0, copied: Some(500), bytes: 800, ..LOG };
-        assert_eq!(log.keep(), Keep { purge_upto: 500, shed_below: 500, gives_up_copies: false });
-        let too_long = Log { bytes: 1001, ..log };
-        assert_eq!(too_long.keep(), Keep { purge_upto: 900, shed_below: 900, gives_up_copies: true });
+        let log = LogRetentionInput { needed: 0, copied: Some(500), bytes: 800, ..LOG };
+        assert_eq!(log.keep(), LogRetention { purge_upto: 500, shed_below: 500, gives_up_copies: false });
+        let too_long = LogRetentionInput { bytes: 1001, ..log };
+        assert_eq!(too_long.keep(), LogRetention { purge_upto: 900, shed_below: 900, gives_up_copies: true });
     }
 }

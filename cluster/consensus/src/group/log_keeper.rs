@@ -15,26 +15,26 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_storage::consensus::{LogId, Raft, ReplicaId};
-use twin_storage::{Budgets, LogBudget};
+use twin_storage::{LogBudget, StorageBudgets};
 
-use super::kept_log::{Keep, Log};
+use super::kept_log::{LogRetention, LogRetentionInput};
 use crate::limits::{
     COPY_AWAY_AFTER, LOG_BEHIND_COPY_BYTES_MAX, LOG_BEHIND_COPY_DISK_PART, LOG_LOOK_INTERVAL, LOG_PURGE_ENTRIES,
 };
 use crate::peers::GroupPeers;
 
 /// Keeps a group's log short.
-pub(super) struct LogKeeper {
+pub(super) struct LogPurger {
     pub(crate) raft: Raft,
     /// Room on the disk, for all groups.
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) budgets: Arc<StorageBudgets>,
     /// The group's own share.
     pub(crate) log: Arc<LogBudget>,
     /// `None`: nobody else needs the log.
     pub(crate) peers: Option<GroupPeers>,
 }
 
-impl LogKeeper {
+impl LogPurger {
     /// Runs until stopped.
     pub(super) async fn run(self, mut durable: watch::Receiver<Option<LogId>>, stop: CancellationToken) {
         // The first checkpoint of a life covers what the life before it left: nobody needs that any more, and its pages leave the cache.
@@ -82,8 +82,9 @@ impl LogKeeper {
             },
             |replica| has(replica).unwrap_or_default(),
         );
-        let log = Log { durable, needed, copied, bytes, bytes_max: self.log.bytes_max(), behind_copy_max };
-        let Keep { purge_upto, shed_below, gives_up_copies } = log.keep();
+        let log =
+            LogRetentionInput { durable, needed, copied, bytes, bytes_max: self.log.bytes_max(), behind_copy_max };
+        let LogRetention { purge_upto, shed_below, gives_up_copies } = log.keep();
         if gives_up_copies {
             tracing::warn!(
                 bytes,

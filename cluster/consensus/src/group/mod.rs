@@ -5,4 +5,4 @@ mod kept_log;
 mod log_keeper;
 mod ticks;
 
-pub use group::{FOUNDING_REPLICA, Group, GroupError, GroupOptions, is_sole_voter};
+pub use group::{FOUNDING_REPLICA, GroupError, GroupOptions, RaftGroup, is_sole_voter};

@@ -20,9 +20,9 @@ use twin_storage::consensus::{Raft, ReplicaId, Snapshot};
 use twin_transports::auth::export;
 use twin_transports::peers::{distrusts_certificate, peer_certificate, peer_key, refusal_of_tls};
 
-use super::links::{ByteStream, Carries, Peers};
+use super::links::{ByteStream, PeerLinks, TrafficKind};
 use super::network::SnapshotHead;
-use super::wire::{self, Ask};
+use super::wire::{self, PeerRequest};
 use crate::commit::read_index;
 use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
@@ -39,7 +39,7 @@ pub type OnJoin =
 /// Hears where something came from that was refused, and why: a node that is no member, or no node at all.
 pub type OnRefused = Arc<dyn Fn(SocketAddr, String) + Send + Sync>;
 
-impl Peers {
+impl PeerLinks {
     /// Serves other nodes until stopped.
     pub async fn run(self, stop: CancellationToken) {
         loop {
@@ -62,7 +62,7 @@ impl Peers {
             let _retried = incoming.retry();
             return;
         }
-        let side = [Carries::Requests, Carries::Downloads, Carries::Devices].into_iter().find(|carries| {
+        let side = [TrafficKind::Requests, TrafficKind::Downloads, TrafficKind::Devices].into_iter().find(|carries| {
             let links = self.side_links(*carries);
             links.is_some_and(|links| links.are_begun(&incoming))
         });
@@ -143,13 +143,13 @@ impl Peers {
         mut recv: RecvStream,
     ) -> io::Result<()> {
         let header = timeout(PEER_HEADER_TIMEOUT, wire::read_header(&mut recv)).await??;
-        if header.ask == Ask::Join {
+        if header.ask == PeerRequest::Join {
             let Some(on_join) = self.inner.on_join.get() else { return Err(io::ErrorKind::NotConnected.into()) };
             return on_join((key, remote), send, recv).await;
         }
         // One that has not taken part yet may be about to stop, and speaks for no lineage.
         let takes_part = || self.replication(self.inner.registry).is_some_and(|registry| registry.raft.get().is_some());
-        if header.ask == Ask::Presence && is_ours && takes_part() {
+        if header.ask == PeerRequest::Presence && is_ours && takes_part() {
             wire::write(&mut send, &self.presence().await).await?;
             return send.finish().map_err(io::Error::other);
         }
@@ -164,28 +164,28 @@ impl Peers {
             return Err(refused(format!("{} asks replica {} of group {}", member.name, header.to, header.group)));
         }
         self.heard(member.replica);
-        if let Ask::Rest { client } = header.ask {
+        if let PeerRequest::Rest { client } = header.ask {
             if let Some(on_forwarded) = self.inner.on_forwarded.get() {
                 on_forwarded((Box::new(tokio::io::join(recv, send)), client));
             }
             return Ok(());
         }
-        if let Ask::Device(client) = header.ask {
+        if let PeerRequest::Device(client) = header.ask {
             if let Some(on_device) = self.inner.on_device.get() {
                 on_device(Box::new(tokio::io::join(recv, send)), client);
             }
             return Ok(());
         }
-        if let Ask::Condition(condition) = header.ask {
+        if let PeerRequest::Condition(condition) = header.ask {
             self.heard_of_condition(member.replica, condition);
             return Ok(());
         }
-        if header.ask == Ask::Question {
+        if header.ask == PeerRequest::Question {
             self.answer_question(&mut send, &mut recv).await?;
             return send.finish().map_err(io::Error::other);
         }
         let replication = self.replication(CellId::new(header.group));
-        if let (Ask::Acknowledged, Some(replication)) = (&header.ask, &replication) {
+        if let (PeerRequest::Acknowledged, Some(replication)) = (&header.ask, &replication) {
             wire::write(&mut send, &replication.acknowledged.upto(member.replica)).await?;
             return send.finish().map_err(io::Error::other);
         }
@@ -194,24 +194,24 @@ impl Peers {
             return Err(io::ErrorKind::NotConnected.into());
         };
         match header.ask {
-            Ask::Append => return append(raft, send, recv, (self.clone(), member.replica)).await,
-            Ask::Snapshot => install(raft, &self.inner.data_dir, &mut send, &mut recv).await?,
-            Ask::Vote => reply(&mut send, &mut recv, |request| raft.vote(request)).await?,
-            Ask::PreVote => reply(&mut send, &mut recv, |request| raft.pre_vote(request)).await?,
-            Ask::TransferLeader => {
+            PeerRequest::Append => return append(raft, send, recv, (self.clone(), member.replica)).await,
+            PeerRequest::Snapshot => install(raft, &self.inner.data_dir, &mut send, &mut recv).await?,
+            PeerRequest::Vote => reply(&mut send, &mut recv, |request| raft.vote(request)).await?,
+            PeerRequest::PreVote => reply(&mut send, &mut recv, |request| raft.pre_vote(request)).await?,
+            PeerRequest::TransferLeader => {
                 reply(&mut send, &mut recv, |request| raft.handle_transfer_leader(request)).await?;
             }
-            Ask::ReadIndex { is_drained } => {
+            PeerRequest::ReadIndex { is_drained } => {
                 self.heard_of_drain(member.replica, is_drained);
                 wire::write(&mut send, &read_index(raft).await?).await?;
             }
-            Ask::Question
-            | Ask::Join
-            | Ask::Presence
-            | Ask::Acknowledged
-            | Ask::Condition(_)
-            | Ask::Rest { .. }
-            | Ask::Device(_) => {}
+            PeerRequest::Question
+            | PeerRequest::Join
+            | PeerRequest::Presence
+            | PeerRequest::Acknowledged
+            | PeerRequest::Condition(_)
+            | PeerRequest::Rest { .. }
+            | PeerRequest::Device(_) => {}
         }
         send.finish().map_err(io::Error::other)
     }
@@ -228,7 +228,7 @@ async fn reply<Q: DeserializeOwned, A: Serialize, E: std::error::Error + Send + 
 }
 
 /// Requests are read while earlier ones wait for the disk; results go back in their order.
-async fn append(raft: &Raft, mut send: SendStream, recv: RecvStream, from: (Peers, ReplicaId)) -> io::Result<()> {
+async fn append(raft: &Raft, mut send: SendStream, recv: RecvStream, from: (PeerLinks, ReplicaId)) -> io::Result<()> {
     let requests = stream::unfold((recv, from), |(mut recv, (peers, replica))| async move {
         let request = wire::read(&mut recv).await.ok()??;
         peers.heard(replica);

@@ -12,19 +12,19 @@ use twin_storage::consensus::ReplicaId;
 
 /// By index. Counts for as long as this process runs, whoever leads.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged {
+pub(crate) struct AcknowledgedIndexes {
     /// Index up to which this node has called entries committed while it led.
     committed: AtomicU64,
-    replicas: Mutex<BTreeMap<ReplicaId, Replica>>,
+    replicas: Mutex<BTreeMap<ReplicaId, ReplicaProgress>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Replica {
+struct ReplicaProgress {
     upto: u64,
     is_set_back: bool,
 }
 
-impl Acknowledged {
+impl AcknowledgedIndexes {
     /// All up to this index is committed.
     pub(super) fn committed(&self, index: u64) {
         self.committed.fetch_max(index, Ordering::Relaxed);
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn an_empty_replica_that_answered_a_heartbeat_was_not_set_back() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = AcknowledgedIndexes::default();
         acknowledged.committed(10);
         acknowledged.add(2, 0);
         assert!(!acknowledged.lacks(2, 0) && !acknowledged.is_set_back(2));
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn only_a_replica_that_lacks_what_was_committed_and_acknowledged_was_set_back() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = AcknowledgedIndexes::default();
         acknowledged.committed(10);
         acknowledged.add(2, 15);
         assert!(!acknowledged.lacks(2, 12), "the next leader may have replaced it");

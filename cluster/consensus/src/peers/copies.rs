@@ -8,20 +8,20 @@ use tokio::time::Instant;
 use twin_storage::consensus::ReplicaId;
 
 #[derive(Debug, Default)]
-pub(crate) struct Copies(Mutex<BTreeMap<ReplicaId, Copy>>);
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, SnapshotTransfer>>);
 
 #[derive(Debug)]
-struct Copy {
+struct SnapshotTransfer {
     /// The index that it goes up to.
     upto: u64,
     /// `None`: it is being sent or installed, and the replica answers no heartbeat meanwhile.
     installed_at: Option<Instant>,
 }
 
-impl Copies {
+impl SnapshotTransfers {
     /// A replica is being sent a copy; an earlier one counts no more.
     pub(super) fn begin(&self, replica: ReplicaId, upto: u64) {
-        self.0.lock().insert(replica, Copy { upto, installed_at: None });
+        self.0.lock().insert(replica, SnapshotTransfer { upto, installed_at: None });
     }
 
     /// Records that the replica has installed its copy.

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use twin_storage::consensus::ReplicaId;
 
-use super::links::Peers;
+use super::links::PeerLinks;
 use crate::limits::{FOREIGN_CALLERS_MAX, FOREIGN_NODE_LIFE};
 
 /// Latest signs of nodes of another cluster.
@@ -42,7 +42,7 @@ impl ForeignNodes {
     }
 }
 
-impl Peers {
+impl PeerLinks {
     /// Members at whose addresses a node of another cluster answers instead.
     pub fn displaced(&self) -> BTreeSet<ReplicaId> {
         let mut met = self.inner.foreign_nodes.in_place_of.lock();

@@ -8,24 +8,24 @@ use tokio::sync::watch;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::{Raft, ReplicaId};
 
-use super::acknowledged::Acknowledged;
-use super::copies::Copies;
-use super::links::{Carries, Peers};
-use super::wire::{self, Ask};
+use super::acknowledged::AcknowledgedIndexes;
+use super::copies::SnapshotTransfers;
+use super::links::{PeerLinks, TrafficKind};
+use super::wire::{self, PeerRequest};
 
 /// The replication state of a group, as the links know it.
-pub(super) struct Replication {
+pub(super) struct ReplicationState {
     /// This node's replica. Set as soon as there is one.
     pub(super) raft: OnceLock<Raft>,
     /// Replicas that lack entries below this index get no more of the log.
     shed_below: watch::Sender<u64>,
-    pub(super) copies: Copies,
-    pub(super) acknowledged: Acknowledged,
+    pub(super) copies: SnapshotTransfers,
+    pub(super) acknowledged: AcknowledgedIndexes,
 }
 
-impl Default for Replication {
+impl Default for ReplicationState {
     fn default() -> Self {
-        let (copies, acknowledged) = (Copies::default(), Acknowledged::default());
+        let (copies, acknowledged) = (SnapshotTransfers::default(), AcknowledgedIndexes::default());
         Self { raft: OnceLock::new(), shed_below: watch::Sender::new(0), copies, acknowledged }
     }
 }
@@ -33,12 +33,12 @@ impl Default for Replication {
 /// The other replicas of one group. Cheap to clone.
 #[derive(Clone)]
 pub struct GroupPeers {
-    peers: Peers,
+    peers: PeerLinks,
     group: CellId,
-    replication: Arc<Replication>,
+    replication: Arc<ReplicationState>,
 }
 
-impl Peers {
+impl PeerLinks {
     /// The links as this group uses them. Messages for its replica here are refused until there is one.
     pub fn of_group(&self, group: CellId) -> GroupPeers {
         let replication = Arc::clone(self.inner.groups.write().entry(group).or_default());
@@ -51,7 +51,7 @@ impl Peers {
     }
 
     /// The group's replication; `None`: this node has no part in it.
-    pub(super) fn replication(&self, group: CellId) -> Option<Arc<Replication>> {
+    pub(super) fn replication(&self, group: CellId) -> Option<Arc<ReplicationState>> {
         self.inner.groups.read().get(&group).cloned()
     }
 
@@ -63,7 +63,7 @@ impl Peers {
 
 impl GroupPeers {
     /// The links that all groups share.
-    pub fn links(&self) -> &Peers {
+    pub fn links(&self) -> &PeerLinks {
         &self.peers
     }
 
@@ -74,22 +74,22 @@ impl GroupPeers {
     }
 
     /// Opens a stream to a replica of the group and says what it is for.
-    pub async fn open(&self, to: ReplicaId, ask: Ask) -> io::Result<(SendStream, RecvStream)> {
-        self.peers.open_on(Carries::Nodes, self.group, to, ask).await
+    pub async fn open(&self, to: ReplicaId, ask: PeerRequest) -> io::Result<(SendStream, RecvStream)> {
+        self.peers.open_on(TrafficKind::Nodes, self.group, to, ask).await
     }
 
-    pub(super) fn acknowledged(&self) -> &Acknowledged {
+    pub(super) fn acknowledged(&self) -> &AcknowledgedIndexes {
         &self.replication.acknowledged
     }
 
     /// Up to which index this replica has acknowledged the committed log, as another node knows it; 0: it does not.
     pub async fn ask_acknowledged(&self, to: ReplicaId) -> io::Result<u64> {
-        let (_open, mut answer) = self.open(to, Ask::Acknowledged).await?;
+        let (_open, mut answer) = self.open(to, PeerRequest::Acknowledged).await?;
         wire::read(&mut answer).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Replicas that were sent a copy and have not caught up.
-    pub(crate) fn copies(&self) -> &Copies {
+    pub(crate) fn copies(&self) -> &SnapshotTransfers {
         &self.replication.copies
     }
 

@@ -8,23 +8,23 @@ use tokio::time::timeout;
 use twin_transports::auth::export;
 use twin_transports::peers::{connect_peer, peer_key};
 
-use super::links::Peers;
-use super::wire::{self, Ask, Header};
+use super::links::PeerLinks;
+use super::wire::{self, PeerRequest, PeerStreamHeader};
 use crate::commit::read_index;
 use crate::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
 /// Another node's lineage, and whether it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Presence {
+pub struct PeerPresence {
     /// The lineage of its cluster: one more with each restore and recovery.
     pub lineage: u64,
     /// The node leads, and a quorum has just confirmed it.
     pub leads: bool,
 }
 
-impl Peers {
+impl PeerLinks {
     /// Asks the node at an address, whichever it is. It must have a certificate of the same CA.
-    pub async fn ask_presence(&self, peer: &str) -> io::Result<Presence> {
+    pub async fn ask_presence(&self, peer: &str) -> io::Result<PeerPresence> {
         self.ask_at(peer, |_, _| ()).await.map(|(presence, ())| presence)
     }
 
@@ -43,12 +43,12 @@ impl Peers {
         &self,
         peer: &str,
         look: impl FnOnce(&Self, &Connection) -> T + Send + 'static,
-    ) -> io::Result<(Presence, T)> {
+    ) -> io::Result<(PeerPresence, T)> {
         let (peers, peer) = (self.clone(), peer.to_owned());
         let asking = self.on_threads(async move {
             let connection = peers.connect_to(&peer).await?;
             let (mut send, mut recv) = connection.open_bi().await?;
-            wire::write(&mut send, &Header::to_stranger(peers.inner.me, Ask::Presence)).await?;
+            wire::write(&mut send, &PeerStreamHeader::to_stranger(peers.inner.me, PeerRequest::Presence)).await?;
             let answer = wire::read_at_most(&mut recv, PEER_HEADER_BYTES_MAX).await?;
             let seen = look(&peers, &connection);
             connection.close(0_u32.into(), b"thanks");
@@ -63,12 +63,12 @@ impl Peers {
     }
 
     /// This node's own.
-    pub(super) async fn presence(&self) -> Presence {
+    pub(super) async fn presence(&self) -> PeerPresence {
         let registry = self.replication(self.inner.registry);
         let leads = match registry.as_ref().and_then(|registry| registry.raft.get()) {
             Some(raft) => matches!(timeout(PEER_CONNECT_TIMEOUT, read_index(raft)).await, Ok(Ok(_))),
             None => false,
         };
-        Presence { lineage: self.inner.nodes.lineage(), leads }
+        PeerPresence { lineage: self.inner.nodes.lineage(), leads }
     }
 }

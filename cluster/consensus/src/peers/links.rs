@@ -14,17 +14,17 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
-use twin_transports::peers::{SideLinks, connect_peer, peer_endpoint, peer_key};
+use twin_transports::peers::{SideChannelConfig, connect_peer, peer_endpoint, peer_key};
 use twin_transports::tls::PeerTls;
 
 use super::accept::{OnForwarded, OnJoin, OnRefused};
-use super::devices::OnDevice;
+use super::devices::OnForwardedDevice;
 use super::foreign_nodes::ForeignNodes;
-use super::group_peers::Replication;
-use super::member::Nodes;
-use super::questions::OnQuestion;
-use super::threads::Threads;
-use super::wire::{self, Ask, Condition, Header};
+use super::group_peers::ReplicationState;
+use super::member::MemberLookup;
+use super::questions::OnPeerRequest;
+use super::threads::PeerRuntime;
+use super::wire::{self, Condition, PeerRequest, PeerStreamHeader};
 use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};
 
 /// A connection's bytes, in both directions.
@@ -34,25 +34,25 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// The other nodes. Cheap to clone.
 #[derive(Clone)]
-pub struct Peers {
-    pub(super) inner: Arc<Inner>,
+pub struct PeerLinks {
+    pub(super) inner: Arc<PeerLinksInner>,
 }
 
-pub(super) struct Inner {
-    threads: Threads,
+pub(super) struct PeerLinksInner {
+    threads: PeerRuntime,
     pub(super) endpoint: Endpoint,
-    pub(super) nodes: Arc<dyn Nodes>,
+    pub(super) nodes: Arc<dyn MemberLookup>,
     /// The group whose replicas are all nodes. What concerns nodes and no group names this one.
     pub(super) registry: CellId,
     /// This node's number in each group that it replicates.
     pub(super) me: ReplicaId,
-    pub(super) groups: RwLock<BTreeMap<CellId, Arc<Replication>>>,
+    pub(super) groups: RwLock<BTreeMap<CellId, Arc<ReplicationState>>>,
     pub(super) tls: PeerTls,
     pub(super) data_dir: PathBuf,
-    links: Mutex<HashMap<(ReplicaId, Carries), Slot>>,
-    device_links: SideLinks,
-    request_links: SideLinks,
-    download_links: SideLinks,
+    links: Mutex<HashMap<(ReplicaId, TrafficKind), ConnectionSlot>>,
+    device_links: SideChannelConfig,
+    request_links: SideChannelConfig,
+    download_links: SideChannelConfig,
     /// The runtime for the node's own work.
     pub(super) node: Handle,
     /// Replicas of nodes that said last that they leave the lead to others.
@@ -62,9 +62,9 @@ pub(super) struct Inner {
     /// Latest condition that each other node told, and when.
     conditions: Mutex<BTreeMap<ReplicaId, (Condition, Instant)>>,
     pub(super) on_forwarded: OnceLock<OnForwarded>,
-    pub(super) on_device: OnceLock<OnDevice>,
+    pub(super) on_device: OnceLock<OnForwardedDevice>,
     pub(super) on_join: OnceLock<OnJoin>,
-    pub(super) on_question: OnceLock<OnQuestion>,
+    pub(super) on_question: OnceLock<OnPeerRequest>,
     pub(super) on_refused: OnceLock<OnRefused>,
     /// Channel bindings of open connections that came with this node's own key: from itself, or from a copy of it.
     pub(super) to_itself: Mutex<BTreeSet<[u8; 32]>>,
@@ -73,7 +73,7 @@ pub(super) struct Inner {
 
 /// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Carries {
+pub(super) enum TrafficKind {
     /// Raft, and what nodes ask each other.
     Nodes,
     /// REST of clients that reached a standby.
@@ -84,10 +84,10 @@ pub(super) enum Carries {
 }
 
 /// A connection to a node, made by the first stream that needs it.
-type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
+type ConnectionSlot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
-impl Peers {
-    /// Binds the endpoint at `addr`. It accepts once [`Peers::run`] is called. `registry` is the group that all nodes replicate, and
+impl PeerLinks {
+    /// Binds the endpoint at `addr`. It accepts once [`PeerLinks::run`] is called. `registry` is the group that all nodes replicate, and
     /// `me` this node's replica of it and of any other; snapshots are put into `data_dir` while they arrive.
     pub fn bind(
         addr: SocketAddr,
@@ -95,14 +95,14 @@ impl Peers {
         data_dir: PathBuf,
         registry: CellId,
         me: ReplicaId,
-        nodes: Arc<dyn Nodes>,
+        nodes: Arc<dyn MemberLookup>,
     ) -> io::Result<Self> {
-        let threads = Threads::start()?;
+        let threads = PeerRuntime::start()?;
         let endpoint = {
             let _on_its_threads = threads.handle().map(Handle::enter);
             peer_endpoint(addr, tls).map_err(io::Error::other)?
         };
-        let inner = Inner {
+        let inner = PeerLinksInner {
             threads,
             endpoint,
             nodes,
@@ -112,9 +112,9 @@ impl Peers {
             tls: tls.clone(),
             data_dir,
             links: Mutex::default(),
-            device_links: SideLinks::for_devices(tls).map_err(io::Error::other)?,
-            request_links: SideLinks::for_requests(tls).map_err(io::Error::other)?,
-            download_links: SideLinks::for_downloads(tls).map_err(io::Error::other)?,
+            device_links: SideChannelConfig::for_devices(tls).map_err(io::Error::other)?,
+            request_links: SideChannelConfig::for_requests(tls).map_err(io::Error::other)?,
+            download_links: SideChannelConfig::for_downloads(tls).map_err(io::Error::other)?,
             node: Handle::current(),
             drained: Mutex::default(),
             heard_at: Mutex::default(),
@@ -157,12 +157,12 @@ impl Peers {
     }
 
     /// Connections of their own, with windows for what they carry. `None`: it goes with Raft.
-    pub(super) fn side_links(&self, carries: Carries) -> Option<&SideLinks> {
+    pub(super) fn side_links(&self, carries: TrafficKind) -> Option<&SideChannelConfig> {
         match carries {
-            Carries::Nodes => None,
-            Carries::Requests => Some(&self.inner.request_links),
-            Carries::Downloads => Some(&self.inner.download_links),
-            Carries::Devices => Some(&self.inner.device_links),
+            TrafficKind::Nodes => None,
+            TrafficKind::Requests => Some(&self.inner.request_links),
+            TrafficKind::Downloads => Some(&self.inner.download_links),
+            TrafficKind::Devices => Some(&self.inner.device_links),
         }
     }
 
@@ -182,7 +182,7 @@ impl Peers {
 
     /// Sends another node this one's condition. A node that does not know what that is ends the stream.
     pub async fn tell_condition(&self, to: ReplicaId, condition: Condition) -> io::Result<()> {
-        self.open_to_node(Carries::Nodes, to, Ask::Condition(condition)).await.map(drop)
+        self.open_to_node(TrafficKind::Nodes, to, PeerRequest::Condition(condition)).await.map(drop)
     }
 
     /// Conditions that other nodes told lately. Those of earlier releases say nothing, or only while this one is active.
@@ -199,7 +199,7 @@ impl Peers {
 
     /// Usual round trip to another node, as QUIC measures it under Raft's messages; `None`: there is no connection.
     pub fn round_trip(&self, to: ReplicaId) -> Option<Duration> {
-        let slot = Arc::clone(self.inner.links.lock().get(&(to, Carries::Nodes))?);
+        let slot = Arc::clone(self.inner.links.lock().get(&(to, TrafficKind::Nodes))?);
         let connection = slot.try_lock().ok()?;
         connection.as_ref().filter(|connection| connection.close_reason().is_none()).map(Connection::rtt)
     }
@@ -220,26 +220,27 @@ impl Peers {
     /// Opens a stream for what concerns a node and no group.
     pub(super) async fn open_to_node(
         &self,
-        carries: Carries,
+        carries: TrafficKind,
         to: ReplicaId,
-        ask: Ask,
+        ask: PeerRequest,
     ) -> io::Result<(SendStream, RecvStream)> {
         self.open_on(carries, self.inner.registry, to, ask).await
     }
 
     pub(super) async fn open_on(
         &self,
-        carries: Carries,
+        carries: TrafficKind,
         group: CellId,
         to: ReplicaId,
-        ask: Ask,
+        ask: PeerRequest,
     ) -> io::Result<(SendStream, RecvStream)> {
         let connection = self.connection(to, carries).await?;
         let (mut send, recv) = connection.open_bi().await?;
-        let header = Header { life: self.inner.nodes.life(), group: group.get(), from: self.inner.me, to, ask };
+        let header =
+            PeerStreamHeader { life: self.inner.nodes.life(), group: group.get(), from: self.inner.me, to, ask };
         match header.ask {
             // What is said of a device grows from release to release, and the active node may be of an earlier one.
-            Ask::Device(_) => wire::write_named(&mut send, &header).await?,
+            PeerRequest::Device(_) => wire::write_named(&mut send, &header).await?,
             _ => wire::write(&mut send, &header).await?,
         }
         Ok((send, recv))
@@ -252,12 +253,12 @@ impl Peers {
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> io::Result<Box<dyn ByteStream>> {
-        let carries = if is_download { Carries::Downloads } else { Carries::Requests };
-        let (send, recv) = self.open_to_node(carries, to, Ask::Rest { client }).await?;
+        let carries = if is_download { TrafficKind::Downloads } else { TrafficKind::Requests };
+        let (send, recv) = self.open_to_node(carries, to, PeerRequest::Rest { client }).await?;
         Ok(Box::new(tokio::io::join(recv, send)))
     }
 
-    async fn connection(&self, to: ReplicaId, carries: Carries) -> io::Result<Connection> {
+    async fn connection(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
         let slot = Arc::clone(self.inner.links.lock().entry((to, carries)).or_default());
         let mut slot = slot.lock_owned().await;
         if let Some(connection) = slot.as_ref().filter(|connection| connection.close_reason().is_none()) {
@@ -273,14 +274,14 @@ impl Peers {
             Ok(connection)
         };
         match carries {
-            Carries::Nodes => self.on_threads(connecting).await?,
-            Carries::Requests | Carries::Downloads | Carries::Devices => {
+            TrafficKind::Nodes => self.on_threads(connecting).await?,
+            TrafficKind::Requests | TrafficKind::Downloads | TrafficKind::Devices => {
                 self.inner.node.spawn(connecting).await.map_err(io::Error::other)?
             }
         }
     }
 
-    async fn connect(&self, to: ReplicaId, carries: Carries) -> io::Result<Connection> {
+    async fn connect(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
         let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("no node is known that has replica {to}"));
         let member = self.inner.nodes.by_replica(to).ok_or_else(unknown)?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{:?} has no address", member.peer));

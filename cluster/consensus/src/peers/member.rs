@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 use twin_storage::consensus::ReplicaId;
 
-use super::wire::Life;
+use super::wire::ClusterIncarnation;
 
 /// A node of the cluster, as others need to know it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
+pub struct ClusterMember {
     /// The node's number, which is never reused.
     pub node: u64,
     /// The node's name, for display.
@@ -25,16 +25,16 @@ pub struct Member {
 }
 
 /// The nodes, as the links between them need to know them.
-pub trait Nodes: Send + Sync + 'static {
+pub trait MemberLookup: Send + Sync + 'static {
     /// The present life of the cluster.
-    fn life(&self) -> Life;
+    fn life(&self) -> ClusterIncarnation;
 
     /// The lineage of its data; 0: there are no rows yet.
     fn lineage(&self) -> u64;
 
     /// The node that has this replica.
-    fn by_replica(&self, replica: ReplicaId) -> Option<Member>;
+    fn by_replica(&self, replica: ReplicaId) -> Option<ClusterMember>;
 
     /// The node that has this key.
-    fn by_key(&self, key: &[u8; 32]) -> Option<Member>;
+    fn by_key(&self, key: &[u8; 32]) -> Option<ClusterMember>;
 }

@@ -32,11 +32,11 @@ mod threads;
 pub mod wire;
 
 pub use accept::{ForwardedStream, OnForwarded, OnJoin, OnRefused};
-pub use devices::OnDevice;
+pub use devices::OnForwardedDevice;
 pub use group_peers::GroupPeers;
-pub use lineage::Presence;
-pub use links::{ByteStream, Peers};
-pub use member::{Member, Nodes};
-pub(crate) use network::Network;
-pub use questions::OnQuestion;
+pub use lineage::PeerPresence;
+pub use links::{ByteStream, PeerLinks};
+pub use member::{ClusterMember, MemberLookup};
+pub(crate) use network::ReplicaClientFactory;
+pub use questions::OnPeerRequest;
 pub use wire::DeviceClient;

@@ -22,7 +22,7 @@ use twin_storage::SnapshotData;
 use twin_storage::consensus::{Peer, ReplicaId, Snapshot, SnapshotMeta, TypeConfig, Vote};
 
 use super::group_peers::GroupPeers;
-use super::wire::{self, Ask};
+use super::wire::{self, PeerRequest};
 use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 
 /// Of a copy's stream, where all others have 0: QUIC sends what is of higher priority first.
@@ -36,14 +36,14 @@ pub(super) struct SnapshotHead {
 }
 
 /// The result of an append request.
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Makes links to replicas; `None`: a node by itself, which has nobody to reach.
 #[derive(Clone)]
-pub(crate) struct Network(pub(crate) Option<GroupPeers>);
+pub(crate) struct ReplicaClientFactory(pub(crate) Option<GroupPeers>);
 
 /// The way to one replica.
-pub(crate) struct ToReplica {
+pub(crate) struct ReplicaClient {
     peers: Option<GroupPeers>,
     target: ReplicaId,
 }
@@ -52,14 +52,14 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> Unreachable<TypeCo
     Unreachable::new(error)
 }
 
-impl ToReplica {
+impl ReplicaClient {
     fn peers(&self) -> io::Result<&GroupPeers> {
         let alone =
             || io::Error::new(io::ErrorKind::NotConnected, "this node speaks to no others: start it with --peer");
         self.peers.as_ref().ok_or_else(alone)
     }
 
-    async fn exchange<A: DeserializeOwned>(&self, ask: Ask, request: &impl Serialize) -> io::Result<A> {
+    async fn exchange<A: DeserializeOwned>(&self, ask: PeerRequest, request: &impl Serialize) -> io::Result<A> {
         let (mut send, mut recv) = self.peers()?.open(self.target, ask).await?;
         wire::write(&mut send, request).await?;
         wire::read(&mut recv).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
@@ -67,7 +67,7 @@ impl ToReplica {
 
     async fn ask<A: DeserializeOwned>(
         &self,
-        ask: Ask,
+        ask: PeerRequest,
         request: &impl Serialize,
         within: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
@@ -76,16 +76,16 @@ impl ToReplica {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = ToReplica;
+impl RaftNetworkFactory<TypeConfig> for ReplicaClientFactory {
+    type Network = ReplicaClient;
 
     /// The address comes from the directory: the founding member has none in the membership.
-    async fn new_client(&mut self, target: ReplicaId, _: &Peer) -> ToReplica {
-        ToReplica { peers: self.0.clone(), target }
+    async fn new_client(&mut self, target: ReplicaId, _: &Peer) -> ReplicaClient {
+        ReplicaClient { peers: self.0.clone(), target }
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for ToReplica {
+impl RaftNetworkV2<TypeConfig> for ReplicaClient {
     type SnapshotData = SnapshotData;
 
     async fn append_entries(
@@ -113,12 +113,12 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
         &mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, Appended>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendResult>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            let open = async { self.peers()?.open(self.target, Ask::Append).await };
+            let open = async { self.peers()?.open(self.target, PeerRequest::Append).await };
             let again_at = Instant::now() + APPEND_RETRY_PAUSE;
             let opened = timeout(option.hard_ttl(), open).await.map_err(io::Error::from).flatten();
             if opened.is_err() {
@@ -178,7 +178,7 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Ask::Vote, &request, option.soft_ttl()).await
+        self.ask(PeerRequest::Vote, &request, option.soft_ttl()).await
     }
 
     // The trait's default grants without asking the other replica.
@@ -187,7 +187,7 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Ask::PreVote, &request, option.soft_ttl()).await
+        self.ask(PeerRequest::PreVote, &request, option.soft_ttl()).await
     }
 
     // The trait's default fails.
@@ -196,7 +196,7 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Ask::TransferLeader, &request, option.soft_ttl()).await
+        self.ask(PeerRequest::TransferLeader, &request, option.soft_ttl()).await
     }
 
     async fn full_snapshot(
@@ -224,10 +224,10 @@ impl RaftNetworkV2<TypeConfig> for ToReplica {
     }
 }
 
-impl ToReplica {
+impl ReplicaClient {
     /// Rows are read from the file while they are sent, a few chunks ahead.
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<SnapshotResponse<TypeConfig>> {
-        let (mut send, mut recv) = self.peers()?.open(self.target, Ask::Snapshot).await?;
+        let (mut send, mut recv) = self.peers()?.open(self.target, PeerRequest::Snapshot).await?;
         // Entries and heartbeats go first. It fails only where the stream is closed, which the next write says.
         drop(send.set_priority(COPY_PRIORITY));
         wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;

@@ -9,22 +9,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use twin_storage::consensus::ReplicaId;
 
-use super::links::{Carries, Peers};
-use super::wire::{self, Ask};
+use super::links::{PeerLinks, TrafficKind};
+use super::wire::{self, PeerRequest};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 
 /// Answers a question of another member, in bytes as it came. Runs with the node's own work.
-pub type OnQuestion = Arc<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+pub type OnPeerRequest = Arc<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
-impl Peers {
+impl PeerLinks {
     /// Sets the handler that answers questions.
-    pub fn on_question(&self, answer: OnQuestion) {
+    pub fn on_question(&self, answer: OnPeerRequest) {
         let _ = self.inner.on_question.set(answer);
     }
 
     /// Asks a node. The caller says how long it waits.
     pub async fn ask<A: DeserializeOwned>(&self, node: ReplicaId, question: &impl Serialize) -> io::Result<A> {
-        let (mut send, mut recv) = self.open_to_node(Carries::Nodes, node, Ask::Question).await?;
+        let (mut send, mut recv) = self.open_to_node(TrafficKind::Nodes, node, PeerRequest::Question).await?;
         wire::write(&mut send, question).await?;
         send.finish().map_err(io::Error::other)?;
         wire::read(&mut recv).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())

@@ -9,9 +9,9 @@ use tokio::runtime::{Builder, Handle, Runtime};
 const THREADS: usize = 2;
 
 /// The threads; they end when this is dropped.
-pub(super) struct Threads(Option<Runtime>);
+pub(super) struct PeerRuntime(Option<Runtime>);
 
-impl Threads {
+impl PeerRuntime {
     pub(super) fn start() -> io::Result<Self> {
         let mut threads = Builder::new_multi_thread();
         threads.worker_threads(THREADS).thread_name("twinmesh-raft").enable_all();
@@ -24,7 +24,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for PeerRuntime {
     fn drop(&mut self) {
         // Never waits: a task may be what drops it.
         if let Some(runtime) = self.0.take() {

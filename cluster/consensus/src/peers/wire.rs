@@ -13,28 +13,28 @@ use twin_storage::consensus::ReplicaId;
 use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES_MAX};
 
 /// A cluster's life: random, new with each restore and recovery.
-pub type Life = [u8; 16];
+pub type ClusterIncarnation = [u8; 16];
 
 /// The header at the start of every stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Header {
-    pub(crate) life: Life,
+pub struct PeerStreamHeader {
+    pub(crate) life: ClusterIncarnation,
     pub(crate) group: u32,
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
-    pub(crate) ask: Ask,
+    pub(crate) ask: PeerRequest,
 }
 
-impl Header {
+impl PeerStreamHeader {
     /// To a node that may be of another cluster, or from one that is no member yet: no life and no replica is known.
-    pub fn to_stranger(from: ReplicaId, ask: Ask) -> Self {
+    pub fn to_stranger(from: ReplicaId, ask: PeerRequest) -> Self {
         Self { life: [0; 16], group: 0, from, to: 0, ask }
     }
 }
 
 /// The request that a stream carries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum PeerRequest {
     /// Requests to append entries, and their results in the same order.
     Append,
     /// A vote.
@@ -157,7 +157,7 @@ pub async fn read<T: DeserializeOwned>(stream: &mut RecvStream) -> io::Result<Op
 }
 
 /// Reads the frame that a stream begins with.
-pub async fn read_header(stream: &mut RecvStream) -> io::Result<Header> {
+pub async fn read_header(stream: &mut RecvStream) -> io::Result<PeerStreamHeader> {
     read_at_most(stream, PEER_HEADER_BYTES_MAX).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 

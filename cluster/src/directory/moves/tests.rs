@@ -13,7 +13,7 @@ struct Cell {
 
 impl Cell {
     fn serves(&self) -> bool {
-        self.site.is_some() && self.mark.is_none_or(|row| row.mark == Mark::Here)
+        self.site.is_some() && self.mark.is_none_or(|row| row.mark == SiteMoveMark::Here)
     }
 }
 
@@ -52,10 +52,10 @@ impl World {
     fn answer(&mut self, at: usize, number: u64, ask: Ask) -> bool {
         let cell = &mut self.cells[at];
         let marked = match ask {
-            Ask::Seal if cell.site.is_none() => Err(Outdated),
+            Ask::Seal if cell.site.is_none() => Err(StaleMoveRequest),
             Ask::Seal => MarkRow::seal(cell.mark, number),
             Ask::Copy => MarkRow::come(cell.mark, number, cell.site.is_some()),
-            Ask::Open { .. } if !cell.has_copy && cell.site.is_none() => Err(Outdated),
+            Ask::Open { .. } if !cell.has_copy && cell.site.is_none() => Err(StaleMoveRequest),
             Ask::Open { .. } => match MarkRow::begin_opening(cell.mark, number) {
                 Ok(Some(row)) => {
                     cell.mark = Some(row);

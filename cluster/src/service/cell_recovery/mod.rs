@@ -24,14 +24,14 @@ use twin_storage::consensus::ReplicaId;
 
 use super::cells::CellView;
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 use crate::limits::{CELL_HEALTH_TIMEOUT, VOTERS_MAX};
 use crate::zones::fill_voters;
 
 /// A node's relation to the group of a further cell.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Standing {
+pub(super) enum ReplicaStanding {
     /// The node has no rows of it.
     NoCopy,
     /// The node has rows, and no vote.
@@ -44,14 +44,14 @@ pub(super) enum Standing {
 
 /// Recoveries as the task that keeps a node's cells knows them.
 #[derive(Default)]
-pub(super) struct Recoveries {
+pub(super) struct CellRecoveries {
     /// Tasks that copy a group on this node, by the old group and the new one.
     copying: BTreeMap<[CellId; 2], JoinHandle<()>>,
     /// Groups that another node has called given up.
     given_up: BTreeSet<CellId>,
 }
 
-impl Recoveries {
+impl CellRecoveries {
     /// Does a task work on the files of this group?
     pub(super) fn uses(&mut self, group: CellId) -> bool {
         self.copying.retain(|_, task| !task.is_finished());
@@ -77,19 +77,19 @@ impl Cluster {
         let members: Vec<_> =
             registry.members()?.into_iter().filter(|member| row.voters.contains(&member.replica)).collect();
         let standings = join_all(members.iter().map(|member| self.standing_of(member.replica, row.cell))).await;
-        let with = |is_wanted: fn(Standing) -> bool| -> Vec<&str> {
+        let with = |is_wanted: fn(ReplicaStanding) -> bool| -> Vec<&str> {
             let found = members.iter().zip(&standings).filter(|(_, standing)| standing.is_some_and(is_wanted));
             found.map(|(member, _)| &*member.name).collect()
         };
-        let voting = with(|standing| matches!(standing, Standing::Votes | Standing::Leads));
-        let is_led = !with(|standing| matches!(standing, Standing::Leads)).is_empty();
+        let voting = with(|standing| matches!(standing, ReplicaStanding::Votes | ReplicaStanding::Leads));
+        let is_led = !with(|standing| matches!(standing, ReplicaStanding::Leads)).is_empty();
         if row.recovery.is_none() && (is_led || voting.len() > row.voters.len() / 2) {
             return Err(CellChangeError::NotLost(format!(
                 "cell {name} has not lost its majority: {} answer. If none of them leads, look at the network between them, and at their disks",
                 voting.join(", ")
             )));
         }
-        let copies = with(|standing| !matches!(standing, Standing::NoCopy));
+        let copies = with(|standing| !matches!(standing, ReplicaStanding::NoCopy));
         let Some(survivor) = members.iter().find(|member| member.name == from && copies.contains(&from)) else {
             let instead = if copies.is_empty() {
                 "no node does. Start one of the cell's nodes with its disk, or restore a backup".to_owned()
@@ -107,22 +107,22 @@ impl Cluster {
     }
 
     /// Asks a node, this one or another, for its relation to a group; `None`: it does not answer.
-    async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<Standing> {
+    async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<ReplicaStanding> {
         if node == self.inner.node.membership.own.replica {
             return Some(self.standing(group));
         }
-        timeout(CELL_HEALTH_TIMEOUT, self.ask_node(node, &Question::Standing(group))).await.ok()?.ok()
+        timeout(CELL_HEALTH_TIMEOUT, self.ask_node(node, &MemberRequest::Standing(group))).await.ok()?.ok()
     }
 
     /// This node's relation to a group.
-    pub(super) fn standing(&self, group: CellId) -> Standing {
+    pub(super) fn standing(&self, group: CellId) -> ReplicaStanding {
         let reader = self.inner.node.storage.lock().as_ref().and_then(|storage| storage.reader().group(group).ok());
         match self.further_cell(group) {
-            Some(part) if part.is_ready() => Standing::Leads,
-            _ if reader.is_none_or(|reader| reader.applied().is_none()) => Standing::NoCopy,
-            Some(part) if !part.votes() => Standing::Copy,
+            Some(part) if part.is_ready() => ReplicaStanding::Leads,
+            _ if reader.is_none_or(|reader| reader.applied().is_none()) => ReplicaStanding::NoCopy,
+            Some(part) if !part.votes() => ReplicaStanding::Copy,
             // A replica that has not started yet may have a vote.
-            _ => Standing::Votes,
+            _ => ReplicaStanding::Votes,
         }
     }
 
@@ -133,9 +133,9 @@ impl Cluster {
     }
 
     /// May this node start its replica of a group? While its copy of the registry is from before its start, the others are asked.
-    pub(super) async fn may_start(&self, group: CellId, recoveries: &mut Recoveries) -> bool {
+    pub(super) async fn may_start(&self, group: CellId, recoveries: &mut CellRecoveries) -> bool {
         if self.staleness().is_none() && !recoveries.given_up.contains(&group) {
-            let (others, question) = (self.other_nodes(), Question::GivenUp(group));
+            let (others, question) = (self.other_nodes(), MemberRequest::GivenUp(group));
             let asked = others
                 .iter()
                 .map(|other| timeout(CELL_HEALTH_TIMEOUT, self.ask_node::<bool>(other.replica, &question)));
@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Does this node's part in the recovery of a cell. `true`: nothing else is to be done for the cell now.
-    pub(super) async fn keep_recovery(&self, row: &CellRow, recoveries: &mut Recoveries) -> bool {
+    pub(super) async fn keep_recovery(&self, row: &CellRow, recoveries: &mut CellRecoveries) -> bool {
         if recoveries.uses(row.cell) {
             return true;
         }

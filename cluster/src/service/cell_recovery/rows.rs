@@ -21,14 +21,14 @@ use twin_storage::families::{Family, home_slot, site as site_family};
 use crate::cell::HomeSlotRow;
 use crate::directory::{Directory, SiteRow};
 use crate::limits::{MOVE_PART_BYTES, MOVE_PART_ROWS};
-use crate::recovery::{Recovery, RecoveryError};
+use crate::recovery::{LineageRecovery, RecoveryError};
 use crate::refusals::unreadable;
 use crate::rows::encode;
-use crate::stored_copy::{StoredCopy, Subject};
+use crate::stored_copy::{OfflineCellCopy, RowOwner};
 
 /// A node's copy of a lost cell.
-pub(super) struct Surviving {
-    pub(super) copy: StoredCopy,
+pub(super) struct SurvivingCopy {
+    pub(super) copy: OfflineCellCopy,
     pub(super) registry: Arc<Directory>,
     /// The registry's rows of the cell's sites.
     pub(super) placed: BTreeMap<SiteId, SiteRow>,
@@ -38,7 +38,7 @@ pub(super) struct Surviving {
 
 /// Why the rows are not written.
 #[derive(Debug, thiserror::Error)]
-enum Stopped {
+enum RowRecoveryError {
     #[error(transparent)]
     Rows(#[from] RecoveryError),
     #[error(transparent)]
@@ -46,27 +46,31 @@ enum Stopped {
 }
 
 /// The copy's row of a site, if it is of the stay in the cell that the registry's row `stub` is of.
-pub(super) fn has_site(copy: &StoredCopy, site: &SiteId, stub: &SiteRow) -> Result<Option<SiteRow>, RecoveryError> {
+pub(super) fn has_site(
+    copy: &OfflineCellCopy,
+    site: &SiteId,
+    stub: &SiteRow,
+) -> Result<Option<SiteRow>, RecoveryError> {
     let row: Option<SiteRow> = copy.get(Family::Site, &site_family::key(site), "site")?;
     Ok(row.filter(|row| row.epoch == stub.epoch))
 }
 
-impl Surviving {
+impl SurvivingCopy {
     /// Gives the rows to `commit`, an entry's at a time, and returns the new group's home slots. Blocks.
     pub(super) fn write(
         &self,
         commit: impl FnMut(Vec<RowChange>) -> Result<(), Refusal>,
     ) -> Result<Vec<(HomeSlot, HomeSlotRow)>, Refusal> {
         self.write_all(commit).map_err(|stopped| match stopped {
-            Stopped::Rows(error) => unreadable("the copy of a lost cell", error),
-            Stopped::Refused(refusal) => refusal,
+            RowRecoveryError::Rows(error) => unreadable("the copy of a lost cell", error),
+            RowRecoveryError::Refused(refusal) => refusal,
         })
     }
 
     fn write_all(
         &self,
         mut commit: impl FnMut(Vec<RowChange>) -> Result<(), Refusal>,
-    ) -> Result<Vec<(HomeSlot, HomeSlotRow)>, Stopped> {
+    ) -> Result<Vec<(HomeSlot, HomeSlotRow)>, RowRecoveryError> {
         let (mut entry, mut bytes) = (Vec::new(), 0);
         let mut put = |row: RowChange| {
             bytes += row.size_bytes();
@@ -89,14 +93,14 @@ impl Surviving {
             put(RowChange::put(Family::Site, site_family::key(site), encode(&row)))?;
         }
         let (lineages, span) = self.spans()?;
-        let mut recovery = Recovery::new(1, 1 + lineages)?;
+        let mut recovery = LineageRecovery::new(1, 1 + lineages)?;
         for family in Family::ALL {
             self.copy.each(family, |key, value| {
-                if self.counts(&whole, &Subject::of(family, &key, &value)?)? {
+                if self.counts(&whole, &RowOwner::of(family, &key, &value)?)? {
                     let value = recovery.row(family, &key, value)?;
                     put(RowChange::put(family, key, value))?;
                 }
-                Ok::<_, Stopped>(())
+                Ok::<_, RowRecoveryError>(())
             })?;
         }
         if !entry.is_empty() {
@@ -111,7 +115,7 @@ impl Surviving {
     }
 
     /// By how many spans twins are raised, and the span of the new floors.
-    fn spans(&self) -> Result<(u64, u64), Stopped> {
+    fn spans(&self) -> Result<(u64, u64), RowRecoveryError> {
         // A restore raises all floors of the first cell, and the registry notes each recovery of another one.
         let mut top = self.registry.cluster()?.highest_span;
         for slot in (0..HOME_SLOTS).filter_map(HomeSlot::new) {
@@ -129,23 +133,23 @@ impl Surviving {
     }
 
     /// `whole`: the sites that the copy has.
-    fn counts(&self, whole: &BTreeSet<&SiteId>, subject: &Subject) -> Result<bool, Stopped> {
-        let claimed_by = |twin: &TwinId| -> Result<Option<SiteId>, Stopped> {
+    fn counts(&self, whole: &BTreeSet<&SiteId>, subject: &RowOwner) -> Result<bool, RowRecoveryError> {
+        let claimed_by = |twin: &TwinId| -> Result<Option<SiteId>, RowRecoveryError> {
             let claim = self.registry.claim(twin)?;
             let claim = claim.filter(|claim| whole.contains(&claim.site));
             Ok(claim.map(|claim| claim.site))
         };
-        let site_of = |twin: &TwinId| -> Result<Option<SiteId>, Stopped> {
+        let site_of = |twin: &TwinId| -> Result<Option<SiteId>, RowRecoveryError> {
             let home = self.copy.home(twin)?.map(|home| home.site);
             Ok(claimed_by(twin)?.filter(|site| Some(site) == home.as_ref()))
         };
         Ok(match subject {
-            Subject::Twin(twin) => site_of(twin)?.is_some(),
-            Subject::TwinOfSite(site, twin) => site_of(twin)?.as_ref() == Some(site),
-            Subject::Device(device) => claimed_by(device)?.is_some(),
-            Subject::Site(site) | Subject::ChangeOfSite(_, site) => whole.contains(site),
-            Subject::Registry | Subject::Placement => false,
-            Subject::Cell => true,
+            RowOwner::Twin(twin) => site_of(twin)?.is_some(),
+            RowOwner::TwinOfSite(site, twin) => site_of(twin)?.as_ref() == Some(site),
+            RowOwner::Device(device) => claimed_by(device)?.is_some(),
+            RowOwner::Site(site) | RowOwner::ChangeOfSite(_, site) => whole.contains(site),
+            RowOwner::Registry | RowOwner::Placement => false,
+            RowOwner::Cell => true,
         })
     }
 }

@@ -14,16 +14,16 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, site as site_family};
 
-use super::rows::{Surviving, has_site};
+use super::rows::{SurvivingCopy, has_site};
 use crate::FIRST_CELL;
 use crate::directory::{CellRow, SiteRow};
 use crate::limits::{MOVE_RETRY_PAUSE, RETRY_RECOVERY_MS};
 use crate::refusals::unreadable;
 use crate::rows::encode;
 use crate::service::cluster::Cluster;
-use crate::service::questions::Question;
-use crate::service::replica::{Replica, Stored};
-use crate::stored_copy::StoredCopy;
+use crate::service::questions::MemberRequest;
+use crate::service::replica::{OpenedCell, ReplicaOptions};
+use crate::stored_copy::OfflineCellCopy;
 
 fn failed(error: impl std::fmt::Display) -> Refusal {
     unreadable("the copy of a lost cell", error)
@@ -53,7 +53,7 @@ impl Cluster {
             if self.role().is_active() {
                 return node.registry.replace_group(old, into, span).await;
             }
-            self.ask_leader(FIRST_CELL, &Question::Recovered(old, into, span)).await
+            self.ask_leader(FIRST_CELL, &MemberRequest::Recovered(old, into, span)).await
         };
         node.stop.run_until_cancelled(tell).await.ok_or_else(owner_changed)?
     }
@@ -64,10 +64,10 @@ impl Cluster {
         let stored = {
             let storage = node.storage.lock();
             let storage = storage.as_ref().ok_or_else(owner_changed)?;
-            Stored::new(id, storage, &node.options, &node.clock, Some(node.registry.clone())).map_err(failed)?
+            OpenedCell::new(id, storage, &node.options, &node.clock, Some(node.registry.clone())).map_err(failed)?
         };
         let number = node.membership.own.replica;
-        let replica = Replica { number, founders: Some(BTreeSet::from([number])), peers: None };
+        let replica = ReplicaOptions { number, founders: Some(BTreeSet::from([number])), peers: None };
         let replicated = stored.start(replica, (node.budgets.clone(), &node.options), node.membership.roster()).await;
         Ok(Self {
             inner: replicated.map_err(failed)?.on(node.clone(), self.inner.route.beside(None)),
@@ -99,11 +99,11 @@ impl Cluster {
     }
 
     /// This node's copy of a cell, with the sites that had been given to the cell and that their old cells still have.
-    async fn surviving(&self, old: CellId, into: CellId) -> Result<Surviving, Refusal> {
+    async fn surviving(&self, old: CellId, into: CellId) -> Result<SurvivingCopy, Refusal> {
         let (node, runtime) = (self.inner.node.clone(), Handle::current());
         let open = move || {
             let storage = node.storage.lock();
-            let copy = runtime.block_on(StoredCopy::open(storage.as_ref().ok_or_else(owner_changed)?, old));
+            let copy = runtime.block_on(OfflineCellCopy::open(storage.as_ref().ok_or_else(owner_changed)?, old));
             drop(storage);
             Ok::<_, Refusal>((copy.map_err(failed)?, node.registry.sites_in(old)?))
         };
@@ -121,6 +121,6 @@ impl Cluster {
             let row = SiteRow { cell: old, epoch: stub.epoch, ..own.unwrap_or_else(|| stub.clone()) };
             copy.change(vec![RowChange::put(Family::Site, key, encode(&row))]);
         }
-        Ok(Surviving { copy, registry: self.inner.node.registry.clone(), placed, into })
+        Ok(SurvivingCopy { copy, registry: self.inner.node.registry.clone(), placed, into })
     }
 }

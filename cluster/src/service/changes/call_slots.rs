@@ -10,10 +10,10 @@ use crate::limits::{CHANGE_CALLS_OF_CELL_MAX, CHANGE_CALLS_OF_GATEWAY_MAX};
 
 /// Calls that are under way, from before their rows say so until their outcomes are committed or lost.
 #[derive(Default)]
-pub(super) struct CallSlots(Arc<Mutex<Calls>>);
+pub(super) struct CallSlots(Arc<Mutex<InFlightCalls>>);
 
 #[derive(Default)]
-struct Calls {
+struct InFlightCalls {
     /// Devices that are called, by the number of the change.
     by_change: HashMap<u64, HashSet<TwinId>>,
     /// Number of calls through each gateway.
@@ -22,7 +22,7 @@ struct Calls {
 
 /// A method call that is under way, until this is dropped.
 pub(super) struct CallSlot {
-    calls: Arc<Mutex<Calls>>,
+    calls: Arc<Mutex<InFlightCalls>>,
     change: u64,
     pub(super) twin: TwinId,
     pub(super) gateway: GatewayId,

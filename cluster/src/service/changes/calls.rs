@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio_util::sync::CancellationToken;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::limits::ENTRY_ROWS_MAX;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::limits::{CALL_ANSWER_KEPT_BYTES_MAX, TAKEOVER_AFTER};
@@ -43,7 +43,7 @@ impl Cluster {
     /// Begins the calls of twins that wait, and does not wait for their ends. Refused where some still wait afterwards.
     pub(super) async fn call_devices(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         step: &SiteStep,
         method: &ChangeMethod,
         twins: Vec<TwinId>,

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use twin_consensus::Lead;
-use twin_core::command::{Answer, Command};
+use twin_consensus::LeaderHandle;
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::fleet_change::{FleetStep, FleetWork};
-use twin_core::grain::{Answers, Reply};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::history::Author;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -36,11 +36,11 @@ pub(in crate::service) struct SiteStep {
 }
 
 /// Twins that wait, each with its own work; `None`: as the plan says.
-type Waiting = Vec<(TwinId, Option<FleetWork>)>;
+type WaitingTwins = Vec<(TwinId, Option<FleetWork>)>;
 
 impl Cluster {
     /// Changes some twins of a site. Gives the key behind which others may wait; `None`: none does.
-    pub(super) async fn step_site(&self, lead: &Lead, step: SiteStep) -> Result<Option<Bytes>, Refusal> {
+    pub(super) async fn step_site(&self, lead: &LeaderHandle, step: SiteStep) -> Result<Option<Bytes>, Refusal> {
         let _writing = self.write_twin_rows(lead).await?;
         self.check_site_rows(&step.site)?;
         let prefix = cluster_family::change_twins_of(step.change.number, &step.site);
@@ -63,12 +63,12 @@ impl Cluster {
         prefix: &[u8],
         mut after: Option<Bytes>,
         limit: usize,
-    ) -> Result<(Waiting, Option<Bytes>), Refusal> {
+    ) -> Result<(WaitingTwins, Option<Bytes>), Refusal> {
         let mut waiting = Vec::new();
         for _ in 0..CHANGE_PAGES_PASSED_MAX {
             let scan = self.scan_change_rows(prefix, after.as_deref(), limit)?;
             for (key, value) in &scan.rows {
-                let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
                 if let ChangeTwinRow::Waiting(own) = twin_row(&twin, value)? {
                     waiting.push((twin, own));
                 }
@@ -83,11 +83,11 @@ impl Cluster {
 
     /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency. Refused where some still
     /// wait afterwards.
-    async fn change_twins(&self, lead: &Lead, step: &SiteStep, waiting: Waiting) -> Result<(), Refusal> {
+    async fn change_twins(&self, lead: &LeaderHandle, step: &SiteStep, waiting: WaitingTwins) -> Result<(), Refusal> {
         let SiteStep { id, change, site, .. } = step;
         let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.author(&change.by) });
         let (sender, mut answers) = mpsc::unbounded_channel();
-        let sender: Arc<dyn Answers> = Arc::new(Numbered(sender));
+        let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
         let of_plan = || FleetWork::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
         let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
             let work = own.clone().unwrap_or_else(of_plan);
@@ -96,8 +96,8 @@ impl Cluster {
             Submission {
                 twin: twin.clone(),
                 bytes,
-                command: Command::FleetStep(Box::new(step)).by(Arc::clone(&author)),
-                reply: Reply::shared(Arc::clone(&sender), index),
+                command: TwinCommand::FleetStep(Box::new(step)).by(Arc::clone(&author)),
+                reply: ReplyHandle::shared(Arc::clone(&sender), index),
             }
         });
         self.inner.cell.submit_all_under(lead, batch.collect());
@@ -130,10 +130,10 @@ impl Cluster {
     }
 }
 
-struct Numbered(mpsc::UnboundedSender<(u32, Result<Answer, Refusal>)>);
+struct IndexedAnswerSender(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl Answers for Numbered {
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
+impl AnswerReceiver for IndexedAnswerSender {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         // The asker waits for all of them, unless its node stops.
         let _ = self.0.send((index, answer));
     }

@@ -1,6 +1,6 @@
 //! Steering changes: begin, pause, resume, cancel, revert.
 
-use twin_consensus::Writing;
+use twin_consensus::WriteGuard;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
 use twin_core::limits::CALL_BYTES_MAX;
@@ -18,7 +18,7 @@ use super::find::question;
 use super::stored::next_number;
 use super::view::{ChangeError, ChangeView};
 use crate::FIRST_CELL;
-use crate::changes::{ChangePlan, ChangeRow, Hold, Rule, Stage, Targets, Wave};
+use crate::changes::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutWave, Rule};
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::rows::encode;
 
@@ -41,11 +41,11 @@ impl Cluster {
         if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
             Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
         }
-        if let Targets::Where(condition) = &plan.targets {
+        if let ChangeTargets::Where(condition) = &plan.targets {
             question(condition)?;
         }
         let lead = self.inner.directory.lead()?;
-        let writing = Writing::new(lead.clone(), self.inner.changes.writing.lock().await)?;
+        let writing = WriteGuard::new(lead.clone(), self.inner.changes.writing.lock().await)?;
         let rows = self.change_rows()?;
         if let Some((_, row)) = rows.iter().find(|(other, _)| other == id) {
             writing.confirm().await?;
@@ -62,7 +62,7 @@ impl Cluster {
         }
         // One that is misspelt would leave its twins to the last wave.
         for wave in &plan.waves {
-            let Wave::Sites(sites) = wave else { continue };
+            let RolloutWave::Sites(sites) = wave else { continue };
             for site in sites {
                 if self.cell_with_rows_of(site)? == FIRST_CELL {
                     self.inner.directory.open_site(site)?;
@@ -71,7 +71,11 @@ impl Cluster {
         }
         let row = ChangeRow {
             number: next_number(&rows),
-            stage: if plan.targets == Targets::List { Stage::Listing } else { Stage::Gathering(None) },
+            stage: if plan.targets == ChangeTargets::List {
+                ChangeStage::Listing
+            } else {
+                ChangeStage::Gathering(None)
+            },
             plan,
             by: by.to_owned(),
             made_at: now,
@@ -118,7 +122,7 @@ impl Cluster {
     /// [`ChangeError::NotFound`], [`ChangeError::Over`]
     pub async fn pause_change(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
         self.steer_change(id, |row| {
-            row.hold.get_or_insert(Hold::Asked);
+            row.hold.get_or_insert(PauseReason::Asked);
         })
         .await
     }
@@ -144,9 +148,9 @@ impl Cluster {
     /// As [`Self::pause_change`].
     pub async fn resume_change(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
         self.steer_change(id, |row| {
-            row.is_overruled |= matches!(row.hold.take(), Some(Hold::Rule(_)));
-            if row.stage == Stage::Listing && row.twins > 0 {
-                row.stage = Stage::Gathering(None);
+            row.is_overruled |= matches!(row.hold.take(), Some(PauseReason::Rule(_)));
+            if row.stage == ChangeStage::Listing && row.twins > 0 {
+                row.stage = ChangeStage::Gathering(None);
             }
         })
         .await
@@ -194,7 +198,7 @@ impl Cluster {
             Err(error) => return Err(error),
         }
         let plan = ChangePlan {
-            targets: Targets::Revert(id.clone()),
+            targets: ChangeTargets::Revert(id.clone()),
             tags: None,
             desired: None,
             method: None,
@@ -236,7 +240,7 @@ impl Cluster {
 const REVERT: &str = "-revert";
 
 fn cancel(row: &mut ChangeRow, now: WallTime) {
-    (row.stage, row.hold, row.ended_at) = (Stage::Cancelled, None, now);
+    (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
 }
 
 /// Refuses a patch that no twin could take.

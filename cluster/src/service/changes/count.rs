@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::convergence::Convergence;
 use twin_core::fleet_change::Touched;
@@ -17,10 +17,10 @@ use twin_core::view::{StoredTwin, ViewError};
 use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 
 use super::super::cluster::Cluster;
-use super::stored::{Counted, about};
+use super::stored::{CachedChangeCounts, about};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeCounts, ChangeError, LateTwin};
-use crate::changes::{ChangeRow, ChangeSample, ChangeTwinRow, Share, Tally, TwinState};
+use crate::changes::{ChangeRow, ChangeSample, ChangeTwinRow, Share, Tally, TwinRolloutState};
 use crate::limits::{
     CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
     QUESTION_PAGE_TWINS, QUESTION_WAIT, RETRY_BUSY_MS, SCANS_MAX,
@@ -28,7 +28,7 @@ use crate::limits::{
 use crate::refusals::unreadable;
 
 /// A twin whose rows are still to be read.
-struct Changed {
+struct ChangedTwin {
     twin: TwinId,
     touched: Vec<Touched>,
 }
@@ -52,7 +52,8 @@ impl Cluster {
         let begun = clock.monotonic();
         let counts = Arc::new(self.count_change(id, &row, None).await?);
         let at = clock.monotonic();
-        let counted = Counted { at, took: at.saturating_sub(begun), number: row.number, counts: counts.clone() };
+        let counted =
+            CachedChangeCounts { at, took: at.saturating_sub(begun), number: row.number, counts: counts.clone() };
         self.inner.changes.counted.lock().insert(id.clone(), counted);
         Ok(counts)
     }
@@ -135,7 +136,7 @@ impl Cluster {
     /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.
     pub(super) async fn count_sites(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         number: u64,
         sites: Vec<SiteId>,
     ) -> Result<ChangeTaskDone, Refusal> {
@@ -169,23 +170,25 @@ impl Cluster {
             let scan = self.scan_change_rows(&prefix, after.as_deref(), QUESTION_PAGE_TWINS)?;
             let mut changed = Vec::new();
             for (key, value) in &scan.rows {
-                let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
                 let (state, reason) = match self.present_twin_row(number, &twin, key, value)? {
                     ChangeTwinRow::Changed(touched) => {
-                        changed.push(Changed { twin, touched });
+                        changed.push(ChangedTwin { twin, touched });
                         continue;
                     }
-                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinState::Waiting, None),
-                    ChangeTwinRow::Gone => (TwinState::Gone, None),
+                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinRolloutState::Waiting, None),
+                    ChangeTwinRow::Gone => (TwinRolloutState::Gone, None),
                     ChangeTwinRow::Refused(reason) => {
                         tally.unfit += 1;
-                        (TwinState::Rejected, Some(reason))
+                        (TwinRolloutState::Rejected, Some(reason))
                     }
-                    ChangeTwinRow::Calling => (TwinState::Pending, Some(String::new())),
-                    ChangeTwinRow::Answered { status: 200..300, .. } => (TwinState::Applied, None),
-                    ChangeTwinRow::Answered { status, .. } => (TwinState::Rejected, Some(format!("status {status}"))),
-                    ChangeTwinRow::Failed(reason) => (TwinState::Failed, Some(reason)),
-                    ChangeTwinRow::Unknown(reason) => (TwinState::Unknown, Some(reason)),
+                    ChangeTwinRow::Calling => (TwinRolloutState::Pending, Some(String::new())),
+                    ChangeTwinRow::Answered { status: 200..300, .. } => (TwinRolloutState::Applied, None),
+                    ChangeTwinRow::Answered { status, .. } => {
+                        (TwinRolloutState::Rejected, Some(format!("status {status}")))
+                    }
+                    ChangeTwinRow::Failed(reason) => (TwinRolloutState::Failed, Some(reason)),
+                    ChangeTwinRow::Unknown(reason) => (TwinRolloutState::Unknown, Some(reason)),
                 };
                 tally.add(state, false);
                 if let Some(reason) = reason {
@@ -204,7 +207,7 @@ impl Cluster {
     fn count_changed(
         &self,
         site: &SiteId,
-        changed: Vec<Changed>,
+        changed: Vec<ChangedTwin>,
         tally: &mut Tally,
         late: &mut Vec<LateTwin>,
     ) -> Result<(), Refusal> {
@@ -212,17 +215,17 @@ impl Cluster {
         let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
         let rows = self.inner.cell.reader().join_keys(&families, &keys);
         let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
-        for (Changed { twin, touched }, rows) in changed.into_iter().zip(&rows) {
+        for (ChangedTwin { twin, touched }, rows) in changed.into_iter().zip(&rows) {
             let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
             let readable = |error: ViewError| unreadable(&twin, error);
             if stored.head.is_none() || stored.site().map_err(readable)? != site.as_str() {
-                tally.add(TwinState::Gone, false);
+                tally.add(TwinRolloutState::Gone, false);
                 continue;
             }
             let properties = touched.iter().map(|touched| stored.follows(touched));
             let properties = properties.collect::<Result<Vec<_>, _>>().map_err(readable)?;
-            let state = TwinState::of(&properties);
-            let gateway = if state.is_open() || state == TwinState::Rejected {
+            let state = TwinRolloutState::of(&properties);
+            let gateway = if state.is_open() || state == TwinRolloutState::Rejected {
                 stored.gateway().map_err(readable)?
             } else {
                 None
@@ -232,7 +235,7 @@ impl Cluster {
                 Some(self.is_connected_through(&GatewayId { site, name }, &twin))
             };
             tally.add(state, gateway.and_then(serves) != Some(true));
-            if state.is_open() || state == TwinState::Rejected {
+            if state.is_open() || state == TwinRolloutState::Rejected {
                 let reason = properties.into_iter().find_map(|property| match property {
                     Convergence::Rejected { reason } => Some(reason),
                     _ => None,

@@ -7,11 +7,11 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::Scalar;
-use twin_query::{Field, Question, Reach, Record};
+use twin_query::{FieldSource, ParsedQuery, ScanScope, TwinField};
 
 use super::super::cluster::Cluster;
-use super::super::query::Ask;
-use super::outcomes::{DeviceOutcome, OutcomesAsked};
+use super::super::query::QueryRequest;
+use super::outcomes::{DeviceOutcome, OutcomesRequest};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::ChangeView;
 use crate::FIRST_CELL;
@@ -66,18 +66,18 @@ struct DeviceJobRecord<'a> {
     twin: Option<&'a TwinId>,
 }
 
-impl Record for DeviceJobRecord<'_> {
+impl FieldSource for DeviceJobRecord<'_> {
     type Error = Refusal;
 
-    fn scalar(&self, field: &Field) -> Result<Option<Scalar<'_>>, Refusal> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
         Ok(match field {
-            Field::JobId => Some(Scalar::Text(self.job.as_str())),
-            Field::DeviceId => self.twin.map(|twin| Scalar::Text(twin.as_str())),
+            TwinField::JobId => Some(Scalar::Text(self.job.as_str())),
+            TwinField::DeviceId => self.twin.map(|twin| Scalar::Text(twin.as_str())),
             _ => None,
         })
     }
 
-    fn value(&self, _: &Field) -> Result<Option<Value>, Refusal> {
+    fn value(&self, _: &TwinField) -> Result<Option<Value>, Refusal> {
         Ok(None)
     }
 }
@@ -87,7 +87,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] for a cursor of another answer, and [`Refusal::Unavailable`] while a cell has no leader.
-    pub async fn device_jobs(&self, ask: &Ask) -> Result<DeviceJobsPage, Refusal> {
+    pub async fn device_jobs(&self, ask: &QueryRequest) -> Result<DeviceJobsPage, Refusal> {
         let cursor = ask.after.as_deref().map(DeviceJobsCursor::read).transpose()?;
         let first = self.part_of(FIRST_CELL).ok_or_else(owner_changed)?;
         if first.role().is_active() {
@@ -105,12 +105,12 @@ impl Cluster {
 
     async fn page_of_jobs(
         &self,
-        ask: &Ask,
+        ask: &QueryRequest,
         jobs: Vec<(ChangeId, ChangeRow)>,
         cursor: Option<DeviceJobsCursor>,
     ) -> Result<DeviceJobsPage, Refusal> {
         let only: Option<Vec<TwinId>> = match ask.question.reach() {
-            Reach::Twins(ids) => Some(ids.iter().filter_map(|id| TwinId::new(id).ok()).collect()),
+            ScanScope::Twins(ids) => Some(ids.iter().filter_map(|id| TwinId::new(id).ok()).collect()),
             _ => None,
         };
         let sites = match &only {
@@ -137,7 +137,7 @@ impl Cluster {
                     }
                     tasks += 1;
                     let asked =
-                        OutcomesAsked { number, site: site.clone(), only: only.clone(), after, limit: end - given };
+                        OutcomesRequest { number, site: site.clone(), only: only.clone(), after, limit: end - given };
                     let done = self.order_task(self.cell_with_rows_of(&site)?, ChangeTask::Outcomes(asked)).await?;
                     let ChangeTaskDone::Outcomes(outcomes, next) = done else { return Err(owner_changed()) };
                     for (twin, outcome) in outcomes {
@@ -178,6 +178,6 @@ impl Cluster {
 }
 
 /// Can the condition hold for any device of a job? One that looks at devices is decided for each of them.
-fn may_hold(question: &Question, job: &ChangeId) -> bool {
-    question.fields().contains(&Field::DeviceId) || question.holds(&DeviceJobRecord { job, twin: None }) == Ok(true)
+fn may_hold(question: &ParsedQuery, job: &ChangeId) -> bool {
+    question.fields().contains(&TwinField::DeviceId) || question.holds(&DeviceJobRecord { job, twin: None }) == Ok(true)
 }

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_core::ids::ChangeId;
 use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
-use crate::changes::{ChangeRow, Hold, Moment, Stage, Verdict, judge};
+use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, judge};
 use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_SETTLED_KEPT};
 
 /// Next step of a driver.
-pub(super) enum Onward {
+pub(super) enum DriverStep {
     /// The next stage, at once.
     Next,
     /// Another look after a while.
@@ -23,18 +23,18 @@ pub(super) enum Onward {
 
 /// Is there something to do for a leader?
 pub(super) fn goes_on(row: &ChangeRow) -> bool {
-    !row.is_over() && row.hold.is_none() && row.stage != Stage::Listing
+    !row.is_over() && row.hold.is_none() && row.stage != ChangeStage::Listing
 }
 
 impl Cluster {
     /// Goes on with a change until it is over or has to wait for the back office.
-    pub(super) async fn drive_change(self, lead: Lead, id: ChangeId) {
+    pub(super) async fn drive_change(self, lead: LeaderHandle, id: ChangeId) {
         let mut refused_before = false;
         loop {
             let pause = match self.go_on_with(&lead, &id).await {
-                Ok(Onward::Over) => return,
-                Ok(Onward::Next) => continue,
-                Ok(Onward::After(pause)) => pause,
+                Ok(DriverStep::Over) => return,
+                Ok(DriverStep::Next) => continue,
+                Ok(DriverStep::After(pause)) => pause,
                 Err(refusal) => {
                     if !std::mem::replace(&mut refused_before, true) {
                         tracing::warn!(change = %id, %refusal, "a change waits; trying again");
@@ -48,33 +48,33 @@ impl Cluster {
         }
     }
 
-    async fn go_on_with(&self, lead: &Lead, id: &ChangeId) -> Result<Onward, Refusal> {
+    async fn go_on_with(&self, lead: &LeaderHandle, id: &ChangeId) -> Result<DriverStep, Refusal> {
         // What was under way is applied, or never will be: the rows say which twins are changed.
         lead.confirmed().await?;
-        let Some(row) = self.change_row(id)? else { return Ok(Onward::Over) };
+        let Some(row) = self.change_row(id)? else { return Ok(DriverStep::Over) };
         if row.is_over() {
             return self.put_away(lead, id, &row).await;
         }
         if row.hold.is_some() {
-            return Ok(Onward::Over);
+            return Ok(DriverStep::Over);
         }
         match &row.stage {
-            Stage::Gathering(cursor) => {
+            ChangeStage::Gathering(cursor) => {
                 let now = self.inner.node.clock.wall();
                 if let Some(start) = row.plan.start_at.filter(|start| now < *start) {
                     let left = Duration::from_millis(start.get().abs_diff(now.get()));
-                    return Ok(Onward::After(left.min(CHANGE_LOOK_INTERVAL)));
+                    return Ok(DriverStep::After(left.min(CHANGE_LOOK_INTERVAL)));
                 }
                 self.gather_twins(lead, id, &row, cursor.clone()).await
             }
-            Stage::Changing => self.change_wave(lead, id, &row).await,
-            Stage::Settling => self.settle_wave(lead, id, &row).await,
-            Stage::Listing | Stage::Completed | Stage::Cancelled => Ok(Onward::Over),
+            ChangeStage::Changing => self.change_wave(lead, id, &row).await,
+            ChangeStage::Settling => self.settle_wave(lead, id, &row).await,
+            ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(DriverStep::Over),
         }
     }
 
     /// Waits for the devices of the present wave, and decides whether the next one begins.
-    async fn settle_wave(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow) -> Result<Onward, Refusal> {
+    async fn settle_wave(&self, lead: &LeaderHandle, id: &ChangeId, row: &ChangeRow) -> Result<DriverStep, Refusal> {
         let clock = &self.inner.node.clock;
         let begun = clock.monotonic();
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
@@ -88,40 +88,40 @@ impl Cluster {
             let took = clock.monotonic().saturating_sub(counting);
             let settled_ms = waited();
             let is_settled = !calls && settled_ms >= row.plan.rule.settle_ms;
-            let moment = if is_settled { Moment::Settled } else { Moment::Settling };
+            let moment = if is_settled { WavePhase::Settled } else { WavePhase::Settling };
             let mut verdict = judge(&row.plan.rule, &counts.total, moment);
             // Behind the last wave there is nothing to stop.
-            if matches!(verdict, Verdict::Pause(_)) && (row.is_overruled || is_last) {
+            if matches!(verdict, RolloutDecision::Pause(_)) && (row.is_overruled || is_last) {
                 let is_over = is_settled || counts.total.open() == 0 || row.is_overruled && !calls;
-                verdict = if is_over { Verdict::Next } else { Verdict::Wait };
+                verdict = if is_over { RolloutDecision::Next } else { RolloutDecision::Wait };
             }
             let (is_same, now) = ((row.wave, row.stage.clone()), clock.wall());
             let is_same = |row: &ChangeRow| row.hold.is_none() && (row.wave, &row.stage) == (is_same.0, &is_same.1);
             match verdict {
-                Verdict::Next => {
+                RolloutDecision::Next => {
                     let next = |row: &mut ChangeRow| {
                         let goes = is_same(row);
                         if goes && is_last {
-                            (row.stage, row.ended_at) = (Stage::Completed, now);
+                            (row.stage, row.ended_at) = (ChangeStage::Completed, now);
                         } else if goes {
                             (row.stage, row.wave, row.settled_ms, row.is_overruled) =
-                                (Stage::Changing, row.wave + 1, 0, false);
+                                (ChangeStage::Changing, row.wave + 1, 0, false);
                         }
                         goes
                     };
                     self.update_change(lead, id, Vec::new(), next).await?;
-                    return Ok(Onward::Next);
+                    return Ok(DriverStep::Next);
                 }
-                Verdict::Pause(why) => return self.stop_by_rule(lead, id, why, is_same).await,
-                Verdict::Wait => {}
+                RolloutDecision::Pause(why) => return self.stop_by_rule(lead, id, why, is_same).await,
+                RolloutDecision::Wait => {}
             }
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(settled_ms));
             if !self.pause(if calls { looks_at } else { looks_at.min(left) }).await {
-                return Ok(Onward::Over);
+                return Ok(DriverStep::Over);
             }
             if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {
-                return Ok(Onward::Next);
+                return Ok(DriverStep::Next);
             }
             // A later leader goes on from there.
             if clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
@@ -130,7 +130,7 @@ impl Cluster {
                     is_same(row)
                 };
                 self.update_change(lead, id, Vec::new(), kept).await?;
-                return Ok(Onward::Next);
+                return Ok(DriverStep::Next);
             }
         }
     }
@@ -138,20 +138,20 @@ impl Cluster {
     /// Stops a change, unless something else became of it meanwhile.
     pub(super) async fn stop_by_rule(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         id: &ChangeId,
         why: String,
         is_same: impl Fn(&ChangeRow) -> bool,
-    ) -> Result<Onward, Refusal> {
+    ) -> Result<DriverStep, Refusal> {
         tracing::warn!(change = %id, %why, "a change stops by its rule");
         let stopped = |row: &mut ChangeRow| {
             let stops = is_same(row);
             if stops {
-                row.hold = Some(Hold::Rule(why));
+                row.hold = Some(PauseReason::Rule(why));
             }
             stops
         };
         self.update_change(lead, id, Vec::new(), stopped).await?;
-        Ok(Onward::Next)
+        Ok(DriverStep::Next)
     }
 }

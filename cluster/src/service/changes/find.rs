@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twin_consensus::{Lead, Writing};
+use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::fleet_change::FleetWork;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
-use super::super::query::{AnswerRow, Ask, AskError};
+use super::super::query::{QueryError, QueryRequest, QueryRow};
 use super::stored::{about, commit_in_parts, twin_row};
 use super::tasks::ChangeTaskDone;
 use crate::changes::ChangeTwinRow;
@@ -22,32 +22,32 @@ use crate::refusals::unreadable;
 use crate::rows::encode;
 
 /// Asks which twins a condition holds for, and where they are.
-pub(super) fn question(condition: &str) -> Result<Question, Refusal> {
-    let wrong = |error: twin_query::QuestionError| Refusal::Invalid { message: error.to_string() };
-    Question::parse_condition(condition).map_err(wrong)?;
-    Question::parse(&format!("SELECT deviceId, site FROM devices WHERE {condition}")).map_err(wrong)
+pub(super) fn question(condition: &str) -> Result<ParsedQuery, Refusal> {
+    let wrong = |error: twin_query::QueryParseError| Refusal::Invalid { message: error.to_string() };
+    ParsedQuery::parse_condition(condition).map_err(wrong)?;
+    ParsedQuery::parse(&format!("SELECT deviceId, site FROM devices WHERE {condition}")).map_err(wrong)
 }
 
 /// Twins of a change, each with its row.
-type Found = Vec<(SiteId, TwinId, ChangeTwinRow)>;
+type FoundTwins = Vec<(SiteId, TwinId, ChangeTwinRow)>;
 
 impl Cluster {
     /// Keeps rows of some more twins for which a condition holds.
     pub(super) async fn find_twins(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         number: u64,
         condition: &str,
         after: Option<String>,
     ) -> Result<ChangeTaskDone, Refusal> {
         let question = Arc::new(question(condition)?);
-        let ask = Ask { question, site: None, after, are_versions_short: false, limit: CHANGE_GATHERED_TWINS };
+        let ask = QueryRequest { question, site: None, after, are_versions_short: false, limit: CHANGE_GATHERED_TWINS };
         let answer = self.ask(ask).await.map_err(|error| match error {
-            AskError::Refusal(refusal) => refusal,
-            AskError::Answer(error) => Refusal::Invalid { message: error.to_string() },
+            QueryError::Refusal(refusal) => refusal,
+            QueryError::Answer(error) => Refusal::Invalid { message: error.to_string() },
         })?;
         let found = answer.rows.iter().map(|row| {
-            let AnswerRow::Fields(fields) = row else { return Err(unreadable("a twin", "it has no fields")) };
+            let QueryRow::Fields(fields) = row else { return Err(unreadable("a twin", "it has no fields")) };
             let text = |name: &str| match fields.get(name) {
                 Some(Value::String(text)) => Ok(&**text),
                 _ => Err(unreadable("a twin", format_args!("it has no {name}"))),
@@ -56,7 +56,7 @@ impl Cluster {
             let twin = TwinId::new(text("deviceId")?).map_err(|error| unreadable("a twin", error))?;
             Ok((site, twin, ChangeTwinRow::Waiting(None)))
         });
-        let found = found.collect::<Result<Found, Refusal>>()?;
+        let found = found.collect::<Result<FoundTwins, Refusal>>()?;
         let writing = self.write_twin_rows(lead).await?;
         let added = self.keep_found(&writing, number, found).await?;
         Ok(ChangeTaskDone::Found { added, next: answer.next })
@@ -67,7 +67,7 @@ impl Cluster {
     /// **Invariant:** twins that the reverted change has not reached are withdrawn from it. A step that comes late changes none behind the revert.
     pub(super) async fn find_changed(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         number: u64,
         reverted: u64,
         after: Option<String>,
@@ -80,7 +80,7 @@ impl Cluster {
             let scan = cell.scan_change_rows(&prefix, after.as_deref(), CHANGE_GATHERED_TWINS)?;
             let (mut found, mut withdrawn) = (Vec::new(), Vec::new());
             for (key, value) in &scan.rows {
-                let cluster_family::About::ChangeTwin(_, site, twin) = about(key)? else { continue };
+                let cluster_family::ClusterRowKind::ChangeTwin(_, site, twin) = about(key)? else { continue };
                 match twin_row(&twin, value)? {
                     ChangeTwinRow::Changed(mut touched) => {
                         touched.retain(|touched| touched.before.is_some());
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Commits the rows of twins that have none yet, and says how many these are.
-    async fn keep_found(&self, writing: &Writing<'_>, number: u64, found: Found) -> Result<u64, Refusal> {
+    async fn keep_found(&self, writing: &WriteGuard<'_>, number: u64, found: FoundTwins) -> Result<u64, Refusal> {
         let read = move |cell: &Self| {
             let rows = cell.rows_of_own_sites(number, found)?;
             let keys: Vec<_> = rows.iter().map(|row| (row.family, &row.key)).collect();
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     /// Leaves out twins of sites that were deleted or have gone to another cell, where the next pass finds them. Blocks.
-    fn rows_of_own_sites(&self, number: u64, found: Found) -> Result<Vec<RowChange>, Refusal> {
+    fn rows_of_own_sites(&self, number: u64, found: FoundTwins) -> Result<Vec<RowChange>, Refusal> {
         let (mut held, mut rows) = (BTreeMap::new(), Vec::with_capacity(found.len()));
         for (site, twin, row) in found {
             if !held.contains_key(&site) {
@@ -132,12 +132,16 @@ impl Cluster {
     }
 
     /// Counts the rows that a change has of each of this cell's sites.
-    pub(super) async fn twins_by_site(&self, lead: &Lead, number: u64) -> Result<BTreeMap<SiteId, u64>, Refusal> {
+    pub(super) async fn twins_by_site(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+    ) -> Result<BTreeMap<SiteId, u64>, Refusal> {
         lead.confirmed().await?;
         let count = move |cell: &Self| {
             let mut sites: BTreeMap<SiteId, u64> = BTreeMap::new();
             cell.each_change_row(&cluster_family::change_twins(number), |about, _| {
-                if let cluster_family::About::ChangeTwin(_, site, _) = about {
+                if let cluster_family::ClusterRowKind::ChangeTwin(_, site, _) = about {
                     *sites.entry(site).or_default() += 1;
                 }
                 Ok(())

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::ChangeId;
 use twin_core::refusal::Refusal;
@@ -13,10 +13,10 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
-use super::driver::Onward;
+use super::driver::DriverStep;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeRow, GatherCursor, Share, Stage, Targets, assign};
+use crate::changes::{ChangeRow, ChangeStage, ChangeTargets, GatherCursor, Share, assign};
 use crate::limits::{CHANGE_TWINS_MAX, MOVE_RETRY_PAUSE};
 use crate::rows::encode;
 
@@ -24,12 +24,12 @@ impl Cluster {
     /// Has a cell find some more twins, or behind the last gives each site its wave.
     pub(super) async fn gather_twins(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
         cursor: Option<GatherCursor>,
-    ) -> Result<Onward, Refusal> {
-        let Some(placement) = self.placement()? else { return Ok(Onward::After(MOVE_RETRY_PAUSE)) };
+    ) -> Result<DriverStep, Refusal> {
+        let Some(placement) = self.placement()? else { return Ok(DriverStep::After(MOVE_RETRY_PAUSE)) };
         let cells = self.cell_ids()?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
         let (cell, after) = cursor.map_or((FIRST_CELL, None), |cursor| (cursor.cell, cursor.after));
@@ -49,36 +49,36 @@ impl Cluster {
         let Some(cell) = next_cell else { return self.begin_waves(lead, id, row, placement).await };
         let further = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage;
-            now.stage = Stage::Gathering(Some(GatherCursor { placement, cell, after: next }));
+            now.stage = ChangeStage::Gathering(Some(GatherCursor { placement, cell, after: next }));
             now.twins += added;
             goes
         };
         self.update_change(lead, id, Vec::new(), further).await?;
-        Ok(Onward::Next)
+        Ok(DriverStep::Next)
     }
 
     /// The task that finds more twins of a change; `None`: there is nothing to look for.
     fn finding_task(&self, row: &ChangeRow, after: Option<String>) -> Result<Option<ChangeTask>, Refusal> {
         let number = row.number;
         Ok(match &row.plan.targets {
-            Targets::Where(condition) => Some(ChangeTask::Find { number, condition: condition.clone(), after }),
-            Targets::Revert(other) => {
+            ChangeTargets::Where(condition) => Some(ChangeTask::Find { number, condition: condition.clone(), after }),
+            ChangeTargets::Revert(other) => {
                 let other = self.change_row(other)?.filter(|other| !other.is_put_away);
                 other.map(|other| ChangeTask::FindChanged { number, reverted: other.number, after })
             }
             // Found when the list came.
-            Targets::List => None,
+            ChangeTargets::List => None,
         })
     }
 
     /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
     async fn begin_waves(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
         placement: u64,
-    ) -> Result<Onward, Refusal> {
+    ) -> Result<DriverStep, Refusal> {
         let (number, mut sites) = (row.number, BTreeMap::new());
         for cell in self.cell_ids()? {
             let ChangeTaskDone::Sites(of_cell) = self.order_task(cell, ChangeTask::Sites { number }).await? else {
@@ -87,7 +87,7 @@ impl Cluster {
             sites.extend(of_cell);
         }
         if self.placement_here().await? != Some(placement) {
-            return Ok(Onward::Next);
+            return Ok(DriverStep::Next);
         }
         let twins: u64 = sites.values().sum();
         let shares = assign(&row.plan.waves, &sites).into_iter().map(|(site, wave)| {
@@ -97,12 +97,12 @@ impl Cluster {
         let begun_at = self.inner.node.clock.wall();
         let begun = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage && now.hold.is_none();
-            (now.stage, now.twins, now.begun_at) = (Stage::Changing, twins, begun_at);
+            (now.stage, now.twins, now.begun_at) = (ChangeStage::Changing, twins, begun_at);
             goes
         };
         if let Some(row) = self.update_change(lead, id, shares.collect(), begun).await? {
             self.tell_of_change(id, &row, "begun");
         }
-        Ok(Onward::Next)
+        Ok(DriverStep::Next)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_core::ids::ChangeId;
 
@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     /// Has a task for each change that can go on. All of them end with this future.
-    async fn keep_changes(&self, lead: &Lead) {
+    async fn keep_changes(&self, lead: &LeaderHandle) {
         let (changes, mut drivers, mut names) = (&self.inner.changes, JoinSet::new(), HashMap::new());
         loop {
             match self.changes_to_drive().await {

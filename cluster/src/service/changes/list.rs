@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::fleet_change::FleetWork;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
@@ -29,7 +29,7 @@ use super::stored::{commit_in_parts, next_number};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeError, ChangeView};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeTwinRow, Stage};
+use crate::changes::{ChangeStage, ChangeTwinRow};
 use crate::limits::{CHANGE_LIST_PATIENCE, CHANGE_TASK_BYTES, CHANGE_TWINS_MAX, MOVE_RETRY_PAUSE, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
 use crate::rows::encode;
@@ -70,7 +70,7 @@ pub struct ChangeList {
     cluster: Cluster,
     id: ChangeId,
     number: u64,
-    lead: Lead,
+    lead: LeaderHandle,
     twins: u64,
 }
 
@@ -100,7 +100,7 @@ impl Cluster {
                 Ok(rows) => (row.number, row.twins) = (next_number(&rows), 0),
                 Err(refusal) => unread = Some(refusal),
             }
-            row.stage == Stage::Listing && unread.is_none()
+            row.stage == ChangeStage::Listing && unread.is_none()
         };
         let Some(row) = self.update_change(&lead, id, Vec::new(), renumbered).await? else {
             return Err(unread.map_or_else(|| ChangeError::Begun(id.clone()), ChangeError::from));
@@ -177,10 +177,10 @@ impl ChangeList {
     pub async fn end(self, begins: bool) -> Result<ChangeView, ChangeError> {
         let twins = self.twins;
         let ended = |row: &mut crate::changes::ChangeRow| {
-            let is_listing = row.stage == Stage::Listing;
+            let is_listing = row.stage == ChangeStage::Listing;
             row.twins = twins;
             if begins && twins > 0 {
-                row.stage = Stage::Gathering(None);
+                row.stage = ChangeStage::Gathering(None);
             }
             is_listing
         };
@@ -191,13 +191,13 @@ impl ChangeList {
     }
 }
 
-type Judged = (Vec<RowChange>, Vec<ListedTwinOutcome>);
+type ValidatedTwinList = (Vec<RowChange>, Vec<ListedTwinOutcome>);
 
 impl Cluster {
     /// Keeps rows of those twins of a list that this cell can change.
     pub(super) async fn keep_listed(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         number: u64,
         twins: Vec<ListedTwin>,
     ) -> Result<Vec<ListedTwinOutcome>, Refusal> {
@@ -214,7 +214,7 @@ impl Cluster {
     }
 
     /// Blocks.
-    fn judge_list(&self, number: u64, part: Vec<ListedTwin>) -> Result<Judged, Refusal> {
+    fn judge_list(&self, number: u64, part: Vec<ListedTwin>) -> Result<ValidatedTwinList, Refusal> {
         let reader = self.inner.cell.reader();
         let failed = |error| unreadable("twins on the disk", error);
         let keys: Vec<Bytes> = part.iter().map(|listed| twin_head::key(&listed.twin)).collect();

@@ -36,6 +36,6 @@ pub use device_jobs::DeviceJobsPage;
 pub use list::{ChangeList, ListFault, ListedTwin};
 pub use outcomes::DeviceOutcome;
 pub(super) use site_rows::change_rows_of_site;
-pub(crate) use stored::Changes;
+pub(crate) use stored::FleetChanges;
 pub(super) use tasks::ChangeTask;
 pub use view::{ChangeCounts, ChangeError, ChangeState, ChangeView, LateTwin};

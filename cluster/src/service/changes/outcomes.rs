@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -39,7 +39,7 @@ pub enum DeviceOutcome {
 
 /// A page of the outcomes of a site's twins that is asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::service) struct OutcomesAsked {
+pub(in crate::service) struct OutcomesRequest {
     /// Number of the change.
     pub(super) number: u64,
     pub(super) site: SiteId,
@@ -66,7 +66,11 @@ impl From<ChangeTwinRow> for DeviceOutcome {
 
 impl Cluster {
     /// Reads a page of outcomes. Refused for a moment where the site moves.
-    pub(super) async fn outcomes(&self, lead: &Lead, asked: OutcomesAsked) -> Result<ChangeTaskDone, Refusal> {
+    pub(super) async fn outcomes(
+        &self,
+        lead: &LeaderHandle,
+        asked: OutcomesRequest,
+    ) -> Result<ChangeTaskDone, Refusal> {
         lead.confirmed_committed().await?;
         let read = move |cell: &Self| {
             let epoch = cell.check_site_rows(&asked.site)?;
@@ -77,8 +81,8 @@ impl Cluster {
     }
 
     /// Blocks.
-    fn read_outcomes(&self, asked: &OutcomesAsked) -> Result<ChangeTaskDone, Refusal> {
-        let OutcomesAsked { number, site, only, after, limit } = asked;
+    fn read_outcomes(&self, asked: &OutcomesRequest) -> Result<ChangeTaskDone, Refusal> {
+        let OutcomesRequest { number, site, only, after, limit } = asked;
         let key_of = |twin| cluster_family::change_twin(*number, site, twin);
         let (rows, has_more) = if let Some(only) = only {
             let mut rows = Vec::new();
@@ -97,7 +101,7 @@ impl Cluster {
         };
         let mut outcomes = Vec::with_capacity(rows.len());
         for (key, value) in &rows {
-            let cluster_family::About::ChangeTwin(_, _, twin) = about(key)? else { continue };
+            let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
             let row = self.present_twin_row(*number, &twin, key, value)?;
             outcomes.push((twin, DeviceOutcome::from(row)));
         }
@@ -106,7 +110,11 @@ impl Cluster {
     }
 
     /// Says how many of these twins each of this cell's sites has.
-    pub(super) async fn sites_of(&self, lead: &Lead, twins: Vec<TwinId>) -> Result<BTreeMap<SiteId, u64>, Refusal> {
+    pub(super) async fn sites_of(
+        &self,
+        lead: &LeaderHandle,
+        twins: Vec<TwinId>,
+    ) -> Result<BTreeMap<SiteId, u64>, Refusal> {
         lead.confirmed_committed().await?;
         let read = move |cell: &Self| {
             let mut sites = BTreeMap::new();

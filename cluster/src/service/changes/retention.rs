@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::ChangeId;
 use twin_core::refusal::Refusal;
@@ -12,11 +12,11 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
-use super::driver::Onward;
+use super::driver::DriverStep;
 use super::site_rows::next_change_number;
 use super::stored::{commit_in_parts, next_number};
 use super::tasks::ChangeTask;
-use crate::changes::{ChangeRow, Share, Targets};
+use crate::changes::{ChangeRow, ChangeTargets, Share};
 use crate::limits::{CHANGES_ENDED_MAX, CHANGES_WHOLE_MAX, CHANGES_WHOLE_TWINS_MAX};
 use crate::rows::encode;
 
@@ -26,7 +26,8 @@ pub(super) fn due(rows: &[(ChangeId, ChangeRow)]) -> BTreeSet<ChangeId> {
     ended.sort_by_key(|(_, row)| std::cmp::Reverse(row.number));
     // Another one may still need to know what to set back.
     let is_read = |id: &ChangeId| {
-        rows.iter().any(|(_, row)| !row.is_over() && matches!(&row.plan.targets, Targets::Revert(other) if other == id))
+        rows.iter()
+            .any(|(_, row)| !row.is_over() && matches!(&row.plan.targets, ChangeTargets::Revert(other) if other == id))
     };
     let (mut due, mut twins) = (BTreeSet::new(), 0);
     for (place, (id, row)) in ended.into_iter().enumerate() {
@@ -41,12 +42,17 @@ pub(super) fn due(rows: &[(ChangeId, ChangeRow)]) -> BTreeSet<ChangeId> {
 
 impl Cluster {
     /// Does what is due with a change that is over.
-    pub(super) async fn put_away(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow) -> Result<Onward, Refusal> {
+    pub(super) async fn put_away(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+    ) -> Result<DriverStep, Refusal> {
         let (cluster, number) = (self.clone(), row.number);
         let rows = tokio::task::spawn_blocking(move || cluster.change_rows()).await;
         let rows = rows.unwrap_or_else(|_| Err(owner_changed()))?;
         if !due(&rows).contains(id) {
-            return Ok(Onward::Over);
+            return Ok(DriverStep::Over);
         }
         if !row.is_put_away {
             let counts = self.count_change(id, row, None).await?;
@@ -68,11 +74,11 @@ impl Cluster {
             lead.commit_rows(vec![RowChange::delete(Family::Cluster, cluster_family::change(id))]).await?;
             self.inner.changes.counted.lock().remove(id);
         }
-        Ok(Onward::Over)
+        Ok(DriverStep::Over)
     }
 
     /// Has all cells delete the twins' rows of changes that were put away, and of lists that were replaced.
-    pub(super) async fn sweep_cells(&self, lead: &Lead) -> Result<(), Refusal> {
+    pub(super) async fn sweep_cells(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
         lead.confirmed().await?;
         let rows = self.read_blocking(Self::change_rows).await?;
         let kept = rows.iter().filter(|(_, row)| !row.is_put_away).map(|(_, row)| row.number).collect();
@@ -84,7 +90,7 @@ impl Cluster {
     }
 
     /// Deletes this cell's rows of twins of all changes up to a number, but for the `kept` ones. No number is used twice, so it may be done late.
-    pub(super) async fn sweep(&self, lead: &Lead, up_to: u64, kept: &BTreeSet<u64>) -> Result<(), Refusal> {
+    pub(super) async fn sweep(&self, lead: &LeaderHandle, up_to: u64, kept: &BTreeSet<u64>) -> Result<(), Refusal> {
         let mut from = 0;
         loop {
             let next = self.read_blocking(move |cell| next_change_number(cell.inner.cell.reader(), from)).await?;
@@ -96,7 +102,7 @@ impl Cluster {
         }
     }
 
-    async fn delete_change_rows(&self, lead: &Lead, prefix: Vec<u8>) -> Result<(), Refusal> {
+    async fn delete_change_rows(&self, lead: &LeaderHandle, prefix: Vec<u8>) -> Result<(), Refusal> {
         loop {
             let (cluster, prefix) = (self.clone(), prefix.clone());
             let scan = tokio::task::spawn_blocking(move || cluster.scan_change_rows(&prefix, None, usize::MAX)).await;

@@ -5,11 +5,11 @@
 //! refuses tasks for the site until all of the copy is in place.
 
 use bytes::Bytes;
-use twin_consensus::{Lead, Writing};
+use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{GroupReader, Scan};
+use twin_storage::{GroupReader, ScanPage};
 
 use super::super::cluster::Cluster;
 use super::stored::about;
@@ -19,8 +19,8 @@ use crate::refusals::unreadable;
 
 impl Cluster {
     /// Takes the right to read and write the rows of changes' twins, once all that was written before is applied.
-    pub(super) async fn write_twin_rows(&self, lead: &Lead) -> Result<Writing<'_>, Refusal> {
-        let writing = Writing::new(lead.clone(), self.inner.changes.writing_twins.lock().await)?;
+    pub(super) async fn write_twin_rows(&self, lead: &LeaderHandle) -> Result<WriteGuard<'_>, Refusal> {
+        let writing = WriteGuard::new(lead.clone(), self.inner.changes.writing_twins.lock().await)?;
         writing.confirm().await?;
         Ok(writing)
     }
@@ -65,23 +65,23 @@ pub(in crate::service) fn change_rows_of_site(
     site: &SiteId,
     after: Option<&Bytes>,
     limit: usize,
-) -> Result<Scan, Refusal> {
+) -> Result<ScanPage, Refusal> {
     let mut from = after.map(|key| number_of(key)).transpose()?.unwrap_or(0);
     while let Some(number) = next_change_number(reader, from)? {
         let prefix = cluster_family::change_twins_of(number, site);
         let after = after.filter(|key| key.starts_with(&prefix)).map(|key| &key[..]);
         let scan = reader.scan(Family::Cluster, &prefix, after, limit).map_err(|error| unreadable("changes", error))?;
         if !scan.rows.is_empty() {
-            return Ok(Scan { more: true, ..scan });
+            return Ok(ScanPage { more: true, ..scan });
         }
         from = number + 1;
     }
-    Ok(Scan { rows: Vec::new(), more: false })
+    Ok(ScanPage { rows: Vec::new(), more: false })
 }
 
 fn number_of(key: &[u8]) -> Result<u64, Refusal> {
     match about(key)? {
-        cluster_family::About::ChangeTwin(number, ..) => Ok(number),
+        cluster_family::ClusterRowKind::ChangeTwin(number, ..) => Ok(number),
         _ => Err(unreadable("a change's twin", "its key is of another kind of row")),
     }
 }

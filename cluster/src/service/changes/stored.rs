@@ -8,11 +8,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_consensus::limits::{ENTRY_FILL_BYTES, ENTRY_ROWS_MAX};
-use twin_consensus::{Lead, Writing};
+use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{RowChange, Scan};
+use twin_storage::{RowChange, ScanPage};
 
 use super::super::cluster::Cluster;
 use super::call_slots::CallSlots;
@@ -24,7 +24,7 @@ use crate::rows::{decode, encode};
 
 /// Changes on this node.
 #[derive(Default)]
-pub(crate) struct Changes {
+pub(crate) struct FleetChanges {
     /// Held while rows of changes are read, changed and written.
     pub(super) writing: tokio::sync::Mutex<()>,
     /// Held while the rows of changes' twins are read, changed and written.
@@ -38,14 +38,14 @@ pub(crate) struct Changes {
     /// Changes whose lists are coming.
     pub(super) listed: Mutex<BTreeSet<ChangeId>>,
     /// Latest counts of each change.
-    pub(super) counted: Mutex<HashMap<ChangeId, Counted>>,
+    pub(super) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
     /// Earlier counts, by the number of the change.
     pub(super) timelines: Mutex<BTreeMap<u64, Timeline>>,
 }
 
 /// Counts, and what they cost.
 #[derive(Clone)]
-pub(super) struct Counted {
+pub(super) struct CachedChangeCounts {
     /// By the node's monotonic clock.
     pub(super) at: Duration,
     pub(super) took: Duration,
@@ -64,7 +64,7 @@ impl Cluster {
     pub(super) fn change_rows(&self) -> Result<Vec<(ChangeId, ChangeRow)>, Refusal> {
         let mut changes = Vec::new();
         self.each_change_row(&cluster_family::changes(), |about, value| {
-            if let cluster_family::About::Change(id) = about {
+            if let cluster_family::ClusterRowKind::Change(id) = about {
                 let row = decode("change", value).map_err(|error| unreadable(format_args!("change {id}"), error))?;
                 changes.push((id, row));
             }
@@ -77,7 +77,7 @@ impl Cluster {
     pub(super) fn change_shares(&self, number: u64) -> Result<Vec<(SiteId, Share)>, Refusal> {
         let mut shares = Vec::new();
         self.each_change_row(&cluster_family::change_sites(number), |about, value| {
-            if let cluster_family::About::ChangeSite(_, site) = about {
+            if let cluster_family::ClusterRowKind::ChangeSite(_, site) = about {
                 let share = decode("change's site", value).map_err(|error| unreadable("a change's site", error))?;
                 shares.push((site, share));
             }
@@ -90,7 +90,7 @@ impl Cluster {
     pub(super) fn each_change_row(
         &self,
         prefix: &[u8],
-        mut each: impl FnMut(cluster_family::About, &[u8]) -> Result<(), Refusal>,
+        mut each: impl FnMut(cluster_family::ClusterRowKind, &[u8]) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let mut after: Option<Bytes> = None;
         loop {
@@ -106,7 +106,12 @@ impl Cluster {
     }
 
     /// A page of them. Blocks.
-    pub(super) fn scan_change_rows(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Scan, Refusal> {
+    pub(super) fn scan_change_rows(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<ScanPage, Refusal> {
         let scan = self.inner.cell.reader().scan(Family::Cluster, prefix, after, limit);
         scan.map_err(|error| unreadable("changes", error))
     }
@@ -114,12 +119,12 @@ impl Cluster {
     /// Changes a row, together with others that go before it. `None`: there is no such change any more, or `update` left it as it was.
     pub(super) async fn update_change(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         id: &ChangeId,
         rows: Vec<RowChange>,
         update: impl FnOnce(&mut ChangeRow) -> bool,
     ) -> Result<Option<ChangeRow>, Refusal> {
-        let writing = Writing::new(lead.clone(), self.inner.changes.writing.lock().await)?;
+        let writing = WriteGuard::new(lead.clone(), self.inner.changes.writing.lock().await)?;
         let Some(mut row) = self.change_row(id)? else { return Ok(None) };
         let was_over = row.is_over();
         if !update(&mut row) {
@@ -129,7 +134,7 @@ impl Cluster {
         commit_in_parts(writing.lead(), rows.into_iter().chain([change])).await?;
         drop(writing);
         if row.is_over() && !was_over {
-            let how = if row.stage == crate::changes::Stage::Cancelled { "cancelled" } else { "completed" };
+            let how = if row.stage == crate::changes::ChangeStage::Cancelled { "cancelled" } else { "completed" };
             self.tell_of_change(id, &row, how);
         }
         Ok(Some(row))
@@ -145,7 +150,10 @@ impl Cluster {
 }
 
 /// Commits rows in entries of a usual size, in their order: the last says that the others are there.
-pub(super) async fn commit_in_parts(lead: &Lead, rows: impl IntoIterator<Item = RowChange>) -> Result<(), Refusal> {
+pub(super) async fn commit_in_parts(
+    lead: &LeaderHandle,
+    rows: impl IntoIterator<Item = RowChange>,
+) -> Result<(), Refusal> {
     let (mut part, mut bytes) = (Vec::new(), 0);
     for row in rows {
         if part.len() >= ENTRY_ROWS_MAX || bytes + row.size_bytes() > ENTRY_FILL_BYTES && !part.is_empty() {
@@ -159,7 +167,7 @@ pub(super) async fn commit_in_parts(lead: &Lead, rows: impl IntoIterator<Item = 
 }
 
 /// Subject of a row.
-pub(super) fn about(key: &[u8]) -> Result<cluster_family::About, Refusal> {
+pub(super) fn about(key: &[u8]) -> Result<cluster_family::ClusterRowKind, Refusal> {
     cluster_family::decode(key).map_err(|error| unreadable("a change", error))
 }
 

@@ -13,15 +13,15 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
-use super::super::questions::Question;
+use super::super::questions::MemberRequest;
 use super::carry_out::SiteStep;
 use super::list::{ListedTwin, ListedTwinOutcome};
-use super::outcomes::{DeviceOutcome, OutcomesAsked};
+use super::outcomes::{DeviceOutcome, OutcomesRequest};
 use super::view::LateTwin;
 use crate::FIRST_CELL;
 use crate::changes::Tally;
 use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_TASK_TIMEOUT};
-use crate::routing::Role;
+use crate::routing::NodeRole;
 
 /// Work of a cell's leader. `number` is that of the change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub(in crate::service) enum ChangeTask {
     /// Count the twins of these sites.
     Count { number: u64, sites: Vec<SiteId> },
     /// Say what became of some twins of a site.
-    Outcomes(OutcomesAsked),
+    Outcomes(OutcomesRequest),
     /// Say at which sites these twins are.
     SitesOf(Vec<TwinId>),
     /// Delete the twins' rows of all changes up to a number, but for the `kept` ones.
@@ -88,11 +88,11 @@ impl Cluster {
     /// Waits for another node as long as it leads the cell: a task may read millions of rows.
     async fn send_task(&self, cell: CellId, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
         let leader = || match self.role_in(cell) {
-            Role::Standby { active } => active.map(|active| active.replica),
-            Role::Active | Role::TakingOver => None,
+            NodeRole::Standby { active } => active.map(|active| active.replica),
+            NodeRole::Active | NodeRole::TakingOver => None,
         };
         let (Some(node), Some(peers)) = (leader(), &self.inner.node.peers) else { return Err(owner_changed()) };
-        let question = Question::ChangeTask(cell, task);
+        let question = MemberRequest::ChangeTask(cell, task);
         let replaced = async { while self.pause(CHANGE_LOOK_INTERVAL).await && leader() == Some(node) {} };
         tokio::select! {
             answer = timeout(CHANGE_TASK_TIMEOUT, peers.ask(node, &question)) => {

@@ -5,7 +5,7 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::changes::{ChangePlan, ChangeRow, Hold, Share, Stage, Tally, Targets};
+use crate::changes::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, Share, Tally};
 use crate::limits::CHANGES_OPEN_MAX;
 
 /// A change of many twins.
@@ -20,7 +20,7 @@ pub struct ChangeView {
     /// How far it is.
     pub state: ChangeState,
     /// Why it does not go on, or was ended by the node; `None`: it goes on, has completed, or somebody cancelled it.
-    pub hold: Option<Hold>,
+    pub hold: Option<PauseReason>,
     /// Number of twins, as far as they were found.
     pub twins: u64,
     /// The present wave, from 0 on.
@@ -75,16 +75,16 @@ impl ChangeState {
 impl ChangeView {
     pub(super) fn new(id: ChangeId, row: ChangeRow) -> Self {
         let is_scheduled = row.plan.start_at.is_some()
-            && row.stage == Stage::Gathering(None)
-            && (row.twins == 0 || row.plan.targets == Targets::List);
+            && row.stage == ChangeStage::Gathering(None)
+            && (row.twins == 0 || row.plan.targets == ChangeTargets::List);
         let state = match row.stage {
-            Stage::Completed => ChangeState::Completed,
-            Stage::Cancelled => ChangeState::Cancelled,
+            ChangeStage::Completed => ChangeState::Completed,
+            ChangeStage::Cancelled => ChangeState::Cancelled,
             _ if row.hold.is_some() => ChangeState::Paused,
-            Stage::Listing => ChangeState::Listing,
-            Stage::Gathering(_) if is_scheduled => ChangeState::Scheduled,
-            Stage::Gathering(_) => ChangeState::Preparing,
-            Stage::Changing | Stage::Settling => ChangeState::Running,
+            ChangeStage::Listing => ChangeState::Listing,
+            ChangeStage::Gathering(_) if is_scheduled => ChangeState::Scheduled,
+            ChangeStage::Gathering(_) => ChangeState::Preparing,
+            ChangeStage::Changing | ChangeStage::Settling => ChangeState::Running,
         };
         let some = |at: WallTime| Some(at).filter(|at| *at != WallTime::default());
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{ChangeId, SiteId};
@@ -15,10 +15,10 @@ use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
 use super::carry_out::SiteStep;
-use super::driver::Onward;
+use super::driver::DriverStep;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeRow, Hold, Moment, Stage, Verdict, judge};
+use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, judge};
 use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
 
 /// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
@@ -35,9 +35,15 @@ struct SiteQueue {
 
 impl Cluster {
     /// Changes all twins of the present wave that are not changed yet.
-    pub(super) async fn change_wave(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow) -> Result<Onward, Refusal> {
+    pub(super) async fn change_wave(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+    ) -> Result<DriverStep, Refusal> {
         let clock = &self.inner.node.clock;
-        let is_same = |now: &ChangeRow| now.hold.is_none() && now.stage == Stage::Changing && now.wave == row.wave;
+        let is_same =
+            |now: &ChangeRow| now.hold.is_none() && now.stage == ChangeStage::Changing && now.wave == row.wave;
         let queues = self.site_queues(row).await?;
         let advance = |queue| self.advance(lead, id, row, queue);
         let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
@@ -48,14 +54,14 @@ impl Cluster {
                 let counting = clock.monotonic();
                 // No cell goes on without the rule while another one cannot be counted.
                 let counts = self.count_change(id, row, Some(row.wave)).await?;
-                if let Verdict::Pause(why) = judge(&row.plan.rule, &counts.total, Moment::BeingChanged) {
+                if let RolloutDecision::Pause(why) = judge(&row.plan.rule, &counts.total, WavePhase::BeingChanged) {
                     return self.stop_by_rule(lead, id, why, is_same).await;
                 }
                 let took = clock.monotonic().saturating_sub(counting);
                 looks_at = clock.monotonic() + (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             }
             if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
-                return Ok(Onward::Next);
+                return Ok(DriverStep::Next);
             }
             steps.extend(idle.drain(..).filter(|queue| !queue.sites.is_empty()).map(advance));
             if !steps.is_empty() && ends_at.is_some_and(|ends_at| clock.monotonic() >= ends_at) {
@@ -66,28 +72,29 @@ impl Cluster {
         }
         let settles = |row: &mut ChangeRow| {
             let goes = is_same(row);
-            (row.stage, row.settled_ms, row.is_restored) = (Stage::Settling, 0, false);
+            (row.stage, row.settled_ms, row.is_restored) = (ChangeStage::Settling, 0, false);
             goes
         };
         self.update_change(lead, id, Vec::new(), settles).await?;
-        Ok(Onward::Next)
+        Ok(DriverStep::Next)
     }
 
     /// Ends a job whose time is over before all of its twins had their turn.
     async fn end_overdue_job(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         id: &ChangeId,
         is_same: impl Fn(&ChangeRow) -> bool,
-    ) -> Result<Onward, Refusal> {
-        let why = Hold::Rule("its maxExecutionTimeInSeconds was over before all devices had their turn".to_owned());
+    ) -> Result<DriverStep, Refusal> {
+        let why =
+            PauseReason::Rule("its maxExecutionTimeInSeconds was over before all devices had their turn".to_owned());
         let ended = |row: &mut ChangeRow| {
             let ends = is_same(row);
-            (row.stage, row.hold, row.ended_at) = (Stage::Cancelled, Some(why), self.inner.node.clock.wall());
+            (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, Some(why), self.inner.node.clock.wall());
             ends
         };
         self.update_change(lead, id, Vec::new(), ended).await?;
-        Ok(Onward::Next)
+        Ok(DriverStep::Next)
     }
 
     /// The sites of the present wave, by their cells.
@@ -108,7 +115,7 @@ impl Cluster {
     }
 
     /// Has some twins of the queue's first site changed, in whichever cell it is by now. After a refusal the queue stays as it was.
-    async fn advance(&self, lead: &Lead, id: &ChangeId, row: &ChangeRow, mut queue: SiteQueue) -> SiteQueue {
+    async fn advance(&self, lead: &LeaderHandle, id: &ChangeId, row: &ChangeRow, mut queue: SiteQueue) -> SiteQueue {
         let Some(site) = queue.sites.front().cloned() else { return queue };
         let stepped = async {
             let cell = self.cell_with_rows_of(&site)?;

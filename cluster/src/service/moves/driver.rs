@@ -6,23 +6,23 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{Epoch, Lead};
+use twin_consensus::{LeaderEpoch, LeaderHandle};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
-use super::{Task, TaskDone};
+use super::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, MoveStep, PlacedBy};
-use crate::directory::{ClaimRow, MoveAsked};
+use crate::directory::{ClaimRow, MoveRequestOutcome};
 use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
 use crate::service::cluster::Cluster;
-use crate::service::questions::Question;
+use crate::service::questions::MemberRequest;
 
 /// Moves that this node drives, each under one lead.
 #[derive(Debug, Default)]
-pub(in crate::service) struct Moves {
-    driven: Mutex<HashMap<SiteId, Epoch>>,
+pub(in crate::service) struct SiteMoves {
+    driven: Mutex<HashMap<SiteId, LeaderEpoch>>,
     /// See [`Cluster::hold_moves`].
     hold: watch::Sender<Option<MovePoint>>,
     held: watch::Sender<Option<MovePoint>>,
@@ -52,7 +52,7 @@ impl Cluster {
         if let Some(first) = self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             return first.begin_move(site, to, reason, by).await;
         }
-        self.ask_leader::<()>(FIRST_CELL, &Question::Move(site.clone(), to, reason, by)).await?;
+        self.ask_leader::<()>(FIRST_CELL, &MemberRequest::Move(site.clone(), to, reason, by)).await?;
         // Otherwise the site's `place` could say here that the move is over.
         self.catch_up_with_registry().await;
         Ok(())
@@ -68,8 +68,8 @@ impl Cluster {
     ) -> Result<(), Refusal> {
         let lead = self.inner.directory.lead()?;
         match self.inner.directory.ask_move(site, to, reason, by).await? {
-            MoveAsked::UnderWay => self.drive(&lead, site),
-            MoveAsked::Stays => {}
+            MoveRequestOutcome::UnderWay => self.drive(&lead, site),
+            MoveRequestOutcome::Stays => {}
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ impl Cluster {
     }
 
     /// Has a task drive the move of a site, if none does under this lead.
-    pub(in crate::service) fn drive(&self, lead: &Lead, site: &SiteId) {
+    pub(in crate::service) fn drive(&self, lead: &LeaderHandle, site: &SiteId) {
         let before = self.inner.node.moves.driven.lock().insert(site.clone(), lead.epoch);
         if before == Some(lead.epoch) {
             return;
@@ -118,9 +118,9 @@ impl Cluster {
     }
 
     /// Returns when the site moves no more, and is not in the table.
-    async fn drive_to_end(&self, lead: &Lead, site: &SiteId) {
+    async fn drive_to_end(&self, lead: &LeaderHandle, site: &SiteId) {
         let directory = &self.inner.directory;
-        let mut drive = Drive { progressed_at: Instant::now(), claimed: 0 };
+        let mut drive = MoveDriverState { progressed_at: Instant::now(), claimed: 0 };
         let mut refused_before = false;
         loop {
             let row = {
@@ -162,10 +162,16 @@ impl Cluster {
     }
 
     /// Seals the site, has some of it copied, and commits the move once all is copied.
-    async fn copy(&self, lead: &Lead, site: &SiteId, row: &MoveRow, drive: &mut Drive) -> Result<(), Refusal> {
+    async fn copy(
+        &self,
+        lead: &LeaderHandle,
+        site: &SiteId,
+        row: &MoveRow,
+        drive: &mut MoveDriverState,
+    ) -> Result<(), Refusal> {
         self.at(MovePoint::Begun, drive).await;
-        let sealed = timeout(MOVE_PATIENCE, self.have_done(row.from, site, row.number, Task::Seal)).await;
-        let TaskDone::Sealed(epoch) = sealed.unwrap_or_else(|_| Err(owner_changed()))? else {
+        let sealed = timeout(MOVE_PATIENCE, self.have_done(row.from, site, row.number, MoveTask::Seal)).await;
+        let MoveTaskOutcome::Sealed(epoch) = sealed.unwrap_or_else(|_| Err(owner_changed()))? else {
             return Err(owner_changed());
         };
         self.at(MovePoint::Sealed, drive).await;
@@ -173,9 +179,9 @@ impl Cluster {
             self.claim_twins(lead, site).await?;
             drive.claimed = row.number;
         }
-        match self.have_done(row.to, site, row.number, Task::Copy(row.from)).await? {
-            TaskDone::Copied(true) => {}
-            TaskDone::Copied(false) => return Ok(()),
+        match self.have_done(row.to, site, row.number, MoveTask::Copy(row.from)).await? {
+            MoveTaskOutcome::Copied(true) => {}
+            MoveTaskOutcome::Copied(false) => return Ok(()),
             _ => return Err(owner_changed()),
         }
         self.at(MovePoint::Copied, drive).await;
@@ -185,7 +191,7 @@ impl Cluster {
     }
 
     /// Claims the ids of a sealed site's twins for it, which it needs in a further cell.
-    async fn claim_twins(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    async fn claim_twins(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let mut after = None;
         loop {
             let (twins, next) = self.twins_behind(site, after).await?;
@@ -212,16 +218,16 @@ impl Cluster {
     /// Has the new cell serve the site, and then the old one forget it.
     async fn hand_over_site(
         &self,
-        lead: &Lead,
+        lead: &LeaderHandle,
         site: &SiteId,
         row: &MoveRow,
-        drive: &mut Drive,
+        drive: &mut MoveDriverState,
     ) -> Result<(), Refusal> {
-        self.have_done(row.to, site, row.number, Task::Open(row.epoch)).await?;
+        self.have_done(row.to, site, row.number, MoveTask::Open(row.epoch)).await?;
         self.at(MovePoint::Opened, drive).await;
-        self.have_done(row.from, site, row.number, Task::SendOn(row.to)).await?;
-        self.have_done(row.to, site, row.number, Task::Spread).await?;
-        self.have_done(row.from, site, row.number, Task::Leave(row.epoch, row.to)).await?;
+        self.have_done(row.from, site, row.number, MoveTask::SendOn(row.to)).await?;
+        self.have_done(row.to, site, row.number, MoveTask::Spread).await?;
+        self.have_done(row.from, site, row.number, MoveTask::Leave(row.epoch, row.to)).await?;
         self.at(MovePoint::Left, drive).await;
         self.inner.directory.step_move(lead, site, row, row.over()).await?;
         tracing::info!(%site, from = %row.from, to = %row.to, epoch = row.epoch, "a site has moved");
@@ -229,14 +235,14 @@ impl Cluster {
     }
 
     /// Has the old cell serve the site again, and then the new one forget its copy.
-    async fn stay(&self, lead: &Lead, site: &SiteId, row: &MoveRow) -> Result<(), Refusal> {
+    async fn stay(&self, lead: &LeaderHandle, site: &SiteId, row: &MoveRow) -> Result<(), Refusal> {
         // Where the site was deleted meanwhile, there is nothing to open.
-        if let Err(refusal) = self.have_done(row.from, site, row.number, Task::Reopen).await
+        if let Err(refusal) = self.have_done(row.from, site, row.number, MoveTask::Reopen).await
             && refusal.retry_after().is_some()
         {
             return Err(refusal);
         }
-        if let Err(refusal) = self.have_done(row.to, site, row.number, Task::StayAway).await {
+        if let Err(refusal) = self.have_done(row.to, site, row.number, MoveTask::StayAway).await {
             // A copy that is left is hidden, and goes with the next one.
             tracing::warn!(%site, cell = %row.to, %refusal, "a cell keeps the copy of a site that stayed where it was");
         }
@@ -256,7 +262,7 @@ impl Cluster {
         self.inner.node.moves.held.borrow().is_some()
     }
 
-    async fn at(&self, point: MovePoint, drive: &mut Drive) {
+    async fn at(&self, point: MovePoint, drive: &mut MoveDriverState) {
         tracing::debug!(?point, "a move goes on");
         let mut hold = self.inner.node.moves.hold.subscribe();
         if *hold.borrow_and_update() != Some(point) {
@@ -270,7 +276,7 @@ impl Cluster {
 }
 
 /// Memory of the driver of a move.
-struct Drive {
+struct MoveDriverState {
     /// When a step succeeded last.
     progressed_at: Instant,
     /// Number of the move for which the twins' ids are claimed.
@@ -278,7 +284,7 @@ struct Drive {
 }
 
 /// Takes the task of this lead out of the table, and none of a later one.
-fn forget(driven: &mut HashMap<SiteId, Epoch>, site: &SiteId, epoch: Epoch) {
+fn forget(driven: &mut HashMap<SiteId, LeaderEpoch>, site: &SiteId, epoch: LeaderEpoch) {
     if driven.get(site) == Some(&epoch) {
         driven.remove(site);
     }

@@ -27,22 +27,22 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 
 use super::cluster::Cluster;
-use super::questions::Question;
+use super::questions::MemberRequest;
 use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
-use crate::directory::moves::Outdated;
+use crate::directory::moves::StaleMoveRequest;
 use crate::limits::MOVE_CATCH_UP_PATIENCE;
 
 pub use driver::MovePoint;
-pub(in crate::service) use driver::Moves;
+pub(in crate::service) use driver::SiteMoves;
 
 /// Work of a cell's leader for a move.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::service) enum Task {
+pub(in crate::service) enum MoveTask {
     /// Old cell: seal the site.
     Seal,
     /// Old cell: read a part of the sealed site.
-    Read(Option<Place>),
+    Read(Option<SiteCopyCursor>),
     /// New cell: copy some parts from this cell.
     Copy(CellId),
     /// New cell: serve the site, at this epoch.
@@ -61,7 +61,7 @@ pub(in crate::service) enum Task {
 
 /// Outcome of a task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum TaskDone {
+pub(super) enum MoveTaskOutcome {
     /// Done, now or before.
     Done,
     /// Sealed, with this epoch.
@@ -73,12 +73,12 @@ pub(super) enum TaskDone {
 }
 
 /// The start of a site's next part: after this key among the rows of this kind.
-pub(super) type Place = (Kind, Bytes);
+pub(super) type SiteCopyCursor = (SiteRowKind, Bytes);
 
 /// Rows of a site, in the order in which they are copied. They are put in their places in the opposite order, so that the site's own row, by
 /// which the cell serves it, comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Kind {
+pub(super) enum SiteRowKind {
     Gateways,
     Devices,
     /// Subscriptions of AWS's clients. A cell sweeps away those whose certificate it lacks, so they are put in their places after it.
@@ -98,7 +98,7 @@ record! {
         /// Rows as they are in the old cell.
         pub rows: Vec<RowChange>,
         /// The start of the next part; `None` for the last part.
-        pub next: Option<Place>,
+        pub next: Option<SiteCopyCursor>,
         /// Home slots of the old cell, by number. With the first part only.
         pub slots: Vec<(u16, HomeSlotRow)> = Vec::new(),
         /// The old cell, and the id of its newest event behind the seal. With the first part only.
@@ -109,18 +109,18 @@ record! {
 /// **Invariant:** a cell does one thing at a time for a site, and looks at its mark first. What was asked for twice, and waits, finds that it is
 /// done; and rows of a site that came back are not deleted by the one who began to delete them when it left.
 #[derive(Debug)]
-pub(in crate::service) struct MovingSites([tokio::sync::Mutex<()>; MOVING_LOCKS]);
+pub(in crate::service) struct SiteMoveLocks([tokio::sync::Mutex<()>; MOVING_LOCKS]);
 
 /// Sites share locks by their hash.
 const MOVING_LOCKS: usize = 32;
 
-impl Default for MovingSites {
+impl Default for SiteMoveLocks {
     fn default() -> Self {
         Self(std::array::from_fn(|_| tokio::sync::Mutex::new(())))
     }
 }
 
-impl MovingSites {
+impl SiteMoveLocks {
     pub(in crate::service) async fn lock(&self, site: &SiteId) -> tokio::sync::MutexGuard<'_, ()> {
         use std::hash::{Hash, Hasher};
         let mut hasher = std::hash::DefaultHasher::new();
@@ -131,38 +131,54 @@ impl MovingSites {
 
 impl Cluster {
     /// Has the leader of a cell do something for a move.
-    async fn have_done(&self, cell: CellId, site: &SiteId, number: u64, task: Task) -> Result<TaskDone, Refusal> {
+    async fn have_done(
+        &self,
+        cell: CellId,
+        site: &SiteId,
+        number: u64,
+        task: MoveTask,
+    ) -> Result<MoveTaskOutcome, Refusal> {
         if self.inner.node.registry.is_retired(cell)? {
             // The group that it was recovered as serves the sites that the registry had there, whole, and has nothing of others.
             return match task {
-                Task::Seal | Task::Read(_) | Task::Copy(_) => Err(outdated(site)(Outdated)),
-                Task::Open(_) | Task::SendOn(_) | Task::Spread | Task::Leave(..) | Task::Reopen | Task::StayAway => {
-                    Ok(TaskDone::Done)
-                }
+                MoveTask::Seal | MoveTask::Read(_) | MoveTask::Copy(_) => Err(outdated(site)(StaleMoveRequest)),
+                MoveTask::Open(_)
+                | MoveTask::SendOn(_)
+                | MoveTask::Spread
+                | MoveTask::Leave(..)
+                | MoveTask::Reopen
+                | MoveTask::StayAway => Ok(MoveTaskOutcome::Done),
             };
         }
         match self.part_of(cell).filter(|part| part.role().is_active()) {
             Some(part) => part.carry_out_task(site, number, task).await,
-            None => self.ask_leader(cell, &Question::MoveTask(cell, site.clone(), number, task)).await,
+            None => self.ask_leader(cell, &MemberRequest::MoveTask(cell, site.clone(), number, task)).await,
         }
     }
 
     /// Does something for a move, as the leader of this cell.
-    pub(super) async fn carry_out_task(&self, site: &SiteId, number: u64, task: Task) -> Result<TaskDone, Refusal> {
-        if let Task::Read(after) = task {
-            return self.read_part(site, number, after).await.map(TaskDone::Part);
+    pub(super) async fn carry_out_task(
+        &self,
+        site: &SiteId,
+        number: u64,
+        task: MoveTask,
+    ) -> Result<MoveTaskOutcome, Refusal> {
+        if let MoveTask::Read(after) = task {
+            return self.read_part(site, number, after).await.map(MoveTaskOutcome::Part);
         }
         let _one_at_a_time = self.inner.moving_sites.lock(site).await;
         match task {
-            Task::Seal => self.seal_site(site, number).await.map(TaskDone::Sealed),
-            Task::Read(_) => Err(owner_changed()),
-            Task::Copy(from) => self.copy_site(site, number, from).await.map(TaskDone::Copied),
-            Task::Open(epoch) => self.open_moved(site, number, epoch).await.map(|()| TaskDone::Done),
-            Task::SendOn(to) => self.send_site_on(site, number, to).await.map(|()| TaskDone::Done),
-            Task::Spread => self.has_spread().await.map(|()| TaskDone::Done),
-            Task::Leave(epoch, to) => self.leave_site(site, number, (epoch, to)).await.map(|()| TaskDone::Done),
-            Task::Reopen => self.reopen_site(site, number).await.map(|()| TaskDone::Done),
-            Task::StayAway => self.stay_away(site, number).await.map(|()| TaskDone::Done),
+            MoveTask::Seal => self.seal_site(site, number).await.map(MoveTaskOutcome::Sealed),
+            MoveTask::Read(_) => Err(owner_changed()),
+            MoveTask::Copy(from) => self.copy_site(site, number, from).await.map(MoveTaskOutcome::Copied),
+            MoveTask::Open(epoch) => self.open_moved(site, number, epoch).await.map(|()| MoveTaskOutcome::Done),
+            MoveTask::SendOn(to) => self.send_site_on(site, number, to).await.map(|()| MoveTaskOutcome::Done),
+            MoveTask::Spread => self.has_spread().await.map(|()| MoveTaskOutcome::Done),
+            MoveTask::Leave(epoch, to) => {
+                self.leave_site(site, number, (epoch, to)).await.map(|()| MoveTaskOutcome::Done)
+            }
+            MoveTask::Reopen => self.reopen_site(site, number).await.map(|()| MoveTaskOutcome::Done),
+            MoveTask::StayAway => self.stay_away(site, number).await.map(|()| MoveTaskOutcome::Done),
         }
     }
 
@@ -188,7 +204,7 @@ impl Cluster {
 }
 
 /// The answer to a task of a move that is over, or was cancelled.
-fn outdated(site: &SiteId) -> impl FnOnce(Outdated) -> Refusal {
+fn outdated(site: &SiteId) -> impl FnOnce(StaleMoveRequest) -> Refusal {
     let message = format!("this move of site {site} is over, or was cancelled");
-    move |Outdated| Refusal::Invalid { message }
+    move |StaleMoveRequest| Refusal::Invalid { message }
 }

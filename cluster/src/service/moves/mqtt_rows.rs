@@ -3,15 +3,15 @@
 //! **Invariant:** a device that is locked out stays so wherever its site goes, also where its twin is deleted.
 
 use bytes::Bytes;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::Family;
-use twin_storage::families::cluster::{self as cluster_family, About};
+use twin_storage::families::cluster::{self as cluster_family, ClusterRowKind};
 
-use super::Kind;
+use super::SiteRowKind;
 use crate::FIRST_CELL;
 use crate::directory::Directory;
 use crate::directory::aws_certificates::AwsCertificateRow;
@@ -22,12 +22,12 @@ use crate::rows::{decode, encode};
 use crate::service::cluster::Cluster;
 
 /// The prefix of all rows of a kind, of whichever site; `None` for kinds whose keys name the site.
-pub(super) fn prefix(kind: Kind) -> Option<Bytes> {
+pub(super) fn prefix(kind: SiteRowKind) -> Option<Bytes> {
     match kind {
-        Kind::AwsSessions => Some(cluster_family::aws_sessions()),
-        Kind::AwsCertificates => Some(cluster_family::aws_certificates()),
-        Kind::Credentials => Some(cluster_family::device_certificates()),
-        Kind::Gateways | Kind::Devices | Kind::Twins | Kind::Changes => None,
+        SiteRowKind::AwsSessions => Some(cluster_family::aws_sessions()),
+        SiteRowKind::AwsCertificates => Some(cluster_family::aws_certificates()),
+        SiteRowKind::Credentials => Some(cluster_family::device_certificates()),
+        SiteRowKind::Gateways | SiteRowKind::Devices | SiteRowKind::Twins | SiteRowKind::Changes => None,
     }
 }
 
@@ -35,21 +35,23 @@ pub(super) fn prefix(kind: Kind) -> Option<Bytes> {
 pub(super) fn is_of_site(directory: &Directory, site: &SiteId, key: &[u8], value: &Bytes) -> Result<bool, Refusal> {
     let broken = |error: &dyn std::fmt::Display| unreadable("a site that moves", error);
     Ok(match cluster_family::decode(key).map_err(|error| broken(&error))? {
-        About::AwsSession(..) => decode::<AwsSession>("session", value).map_err(|error| broken(&error))?.site == *site,
-        About::AwsCertificate(_) => {
+        ClusterRowKind::AwsSession(..) => {
+            decode::<AwsSession>("session", value).map_err(|error| broken(&error))?.site == *site
+        }
+        ClusterRowKind::AwsCertificate(_) => {
             decode::<AwsCertificateRow>("certificate", value).map_err(|error| broken(&error))?.site == *site
         }
-        About::DeviceCertificate(device) => directory.is_claimed_without_twin(site, &device)?,
+        ClusterRowKind::DeviceCertificate(device) => directory.is_claimed_without_twin(site, &device)?,
         _ => false,
     })
 }
 
 impl Cluster {
     /// Deletes these rows of a site that has left, whose twins are deleted. The registry goes on saying which site a certificate has.
-    pub(super) async fn forget_mqtt_rows(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    pub(super) async fn forget_mqtt_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let stub = encode(&AwsCertificateRow { site: site.clone(), all_things: false, things: Vec::new() });
-        for kind in [Kind::AwsSessions, Kind::AwsCertificates, Kind::Credentials] {
-            let stays = kind == Kind::AwsCertificates && self.inner.id == FIRST_CELL;
+        for kind in [SiteRowKind::AwsSessions, SiteRowKind::AwsCertificates, SiteRowKind::Credentials] {
+            let stays = kind == SiteRowKind::AwsCertificates && self.inner.id == FIRST_CELL;
             let mut after = None;
             loop {
                 // A certificate that is revoked meanwhile gets no stub.
@@ -80,7 +82,7 @@ impl Cluster {
     async fn keys_of_site(
         &self,
         site: &SiteId,
-        kind: Kind,
+        kind: SiteRowKind,
         after: Option<Bytes>,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
         let (directory, reader, site) = (self.inner.directory.clone(), self.inner.cell.reader().clone(), site.clone());
@@ -103,7 +105,7 @@ impl Cluster {
 /// The devices whose credentials are among these keys of the family `Cluster`.
 pub(super) fn devices_of<'a>(keys: impl Iterator<Item = &'a Bytes>) -> Vec<TwinId> {
     let device = |key: &Bytes| match cluster_family::decode(key) {
-        Ok(About::DeviceCertificate(device)) => Some(device),
+        Ok(ClusterRowKind::DeviceCertificate(device)) => Some(device),
         _ => None,
     };
     keys.filter_map(device).collect()

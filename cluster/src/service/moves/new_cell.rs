@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -16,10 +16,10 @@ use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::mqtt_rows::devices_of;
 use super::old_cell::twin_of;
-use super::{Part, Place, Task, TaskDone, outdated};
+use super::{MoveTask, MoveTaskOutcome, Part, SiteCopyCursor, outdated};
 use crate::cell::HomeSlotRow;
 use crate::directory::Directory;
-use crate::directory::moves::{Mark, MarkRow, MoveStep};
+use crate::directory::moves::{MarkRow, MoveStep, SiteMoveMark};
 use crate::events::EventId;
 use crate::limits::{MOVE_COPY_TURN, MOVE_PART_ROWS, MOVE_RETRY_PAUSE, MOVE_SPREAD_PATIENCE};
 use crate::membership::overview::answers;
@@ -90,18 +90,30 @@ impl Cluster {
     }
 
     /// Reads a part where the old cell is led.
-    async fn fetch(&self, site: &SiteId, number: u64, from: CellId, after: Option<Place>) -> Result<Part, Refusal> {
+    async fn fetch(
+        &self,
+        site: &SiteId,
+        number: u64,
+        from: CellId,
+        after: Option<SiteCopyCursor>,
+    ) -> Result<Part, Refusal> {
         if let Some(old) = self.part_of(from).filter(|old| old.role().is_active()) {
             return old.read_part(site, number, after).await;
         }
-        let question = super::Question::MoveTask(from, site.clone(), number, Task::Read(after));
+        let question = super::MemberRequest::MoveTask(from, site.clone(), number, MoveTask::Read(after));
         match self.ask_leader(from, &question).await? {
-            TaskDone::Part(part) => Ok(part),
+            MoveTaskOutcome::Part(part) => Ok(part),
             _ => Err(owner_changed()),
         }
     }
 
-    async fn keep_part(&self, lead: &Lead, of: (&SiteId, u64), count: u64, mut part: Part) -> Result<(), Refusal> {
+    async fn keep_part(
+        &self,
+        lead: &LeaderHandle,
+        of: (&SiteId, u64),
+        count: u64,
+        mut part: Part,
+    ) -> Result<(), Refusal> {
         let (site, number) = of;
         let slots = std::mem::take(&mut part.slots).into_iter();
         let slots: Vec<(HomeSlot, HomeSlotRow)> =
@@ -111,9 +123,9 @@ impl Cluster {
         }
         let writing = self.inner.directory.writing_under(lead).await?;
         // The move may have been cancelled meanwhile.
-        let comes = |mark: MarkRow| mark.number == number && mark.mark == Mark::Coming;
+        let comes = |mark: MarkRow| mark.number == number && mark.mark == SiteMoveMark::Coming;
         if !self.inner.directory.mark(site)?.is_some_and(comes) {
-            return Err(outdated(site)(crate::directory::moves::Outdated));
+            return Err(outdated(site)(crate::directory::moves::StaleMoveRequest));
         }
         // The latest comes first.
         let key = cluster_family::site_part(site, u64::MAX - count);
@@ -127,7 +139,8 @@ impl Cluster {
         let Some((key, value)) = scan.map_err(|error| broken(&error))?.rows.into_iter().next() else {
             return Ok(None);
         };
-        let cluster_family::About::SitePart(_, at) = cluster_family::decode(&key).map_err(|error| broken(&error))?
+        let cluster_family::ClusterRowKind::SitePart(_, at) =
+            cluster_family::decode(&key).map_err(|error| broken(&error))?
         else {
             return Ok(None);
         };
@@ -143,7 +156,7 @@ impl Cluster {
         Ok(first.events_end.and_then(|(cell, id)| Some((cell, id.parse().ok()?))))
     }
 
-    async fn drop_parts(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    async fn drop_parts(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         while let Some((last, _)) = self.latest_part(site)? {
             let all: Vec<u64> = (1..=last).collect();
             // From the first on, so that the latest still says how many there were.

@@ -1,7 +1,7 @@
 //! The old cell of a site that moves: seals it, has its rows read, and forgets them, or opens it again.
 
 use bytes::Bytes;
-use twin_consensus::Lead;
+use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -12,13 +12,13 @@ use twin_storage::families::{
 };
 use twin_storage::{GroupReader, RowChange};
 
-use super::{Kind, Part, Place, mqtt_rows, outdated};
+use super::{Part, SiteCopyCursor, SiteRowKind, mqtt_rows, outdated};
 use crate::cell::left_by_other_cell;
-use crate::directory::moves::{Mark, MarkRow};
+use crate::directory::moves::{MarkRow, SiteMoveMark};
 use crate::directory::{Directory, gateway_address};
 use crate::limits::{LOAD_TWINS_MAX, MOVE_PART_BYTES, MOVE_PART_ROWS, MOVE_PART_ROWS_SEEN_MAX};
 use crate::refusals::unreadable;
-use crate::routing::Role;
+use crate::routing::NodeRole;
 use crate::service::changes::change_rows_of_site;
 use crate::service::cluster::Cluster;
 
@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// Resolves once all that was begun in a sealed site is applied.
-    async fn settle_site(&self, lead: &Lead, site: &SiteId) -> Result<(), Refusal> {
+    async fn settle_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         self.inner.gateways.settled().await;
         drop(self.inner.listing_devices.lock().await);
         self.changes_settled().await;
@@ -89,11 +89,16 @@ impl Cluster {
     }
 
     /// Reads a part of a sealed site, which cannot change.
-    pub(super) async fn read_part(&self, site: &SiteId, number: u64, after: Option<Place>) -> Result<Part, Refusal> {
+    pub(super) async fn read_part(
+        &self,
+        site: &SiteId,
+        number: u64,
+        after: Option<SiteCopyCursor>,
+    ) -> Result<Part, Refusal> {
         self.inner.directory.lead()?;
-        let sealed = |mark: MarkRow| mark.number == number && mark.mark == Mark::Sealed;
+        let sealed = |mark: MarkRow| mark.number == number && mark.mark == SiteMoveMark::Sealed;
         if !self.inner.directory.mark(site)?.is_some_and(sealed) {
-            return Err(outdated(site)(crate::directory::moves::Outdated));
+            return Err(outdated(site)(crate::directory::moves::StaleMoveRequest));
         }
         let slots = match &after {
             None => self.inner.cell.home_slots().into_iter().map(|(slot, row)| (slot.get(), row)).collect(),
@@ -110,7 +115,12 @@ impl Cluster {
         self.inner.directory.lead()?;
         self.knows_of_move(site, number).await?;
         // A task that comes late finds the site gone, or back.
-        if self.inner.directory.mark(site)?.is_some_and(|mark| mark.number == number && mark.mark == Mark::Sealed) {
+        if self
+            .inner
+            .directory
+            .mark(site)?
+            .is_some_and(|mark| mark.number == number && mark.mark == SiteMoveMark::Sealed)
+        {
             self.hand_on_sessions(site, to);
         }
         Ok(())
@@ -118,9 +128,9 @@ impl Cluster {
 
     fn hand_on_sessions(&self, site: &SiteId, to: CellId) {
         let next = match self.role_in(to) {
-            Role::Active => Some(self.this_node()),
-            Role::Standby { active } => active,
-            Role::TakingOver => None,
+            NodeRole::Active => Some(self.this_node()),
+            NodeRole::Standby { active } => active,
+            NodeRole::TakingOver => None,
         };
         for gateway in self.inner.sessions.hand_on_site(site, next.and_then(gateway_address).as_deref()) {
             self.inner.methods.link_lost(&gateway);
@@ -216,7 +226,7 @@ fn read_part(
     directory: &Directory,
     reader: &GroupReader,
     site: &SiteId,
-    after: Option<Place>,
+    after: Option<SiteCopyCursor>,
 ) -> Result<Part, Refusal> {
     let broken = |error: twin_storage::ReadError| unreadable("a site that moves", error);
     let Some((mut kind, mut after)) = after.map(|(kind, after)| (kind, Some(after).filter(|key| !key.is_empty())))
@@ -224,7 +234,12 @@ fn read_part(
         let key = site_family::key(site);
         let row = reader.get(Family::Site, &key).map_err(broken)?;
         let rows = row.map(|row| RowChange::put(Family::Site, key, row)).into_iter().collect();
-        return Ok(Part { rows, next: Some((Kind::Gateways, Bytes::new())), slots: Vec::new(), events_end: None });
+        return Ok(Part {
+            rows,
+            next: Some((SiteRowKind::Gateways, Bytes::new())),
+            slots: Vec::new(),
+            events_end: None,
+        });
     };
     let (mut rows, wills): (Vec<RowChange>, _) = (Vec::new(), cluster_family::wills());
     let (mut bytes, mut seen) = (0, 0);
@@ -234,23 +249,25 @@ fn read_part(
         };
         let of_all_sites = mqtt_rows::prefix(kind);
         let (family, scan) = match kind {
-            Kind::Gateways => scan_of(Family::Gateway, &gateway::prefix(site))?,
-            Kind::Devices => scan_of(Family::SiteDevice, &site_device::prefix(site))?,
-            Kind::AwsSessions | Kind::AwsCertificates | Kind::Credentials => {
+            SiteRowKind::Gateways => scan_of(Family::Gateway, &gateway::prefix(site))?,
+            SiteRowKind::Devices => scan_of(Family::SiteDevice, &site_device::prefix(site))?,
+            SiteRowKind::AwsSessions | SiteRowKind::AwsCertificates | SiteRowKind::Credentials => {
                 scan_of(Family::Cluster, &of_all_sites.clone().unwrap_or_default())?
             }
-            Kind::Twins => scan_of(Family::SiteTwin, &site_twin::prefix(site))?,
-            Kind::Changes => (Family::Cluster, change_rows_of_site(reader, site, after.as_ref(), MOVE_PART_ROWS)?),
+            SiteRowKind::Twins => scan_of(Family::SiteTwin, &site_twin::prefix(site))?,
+            SiteRowKind::Changes => {
+                (Family::Cluster, change_rows_of_site(reader, site, after.as_ref(), MOVE_PART_ROWS)?)
+            }
         };
         let twins: Vec<TwinId> = match kind {
-            Kind::Twins => scan.rows.iter().map(|(key, _)| twin_of(key)).collect::<Result<_, Refusal>>()?,
+            SiteRowKind::Twins => scan.rows.iter().map(|(key, _)| twin_of(key)).collect::<Result<_, Refusal>>()?,
             _ => Vec::new(),
         };
         let keys: Vec<(Family, Bytes)> = twins.iter().flat_map(|twin| keys_of_twin(site, twin)).collect();
         let mut values = reader.get_many(&keys).map_err(broken)?.into_iter().zip(keys);
         for (key, value) in scan.rows {
             let before = rows.len();
-            if kind == Kind::Twins {
+            if kind == SiteRowKind::Twins {
                 let of_twin = values.by_ref().take(KEYS_OF_TWIN);
                 for (value, (family, key)) in of_twin {
                     let Some(value) = value else { continue };
@@ -272,13 +289,13 @@ fn read_part(
             continue;
         }
         (kind, after) = match kind {
-            Kind::Gateways => (Kind::Devices, None),
-            Kind::Devices => (Kind::AwsSessions, None),
-            Kind::AwsSessions => (Kind::AwsCertificates, None),
-            Kind::AwsCertificates => (Kind::Credentials, None),
-            Kind::Credentials => (Kind::Twins, None),
-            Kind::Twins => (Kind::Changes, None),
-            Kind::Changes => return Ok(Part { rows, next: None, slots: Vec::new(), events_end: None }),
+            SiteRowKind::Gateways => (SiteRowKind::Devices, None),
+            SiteRowKind::Devices => (SiteRowKind::AwsSessions, None),
+            SiteRowKind::AwsSessions => (SiteRowKind::AwsCertificates, None),
+            SiteRowKind::AwsCertificates => (SiteRowKind::Credentials, None),
+            SiteRowKind::Credentials => (SiteRowKind::Twins, None),
+            SiteRowKind::Twins => (SiteRowKind::Changes, None),
+            SiteRowKind::Changes => return Ok(Part { rows, next: None, slots: Vec::new(), events_end: None }),
         };
     }
 }

@@ -8,13 +8,13 @@ use twin_core::refusal::Refusal;
 
 use super::surveys::SiteSurveys;
 use crate::limits::NEARER_MARGIN;
-use crate::nearness::{Standing, Verdict};
+use crate::nearness::{PlacementDecision, PlacementHistory};
 use crate::service::cluster::Cluster;
-use crate::service::sites::PlaceView;
+use crate::service::sites::PlacementView;
 
 /// The part of the rule that decides about a site now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlaceRule {
+pub enum PlacementRule {
     /// The cluster has one cell.
     OneCell,
     /// An operator has named the cell.
@@ -46,11 +46,11 @@ pub struct CellDistance {
 
 /// The reasons for a site's place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explanation {
+pub struct PlacementExplanation {
     /// The place; `None`: the cluster has one cell.
-    pub place: Option<PlaceView>,
+    pub place: Option<PlacementView>,
     /// The part of the rule that decides.
-    pub rule: PlaceRule,
+    pub rule: PlacementRule,
     /// The decision in a sentence.
     pub detail: String,
     /// The gateway that answered the latest survey, and when.
@@ -64,13 +64,13 @@ impl Cluster {
     ///
     /// # Errors
     /// There is no such site, or this node does not lead its cell.
-    pub async fn explain_site(&self, site: &SiteId) -> Result<Explanation, Refusal> {
+    pub async fn explain_site(&self, site: &SiteId) -> Result<PlacementExplanation, Refusal> {
         let view = self.site(site).await?;
         let Some(place) = view.place else {
             let detail = "the cluster has one cell; `twinctl cell add` makes another".to_owned();
-            return Ok(Explanation {
+            return Ok(PlacementExplanation {
                 place: None,
-                rule: PlaceRule::OneCell,
+                rule: PlacementRule::OneCell,
                 detail,
                 measured: None,
                 distances: Vec::new(),
@@ -83,9 +83,9 @@ impl Cluster {
         }
         let surveys = sites.get(site);
         let (rule, detail) = match &place.moving {
-            Some(cell) => (PlaceRule::Moving, format!("the site is on its way to cell {cell}")),
+            Some(cell) => (PlacementRule::Moving, format!("the site is on its way to cell {cell}")),
             None if *site == SiteId::default_site() => {
-                (PlaceRule::Pinned, format!("site {site} always stays in its cell"))
+                (PlacementRule::Pinned, format!("site {site} always stays in its cell"))
             }
             None => self.rule_in_words(site, self.site_standing(row.as_ref()), surveys)?,
         };
@@ -111,7 +111,7 @@ impl Cluster {
             let to_voter = self.reach_of(self.inner.id)?.to_voter;
             distances.push(CellDistance { cell: place.cell.clone(), leader: place.node.clone(), to_leader, to_voter });
         }
-        Ok(Explanation {
+        Ok(PlacementExplanation {
             place: Some(place),
             rule,
             detail,
@@ -123,39 +123,43 @@ impl Cluster {
     fn rule_in_words(
         &self,
         site: &SiteId,
-        standing: Standing,
+        standing: PlacementHistory,
         surveys: Option<&SiteSurveys>,
-    ) -> Result<(PlaceRule, String), Refusal> {
+    ) -> Result<(PlacementRule, String), Refusal> {
         let verdict = match surveys {
             Some(surveys) => surveys.trend.verdict(standing, self.inner.node.clock.monotonic()),
-            None if standing == Standing::Pinned => Verdict::Pinned,
-            None => Verdict::Unmeasured,
+            None if standing == PlacementHistory::Pinned => PlacementDecision::Pinned,
+            None => PlacementDecision::Unmeasured,
         };
         let held = surveys.and_then(|surveys| surveys.held.as_deref());
         Ok(match (verdict, held) {
-            (Verdict::Pinned, _) => (
-                PlaceRule::Pinned,
+            (PlacementDecision::Pinned, _) => (
+                PlacementRule::Pinned,
                 format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
             ),
-            (Verdict::Move(cell), Some(held)) => {
-                (PlaceRule::Held, format!("cell {} is nearer, but {held}", self.name_of_cell(cell)?))
+            (PlacementDecision::Move(cell), Some(held)) => {
+                (PlacementRule::Held, format!("cell {} is nearer, but {held}", self.name_of_cell(cell)?))
             }
-            (Verdict::Move(cell), None) => {
-                (PlaceRule::Moving, format!("the site is about to move to cell {}", self.name_of_cell(cell)?))
+            (PlacementDecision::Move(cell), None) => {
+                (PlacementRule::Moving, format!("the site is about to move to cell {}", self.name_of_cell(cell)?))
             }
-            (Verdict::Wait(cell, left), _) => {
+            (PlacementDecision::Wait(cell, left), _) => {
                 let (cell, minutes) = (self.name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
                 (
-                    PlaceRule::Waiting,
+                    PlacementRule::Waiting,
                     format!("cell {cell} is nearer; the site moves there if that lasts for {minutes} more minutes"),
                 )
             }
-            (Verdict::Stay, _) => {
+            (PlacementDecision::Stay, _) => {
                 let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
-                (PlaceRule::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
+                (PlacementRule::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
             }
-            (Verdict::Unmeasured, Some(held)) => (PlaceRule::Held, format!("measuring began anew, as {held}")),
-            (Verdict::Unmeasured, None) => (PlaceRule::Unmeasured, unmeasured_in_words(surveys).to_owned()),
+            (PlacementDecision::Unmeasured, Some(held)) => {
+                (PlacementRule::Held, format!("measuring began anew, as {held}"))
+            }
+            (PlacementDecision::Unmeasured, None) => {
+                (PlacementRule::Unmeasured, unmeasured_in_words(surveys).to_owned())
+            }
         })
     }
 }

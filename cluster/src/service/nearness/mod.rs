@@ -21,21 +21,21 @@ use super::cluster::Cluster;
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, PlacedBy};
 use crate::limits::NEARNESS_LOOK_INTERVAL;
-use crate::nearness::Standing;
+use crate::nearness::PlacementHistory;
 
-pub use explain::{CellDistance, Explanation, PlaceRule};
-pub(super) use moving::NearerMove;
-pub use moving::SitesHeld;
+pub use explain::{CellDistance, PlacementExplanation, PlacementRule};
+pub use moving::AutoMovePauseGuard;
+pub(super) use moving::AutoMoveRequest;
 use surveys::SiteSurveys;
 
 /// Measurements of a cell's leader.
 #[derive(Debug, Default)]
-pub(super) struct Nearness {
+pub(super) struct DistanceMeasurements {
     /// By site, of those that have gateways here or had lately.
     sites: Mutex<HashMap<SiteId, SiteSurveys>>,
     /// Round trips to the nearest other voter at the latest looks; empty: none answers.
     to_voter: Mutex<VecDeque<Duration>>,
-    /// Cloned by each [`SitesHeld`].
+    /// Cloned by each [`AutoMovePauseGuard`].
     holds: Arc<()>,
 }
 
@@ -61,14 +61,14 @@ impl Cluster {
     }
 
     /// The standing of a site of this cell whose row of moves this is.
-    fn site_standing(&self, row: Option<&MoveRow>) -> Standing {
+    fn site_standing(&self, row: Option<&MoveRow>) -> PlacementHistory {
         match row.map(|row| (row.by, row.number)) {
             // Older than the further cells, or restored: it is in use, and in no hurry.
-            None if self.inner.id == FIRST_CELL => Standing::Settled,
-            None | Some((PlacedBy::Default, _)) => Standing::New,
-            Some((PlacedBy::Pinned, _)) => Standing::Pinned,
-            Some((PlacedBy::Nearest, 0)) => Standing::Settled,
-            Some((PlacedBy::Nearest, _)) => Standing::Moved,
+            None if self.inner.id == FIRST_CELL => PlacementHistory::Settled,
+            None | Some((PlacedBy::Default, _)) => PlacementHistory::New,
+            Some((PlacedBy::Pinned, _)) => PlacementHistory::Pinned,
+            Some((PlacedBy::Nearest, 0)) => PlacementHistory::Settled,
+            Some((PlacedBy::Nearest, _)) => PlacementHistory::Moved,
         }
     }
 }

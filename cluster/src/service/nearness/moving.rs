@@ -11,13 +11,13 @@ use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::directory::moves::MoveRow;
 use crate::membership::overview::NodeState;
-use crate::nearness::{Standing, Verdict};
+use crate::nearness::{PlacementDecision, PlacementHistory};
 use crate::service::cluster::Cluster;
-use crate::service::questions::Question;
+use crate::service::questions::MemberRequest;
 
 /// A move that the rule wants; from a cell to itself: a new site has found its place.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::service) struct NearerMove {
+pub(in crate::service) struct AutoMoveRequest {
     site: SiteId,
     /// The site's row of moves by which the rule decided.
     seen: Option<MoveRow>,
@@ -27,9 +27,9 @@ pub(in crate::service) struct NearerMove {
     reason: String,
 }
 
-/// The registry's answer to a [`NearerMove`].
+/// The registry's answer to an [`AutoMoveRequest`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::service) enum Grant {
+pub(in crate::service) enum AutoMoveAnswer {
     Begun,
     /// Not now, for this reason.
     Later(String),
@@ -39,15 +39,15 @@ pub(in crate::service) enum Grant {
 
 /// Keeps sites from moving by themselves until it is dropped.
 #[derive(Debug)]
-pub struct SitesHeld {
+pub struct AutoMovePauseGuard {
     _hold: Arc<()>,
 }
 
 impl Cluster {
     /// Keeps sites from moving by themselves while this node leads the first cell: a move would void a backup.
-    pub fn hold_sites(&self) -> SitesHeld {
+    pub fn hold_sites(&self) -> AutoMovePauseGuard {
         let first = self.part_of(FIRST_CELL);
-        SitesHeld { _hold: first.as_ref().unwrap_or(self).inner.nearness.holds.clone() }
+        AutoMovePauseGuard { _hold: first.as_ref().unwrap_or(self).inner.nearness.holds.clone() }
     }
 
     /// Asks the registry to note the new sites that stay, and for one move: that of the site which has waited longest.
@@ -57,14 +57,14 @@ impl Cluster {
             let standing = self.site_standing(surveys.row.as_ref());
             let to = match surveys.trend.verdict(standing, now) {
                 _ if *site == SiteId::default_site() => return None,
-                Verdict::Move(to) => to,
-                Verdict::Stay if standing == Standing::New => self.inner.id,
+                PlacementDecision::Move(to) => to,
+                PlacementDecision::Stay if standing == PlacementHistory::New => self.inner.id,
                 _ => return None,
             };
             let reason = self.gain_in_words(surveys, to).unwrap_or_default();
             Some((
                 surveys.tried_at,
-                NearerMove { site: site.clone(), seen: surveys.row.clone(), from: self.inner.id, to, reason },
+                AutoMoveRequest { site: site.clone(), seen: surveys.row.clone(), from: self.inner.id, to, reason },
             ))
         };
         let all: Vec<_> = self.inner.nearness.sites.lock().iter().filter_map(wanted).collect();
@@ -75,12 +75,12 @@ impl Cluster {
             let mut sites = self.inner.nearness.sites.lock();
             let Some(surveys) = sites.get_mut(&site) else { continue };
             surveys.tried_at = now;
-            if matches!(granted, Ok(Grant::Begun | Grant::Troubled(_))) {
+            if matches!(granted, Ok(AutoMoveAnswer::Begun | AutoMoveAnswer::Troubled(_))) {
                 surveys.trend.forget();
             }
             surveys.held = match &granted {
-                Ok(Grant::Begun) => None,
-                Ok(Grant::Later(why) | Grant::Troubled(why)) => Some(why.clone()),
+                Ok(AutoMoveAnswer::Begun) => None,
+                Ok(AutoMoveAnswer::Later(why) | AutoMoveAnswer::Troubled(why)) => Some(why.clone()),
                 Err(refusal) => Some(refusal.to_string()),
             };
             if granted.is_err_and(|refusal| refusal.retry_after().is_some()) {
@@ -101,31 +101,34 @@ impl Cluster {
         ))
     }
 
-    async fn ask_for_nearer_move(&self, wanted: NearerMove) -> Result<Grant, Refusal> {
+    async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
         match self.part_of(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.grant_nearer_move(wanted).await,
-            None => self.ask_leader(FIRST_CELL, &Question::MoveNearer(wanted)).await,
+            None => self.ask_leader(FIRST_CELL, &MemberRequest::MoveNearer(wanted)).await,
         }
     }
 
     /// Begins the move unless something speaks against it now. For the leader of the first cell.
-    pub(in crate::service) async fn grant_nearer_move(&self, wanted: NearerMove) -> Result<Grant, Refusal> {
-        let NearerMove { site, seen, from, to, reason } = wanted;
+    pub(in crate::service) async fn grant_nearer_move(
+        &self,
+        wanted: AutoMoveRequest,
+    ) -> Result<AutoMoveAnswer, Refusal> {
+        let AutoMoveRequest { site, seen, from, to, reason } = wanted;
         let lead = self.inner.directory.lead()?;
         if let Some(trouble) = self.trouble().await? {
-            return Ok(Grant::Troubled(trouble));
+            return Ok(AutoMoveAnswer::Troubled(trouble));
         }
         if from != to && Arc::strong_count(&self.inner.nearness.holds) > 1 {
-            return Ok(Grant::Later("a backup is being taken".to_owned()));
+            return Ok(AutoMoveAnswer::Later("a backup is being taken".to_owned()));
         }
         if !self.inner.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
-            return Ok(Grant::Later("another site is moving, and a cell takes one move at a time".to_owned()));
+            return Ok(AutoMoveAnswer::Later("another site is moving, and a cell takes one move at a time".to_owned()));
         }
         if from != to {
             tracing::info!(%site, cell = self.name_of_cell(to)?, "a site begins to move to a nearer cell");
             self.drive(&lead, &site);
         }
-        Ok(Grant::Begun)
+        Ok(AutoMoveAnswer::Begun)
     }
 
     /// The reason why leads may not be where they usually are, if there is one.

@@ -14,11 +14,11 @@ use crate::directory::gateway_address;
 use crate::limits::{CELL_HEALTH_TIMEOUT, VOTER_LOOKS};
 use crate::membership::overview::answers;
 use crate::service::cluster::Cluster;
-use crate::service::questions::Question;
+use crate::service::questions::MemberRequest;
 
 /// A cell's leader, as far as distances depend on it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::service) struct Reach {
+pub(in crate::service) struct CellLeaderInfo {
     /// Name of the node.
     pub(super) leader: String,
     /// Address at which gateways reach it; `None`: it advertises none.
@@ -44,16 +44,16 @@ impl Cluster {
     }
 
     /// The reach of a cell that this node leads.
-    pub(in crate::service) fn reach_of(&self, cell: CellId) -> Result<Reach, Refusal> {
+    pub(in crate::service) fn reach_of(&self, cell: CellId) -> Result<CellLeaderInfo, Refusal> {
         let part = self.part_of(cell).filter(Self::is_ready).ok_or_else(owner_changed)?;
         let (me, to_voter) = (self.this_node(), part.inner.nearness.to_voter.lock().iter().copied().min());
-        Ok(Reach { leader: me.name.clone(), address: gateway_address(me), to_voter })
+        Ok(CellLeaderInfo { leader: me.name.clone(), address: gateway_address(me), to_voter })
     }
 
     /// The reach of each cell; `None`: no leader of it answers.
-    pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<Reach>)> {
+    pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
         let ask = async |cell: CellId| {
-            let question = Question::Reach(cell);
+            let question = MemberRequest::Reach(cell);
             let reach = match self.reach_of(cell) {
                 Ok(reach) => Some(reach),
                 Err(_) => {

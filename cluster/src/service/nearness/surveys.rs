@@ -7,32 +7,32 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{CellId, WallTime};
 use twin_transports::frames::survey::{Survey, SurveyAnswer};
 
-use super::reach::Reach;
+use super::reach::CellLeaderInfo;
 use crate::directory::moves::MoveRow;
 use crate::limits::{NEW_SITE_SURVEYS, SURVEY_INTERVAL, SURVEY_TIMEOUT};
-use crate::nearness::{Distance, Standing, Trend};
+use crate::nearness::{CellRoundTrips, PlacementHistory, SurveyTrend};
 use crate::service::cluster::Cluster;
 
 /// The cells at the time of a survey, shared by all sites that were asked then.
-type Cells = Arc<[(CellId, Option<Reach>)]>;
+type SurveyedCells = Arc<[(CellId, Option<CellLeaderInfo>)]>;
 
 /// A survey whose answer is awaited.
 #[derive(Debug)]
-struct Pending {
+struct PendingSurvey {
     number: u64,
     gateway: GatewayName,
-    cells: Cells,
+    cells: SurveyedCells,
 }
 
 /// A survey that was answered.
 #[derive(Clone, Debug)]
-pub(super) struct Measured {
+pub(super) struct AnsweredSurvey {
     pub(super) gateway: GatewayName,
     /// For people.
     pub(super) at: WallTime,
-    pub(super) cells: Cells,
+    pub(super) cells: SurveyedCells,
     /// In the order of the cells.
-    pub(super) distances: Vec<Distance>,
+    pub(super) distances: Vec<CellRoundTrips>,
 }
 
 /// The surveys of one site. Times are of the monotonic clock.
@@ -40,8 +40,8 @@ pub(super) struct Measured {
 pub(super) struct SiteSurveys {
     /// The site's row of moves that the trend is for.
     pub(super) row: Option<MoveRow>,
-    pub(super) trend: Trend,
-    pub(super) latest: Option<Measured>,
+    pub(super) trend: SurveyTrend,
+    pub(super) latest: Option<AnsweredSurvey>,
     /// Reason why the move that the rule wants has not begun.
     pub(super) held: Option<String>,
     /// When the registry was asked for that move last.
@@ -53,14 +53,14 @@ pub(super) struct SiteSurveys {
     turn: usize,
     asked_at: Option<Duration>,
     seen_at: Duration,
-    pending: Option<Pending>,
+    pending: Option<PendingSurvey>,
 }
 
 impl SiteSurveys {
     fn new(row: Option<MoveRow>, now: Duration) -> Self {
         Self {
             row,
-            trend: Trend::new(now),
+            trend: SurveyTrend::new(now),
             latest: None,
             held: None,
             tried_at: Duration::ZERO,
@@ -83,7 +83,7 @@ impl SiteSurveys {
     }
 
     /// Is it time for the next survey? A new site is surveyed at each look, for as long as that may lead to a verdict.
-    fn is_due(&mut self, standing: Standing, now: Duration) -> bool {
+    fn is_due(&mut self, standing: PlacementHistory, now: Duration) -> bool {
         let Some(age) = self.asked_at.map(|at| now.saturating_sub(at)) else { return true };
         if self.pending.is_some() {
             if age < SURVEY_TIMEOUT {
@@ -91,7 +91,7 @@ impl SiteSurveys {
             }
             (self.pending, self.unanswered, self.turn) = (None, self.unanswered.saturating_add(1), self.turn + 1);
         }
-        standing == Standing::New && self.asked < 10 * NEW_SITE_SURVEYS || age >= SURVEY_INTERVAL
+        standing == PlacementHistory::New && self.asked < 10 * NEW_SITE_SURVEYS || age >= SURVEY_INTERVAL
     }
 }
 
@@ -115,7 +115,7 @@ impl Cluster {
         if due.is_empty() {
             return;
         }
-        let cells: Cells = self.reach_of_cells().await.into();
+        let cells: SurveyedCells = self.reach_of_cells().await.into();
         let nodes = cells.iter().filter_map(|(_, reach)| reach.as_ref()?.address.clone()).collect();
         let survey = Survey { number: u64::try_from(now.as_millis()).unwrap_or_default(), nodes };
         for (site, gateways) in due {
@@ -123,7 +123,7 @@ impl Cluster {
         }
     }
 
-    fn survey_site(&self, site: SiteId, mut gateways: Vec<GatewayName>, survey: &Survey, cells: &Cells) {
+    fn survey_site(&self, site: SiteId, mut gateways: Vec<GatewayName>, survey: &Survey, cells: &SurveyedCells) {
         let mut sites = self.inner.nearness.sites.lock();
         let Some(surveys) = sites.get_mut(&site) else { return };
         gateways.sort();
@@ -132,7 +132,7 @@ impl Cluster {
         let asks = |name: &GatewayName| {
             self.inner.sessions.survey(&GatewayId { site: site.clone(), name: name.clone() }, survey.clone())
         };
-        surveys.pending = gateways.into_iter().find(asks).map(|gateway| Pending {
+        surveys.pending = gateways.into_iter().find(asks).map(|gateway| PendingSurvey {
             number: survey.number,
             gateway,
             cells: cells.clone(),
@@ -144,10 +144,11 @@ impl Cluster {
     pub(in crate::service) fn take_survey(&self, gateway: &GatewayId, answer: &SurveyAnswer) {
         let mut sites = self.inner.nearness.sites.lock();
         let Some(surveys) = sites.get_mut(&gateway.site) else { return };
-        let is_awaited = |pending: &mut Pending| pending.number == answer.number && pending.gateway == gateway.name;
-        let Some(Pending { gateway, cells, .. }) = surveys.pending.take_if(is_awaited) else { return };
+        let is_awaited =
+            |pending: &mut PendingSurvey| pending.number == answer.number && pending.gateway == gateway.name;
+        let Some(PendingSurvey { gateway, cells, .. }) = surveys.pending.take_if(is_awaited) else { return };
         let mut round_trips = answer.round_trips_us.iter().map(|us| us.map(|us| Duration::from_micros(us.into())));
-        let distance = |(cell, reach): &(CellId, Option<Reach>)| Distance {
+        let distance = |(cell, reach): &(CellId, Option<CellLeaderInfo>)| CellRoundTrips {
             cell: *cell,
             to_leader: reach
                 .as_ref()
@@ -155,9 +156,10 @@ impl Cluster {
                 .and_then(|_| round_trips.next().flatten()),
             to_voter: reach.as_ref().and_then(|reach| reach.to_voter),
         };
-        let distances: Vec<Distance> = cells.iter().map(distance).collect();
+        let distances: Vec<CellRoundTrips> = cells.iter().map(distance).collect();
         let (clock, standing) = (&self.inner.node.clock, self.site_standing(surveys.row.as_ref()));
         surveys.trend.add(self.inner.id, &distances, standing, clock.monotonic());
-        (surveys.latest, surveys.unanswered) = (Some(Measured { gateway, at: clock.wall(), cells, distances }), 0);
+        (surveys.latest, surveys.unanswered) =
+            (Some(AnsweredSurvey { gateway, at: clock.wall(), cells, distances }), 0);
     }
 }

@@ -8,18 +8,18 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 use twin_core::view::TwinView;
-use twin_query::{AnswerError, Groups, Question, Ranking, Wants};
+use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, TopRows};
 use twin_storage::GroupReader;
 
-use super::record::{Beside, TwinRecord};
-use super::scan::{Needs, Scan};
+use super::record::{TwinRecord, TwinRecordContext};
+use super::scan::{NeededRows, TwinScan};
 use crate::limits::ANSWER_PAGE_BYTES;
 
 /// A question with its page and its site.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct QueryRequest {
     /// The question.
-    pub question: Arc<Question>,
+    pub question: Arc<ParsedQuery>,
     /// Only of this site; `None`: of all.
     pub site: Option<SiteId>,
     /// Cursor of the page before.
@@ -32,16 +32,16 @@ pub struct Ask {
 
 /// A page of an answer.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Answer {
+pub struct QueryPage {
     /// Rows of the page.
-    pub rows: Vec<AnswerRow>,
+    pub rows: Vec<QueryRow>,
     /// Cursor of the next page; `None`: this was the last. The next one may be empty.
     pub next: Option<String>,
 }
 
 /// A row of an answer.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AnswerRow {
+pub enum QueryRow {
     /// A whole twin.
     Twin {
         /// Id of the twin.
@@ -61,23 +61,23 @@ pub enum AnswerRow {
 
 /// Why there is no answer.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum AskError {
+pub enum QueryError {
     /// The twins cannot be read.
     #[error(transparent)]
     Refusal(#[from] Refusal),
     /// The answer would not be whole.
     #[error(transparent)]
-    Answer(#[from] AnswerError),
+    Answer(#[from] QueryResultError),
 }
 
 /// A place in an answer that comes in pages: so many rows were given, up to this twin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Cursor {
+pub(super) struct QueryCursor {
     pub(super) given: usize,
     pub(super) after: String,
 }
 
-impl Cursor {
+impl QueryCursor {
     pub(super) fn read(text: &str) -> Result<Self, Refusal> {
         let (given, after) = text.split_once('/').unwrap_or_default();
         match (given.parse(), TwinId::new(after)) {
@@ -101,10 +101,10 @@ fn cancelled() -> Refusal {
 /// The answer, or a page of it. Blocks.
 pub(super) fn answer(
     reader: &GroupReader,
-    ask: &Ask,
-    beside: Beside<'_>,
+    ask: &QueryRequest,
+    beside: TwinRecordContext<'_>,
     cancel: &CancellationToken,
-) -> Result<Answer, AskError> {
+) -> Result<QueryPage, QueryError> {
     let (gathered, passed) = gather(reader, ask, beside, cancel)?;
     gathered.finish(passed.as_deref())
 }
@@ -112,20 +112,20 @@ pub(super) fn answer(
 /// All rows of the answer, or of a page of it, and the id of the last twin that was looked at, if there may be more behind it. Blocks.
 pub(super) fn gather<'q>(
     reader: &GroupReader,
-    ask: &'q Ask,
-    beside: Beside<'_>,
+    ask: &'q QueryRequest,
+    beside: TwinRecordContext<'_>,
     cancel: &CancellationToken,
-) -> Result<(Gathered<'q>, Option<Vec<u8>>), AskError> {
-    let Ask { question, site, after, limit, .. } = ask;
-    let cursor = after.as_deref().map(Cursor::read).transpose()?;
-    let comes_whole = question.wants() == Wants::Groups || question.is_ordered();
+) -> Result<(QueryAccumulator<'q>, Option<Vec<u8>>), QueryError> {
+    let QueryRequest { question, site, after, limit, .. } = ask;
+    let cursor = after.as_deref().map(QueryCursor::read).transpose()?;
+    let comes_whole = question.wants() == ResultShape::Groups || question.is_ordered();
     if comes_whole && cursor.is_some() {
         let message = "this answer came whole: there is no page behind it".to_owned();
         return Err(Refusal::Invalid { message }.into());
     }
-    let needs = Needs::of(question);
-    let mut gathered = Gathered::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
-    let mut scan = Scan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
+    let needs = NeededRows::of(question);
+    let mut gathered = QueryAccumulator::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
+    let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
     while !scan.is_over() && !gathered.is_all() {
         if cancel.is_cancelled() {
             return Err(cancelled().into());
@@ -152,7 +152,7 @@ pub(super) fn gather<'q>(
                 let last_activity = record.readable(stored.heard_at())?.unwrap_or_default();
                 let (model_id, status_reason) = record.readable(stored.notes())?;
                 let (model_id, status_reason) = (model_id.to_owned(), status_reason.to_owned());
-                Ok(AnswerRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
+                Ok(QueryRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
             })?;
         }
         if gathered.is_full() && !scan.is_over() {
@@ -164,9 +164,9 @@ pub(super) fn gather<'q>(
 }
 
 /// The part of an answer that was gathered so far.
-pub(super) struct Gathered<'q> {
-    question: &'q Question,
-    pub(super) rows: Rows<'q>,
+pub(super) struct QueryAccumulator<'q> {
+    question: &'q ParsedQuery,
+    pub(super) rows: AccumulatedRows<'q>,
     /// Rows of this page and of those before.
     given: usize,
     /// Most rows of this page.
@@ -174,19 +174,19 @@ pub(super) struct Gathered<'q> {
     bytes: usize,
 }
 
-pub(super) enum Rows<'q> {
+pub(super) enum AccumulatedRows<'q> {
     /// In pages.
-    Plain(Vec<(TwinId, AnswerRow)>),
-    Ordered(Ranking<(TwinId, AnswerRow)>),
-    Groups(Groups<'q>),
+    Plain(Vec<(TwinId, QueryRow)>),
+    Ordered(TopRows<(TwinId, QueryRow)>),
+    Groups(GroupAggregator<'q>),
 }
 
-impl<'q> Gathered<'q> {
-    fn new(question: &'q Question, given: usize, limit: usize) -> Self {
+impl<'q> QueryAccumulator<'q> {
+    fn new(question: &'q ParsedQuery, given: usize, limit: usize) -> Self {
         let rows = match question.wants() {
-            Wants::Groups => Rows::Groups(Groups::new(question)),
-            _ if question.is_ordered() => Rows::Ordered(Ranking::new(question)),
-            _ => Rows::Plain(Vec::new()),
+            ResultShape::Groups => AccumulatedRows::Groups(GroupAggregator::new(question)),
+            _ if question.is_ordered() => AccumulatedRows::Ordered(TopRows::new(question)),
+            _ => AccumulatedRows::Plain(Vec::new()),
         };
         let left = question.top().map_or(usize::MAX, |top| top.saturating_sub(given));
         Self { question, rows, given, room: limit.min(left), bytes: 0 }
@@ -195,43 +195,45 @@ impl<'q> Gathered<'q> {
     /// Id of the last twin that has a row here.
     fn last(&self) -> Vec<u8> {
         match &self.rows {
-            Rows::Plain(rows) => rows.last().map(|(twin, _)| twin.as_str().as_bytes().to_vec()).unwrap_or_default(),
-            Rows::Ordered(_) | Rows::Groups(_) => Vec::new(),
+            AccumulatedRows::Plain(rows) => {
+                rows.last().map(|(twin, _)| twin.as_str().as_bytes().to_vec()).unwrap_or_default()
+            }
+            AccumulatedRows::Ordered(_) | AccumulatedRows::Groups(_) => Vec::new(),
         }
     }
 
     /// Has the page no room for another row?
     fn is_full(&self) -> bool {
         match &self.rows {
-            Rows::Plain(rows) => rows.len() >= self.room || self.bytes >= ANSWER_PAGE_BYTES,
-            Rows::Ordered(_) | Rows::Groups(_) => false,
+            AccumulatedRows::Plain(rows) => rows.len() >= self.room || self.bytes >= ANSWER_PAGE_BYTES,
+            AccumulatedRows::Ordered(_) | AccumulatedRows::Groups(_) => false,
         }
     }
 
     /// Has it all that `TOP` lets it have?
     fn is_all(&self) -> bool {
-        matches!(self.rows, Rows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
+        matches!(self.rows, AccumulatedRows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
     }
 
     fn add(
         &mut self,
         record: &TwinRecord<'_>,
-        whole: impl FnOnce() -> Result<AnswerRow, Refusal>,
-    ) -> Result<(), AskError> {
+        whole: impl FnOnce() -> Result<QueryRow, Refusal>,
+    ) -> Result<(), QueryError> {
         let question = self.question;
         let row = || {
-            let row = if question.wants() == Wants::Twins {
+            let row = if question.wants() == ResultShape::Twins {
                 whole()?
             } else {
-                AnswerRow::Fields(question.fields_of(record)?)
+                QueryRow::Fields(question.fields_of(record)?)
             };
             let bytes = row.size_bytes();
             Ok::<_, Refusal>(((record.twin()?, row), bytes))
         };
         match &mut self.rows {
-            Rows::Groups(groups) => groups.add(record)??,
-            Rows::Ordered(ranking) => ranking.add(question, record, row)??,
-            Rows::Plain(rows) => {
+            AccumulatedRows::Groups(groups) => groups.add(record)??,
+            AccumulatedRows::Ordered(ranking) => ranking.add(question, record, row)??,
+            AccumulatedRows::Plain(rows) => {
                 let (row, bytes) = row()?;
                 rows.push(row);
                 self.bytes += bytes;
@@ -243,23 +245,23 @@ impl<'q> Gathered<'q> {
 
     /// Cursor of the next page.
     pub(super) fn next(&self, passed: Option<&[u8]>) -> Option<String> {
-        passed.filter(|_| !self.is_all()).map(|passed| Cursor::write(self.given, passed))
+        passed.filter(|_| !self.is_all()).map(|passed| QueryCursor::write(self.given, passed))
     }
 
     /// `passed`: id of the last twin that was looked at, if there may be more behind it.
-    fn finish(self, passed: Option<&[u8]>) -> Result<Answer, AskError> {
+    fn finish(self, passed: Option<&[u8]>) -> Result<QueryPage, QueryError> {
         let next = self.next(passed);
         let only_row = |(_, row)| row;
         let rows = match self.rows {
-            Rows::Plain(rows) => rows.into_iter().map(only_row).collect(),
-            Rows::Ordered(ranking) => ranking.finish().into_iter().map(only_row).collect(),
-            Rows::Groups(groups) => groups.finish()?.into_iter().map(AnswerRow::Fields).collect(),
+            AccumulatedRows::Plain(rows) => rows.into_iter().map(only_row).collect(),
+            AccumulatedRows::Ordered(ranking) => ranking.finish().into_iter().map(only_row).collect(),
+            AccumulatedRows::Groups(groups) => groups.finish()?.into_iter().map(QueryRow::Fields).collect(),
         };
-        Ok(Answer { rows, next })
+        Ok(QueryPage { rows, next })
     }
 }
 
-impl AnswerRow {
+impl QueryRow {
     /// Size in memory, about.
     fn size_bytes(&self) -> usize {
         match self {

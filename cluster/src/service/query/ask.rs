@@ -9,9 +9,9 @@ use twin_core::refusal::Refusal;
 use twin_storage::GroupReader;
 
 use super::super::cluster::Cluster;
-use super::answer::{Answer, Ask, AskError, answer};
+use super::answer::{QueryError, QueryPage, QueryRequest, answer};
 use super::partial::{PartialAnswer, partial_answer};
-use super::record::Beside;
+use super::record::TwinRecordContext;
 use super::scan::is_wide;
 use crate::limits::{QUESTION_WAIT, SCANS_MAX};
 
@@ -19,9 +19,9 @@ impl Cluster {
     /// Answers a question by what is committed when it is asked, or later. Where the caller goes, the answer is no longer looked for.
     ///
     /// # Errors
-    /// [`AskError::Answer`] where it would not be whole. [`Refusal::Invalid`] for a cursor of another answer, [`Refusal::SiteNotFound`], and
+    /// [`QueryError::Answer`] where it would not be whole. [`Refusal::Invalid`] for a cursor of another answer, [`Refusal::SiteNotFound`], and
     /// [`Refusal::Busy`] while [`SCANS_MAX`] others go through all twins.
-    pub async fn ask(&self, ask: Ask) -> Result<Answer, AskError> {
+    pub async fn ask(&self, ask: QueryRequest) -> Result<QueryPage, QueryError> {
         self.inner.cell.confirm_committed().await?;
         self.ask_here(ask, true, answer).await
     }
@@ -30,7 +30,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn ask_part(&self, ask: Ask, is_copy: bool) -> Result<PartialAnswer, AskError> {
+    pub async fn ask_part(&self, ask: QueryRequest, is_copy: bool) -> Result<PartialAnswer, QueryError> {
         if !is_copy {
             self.inner.cell.confirm_committed().await?;
         }
@@ -42,17 +42,17 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::ask`].
-    pub async fn ask_copy(&self, ask: Ask) -> Result<Answer, AskError> {
+    pub async fn ask_copy(&self, ask: QueryRequest) -> Result<QueryPage, QueryError> {
         let is_active = self.role().is_active();
         self.ask_here(ask, is_active, answer).await
     }
 
     async fn ask_here<A: Send + 'static>(
         &self,
-        mut ask: Ask,
+        mut ask: QueryRequest,
         is_active: bool,
-        answer: fn(&GroupReader, &Ask, Beside<'_>, &CancellationToken) -> Result<A, AskError>,
-    ) -> Result<A, AskError> {
+        answer: fn(&GroupReader, &QueryRequest, TwinRecordContext<'_>, &CancellationToken) -> Result<A, QueryError>,
+    ) -> Result<A, QueryError> {
         ask.site = self.site_limit().cloned().or(ask.site);
         self.has_site(ask.site.as_ref())?;
         let place = if is_wide(&ask.question.reach(), ask.site.as_ref()) {
@@ -65,7 +65,7 @@ impl Cluster {
         // Dropped with the caller's future.
         let _cancelled = cancel.clone().drop_guard();
         let asked = tokio::task::spawn_blocking(move || {
-            let beside = Beside { cluster: &cluster, is_active, are_versions_short: ask.are_versions_short };
+            let beside = TwinRecordContext { cluster: &cluster, is_active, are_versions_short: ask.are_versions_short };
             let answered = answer(cluster.inner.cell.reader(), &ask, beside, &cancel);
             drop(place);
             answered

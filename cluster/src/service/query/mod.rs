@@ -11,6 +11,6 @@ mod partial;
 mod record;
 mod scan;
 
-pub use answer::{Answer, AnswerRow, Ask, AskError};
+pub use answer::{QueryError, QueryPage, QueryRequest, QueryRow};
 pub use partial::{MergedAnswer, MergedRow, PartialAnswer};
-pub(crate) use record::{Beside, TwinRecord};
+pub(crate) use record::{TwinRecord, TwinRecordContext};

@@ -9,27 +9,27 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
 use twin_core::value::Members;
-use twin_query::{AnswerError, GroupPart, Groups, Maybe, Ranking, Wants};
+use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError, ResultShape, TopRows};
 use twin_storage::GroupReader;
 
-use super::answer::{AnswerRow, Ask, AskError, Cursor, Rows, gather};
-use super::record::Beside;
+use super::answer::{AccumulatedRows, QueryCursor, QueryError, QueryRequest, QueryRow, gather};
+use super::record::TwinRecordContext;
 use crate::limits::ANSWER_PAGE_BYTES;
 
 /// A cell's part of an answer.
 #[derive(Clone, Debug, Default)]
 pub struct PartialAnswer {
     /// With the twin's id, and the values by which the row has its place in an order.
-    rows: Vec<(TwinId, Vec<Maybe>, AnswerRow)>,
-    groups: Vec<GroupPart>,
+    rows: Vec<(TwinId, Vec<OptionalValue>, QueryRow)>,
+    groups: Vec<PartialGroup>,
     next: Option<String>,
 }
 
 /// A part on its way to the node that was asked. Rows are JSON already: only the cell knows which devices are connected.
 #[derive(Serialize, Deserialize)]
-struct Sent {
-    rows: Vec<(TwinId, Vec<Maybe>, String)>,
-    groups: Vec<GroupPart>,
+struct EncodedPartialAnswer {
+    rows: Vec<(TwinId, Vec<OptionalValue>, String)>,
+    groups: Vec<PartialGroup>,
     next: Option<String>,
 }
 
@@ -38,9 +38,9 @@ impl PartialAnswer {
     ///
     /// # Errors
     /// Errors of `render`, which gives a row's JSON.
-    pub fn encode<E>(self, mut render: impl FnMut(&AnswerRow) -> Result<String, E>) -> Result<Vec<u8>, E> {
+    pub fn encode<E>(self, mut render: impl FnMut(&QueryRow) -> Result<String, E>) -> Result<Vec<u8>, E> {
         let rows = self.rows.into_iter().map(|(twin, ranked, row)| Ok((twin, ranked, render(&row)?)));
-        let sent = Sent { rows: rows.collect::<Result<_, E>>()?, groups: self.groups, next: self.next };
+        let sent = EncodedPartialAnswer { rows: rows.collect::<Result<_, E>>()?, groups: self.groups, next: self.next };
         // Plain records always encode.
         Ok(rmp_serde::to_vec(&sent).unwrap_or_default())
     }
@@ -49,22 +49,22 @@ impl PartialAnswer {
 /// The part of the answer that this cell gives. Blocks.
 pub(super) fn partial_answer(
     reader: &GroupReader,
-    ask: &Ask,
-    beside: Beside<'_>,
+    ask: &QueryRequest,
+    beside: TwinRecordContext<'_>,
     cancel: &CancellationToken,
-) -> Result<PartialAnswer, AskError> {
+) -> Result<PartialAnswer, QueryError> {
     let (gathered, passed) = gather(reader, ask, beside, cancel)?;
     let next = gathered.next(passed.as_deref());
     Ok(match gathered.rows {
-        Rows::Plain(rows) => {
+        AccumulatedRows::Plain(rows) => {
             let rows = rows.into_iter().map(|(twin, row)| (twin, Vec::new(), row)).collect();
             PartialAnswer { rows, next, ..PartialAnswer::default() }
         }
-        Rows::Ordered(ranking) => {
+        AccumulatedRows::Ordered(ranking) => {
             let rows = ranking.finish_ranked().into_iter().map(|(ranked, (twin, row))| (twin, ranked, row)).collect();
             PartialAnswer { rows, ..PartialAnswer::default() }
         }
-        Rows::Groups(groups) => PartialAnswer { groups: groups.into_parts(), ..PartialAnswer::default() },
+        AccumulatedRows::Groups(groups) => PartialAnswer { groups: groups.into_parts(), ..PartialAnswer::default() },
     })
 }
 
@@ -79,27 +79,27 @@ pub enum MergedRow {
 
 /// Parts of cells that become one answer.
 pub struct MergedAnswer<'q> {
-    ask: &'q Ask,
-    groups: Option<Groups<'q>>,
+    ask: &'q QueryRequest,
+    groups: Option<GroupAggregator<'q>>,
     /// By id: a site that moved meanwhile may have been seen in two cells.
-    rows: BTreeMap<TwinId, (Vec<Maybe>, String)>,
+    rows: BTreeMap<TwinId, (Vec<OptionalValue>, String)>,
     /// Id of the first twin behind which a cell may have more.
     looked_up_to: Option<String>,
 }
 
 impl<'q> MergedAnswer<'q> {
     /// An answer without any part.
-    pub fn new(ask: &'q Ask) -> Self {
-        let groups = (ask.question.wants() == Wants::Groups).then(|| Groups::new(&ask.question));
+    pub fn new(ask: &'q QueryRequest) -> Self {
+        let groups = (ask.question.wants() == ResultShape::Groups).then(|| GroupAggregator::new(&ask.question));
         Self { ask, groups, rows: BTreeMap::new(), looked_up_to: None }
     }
 
     /// Adds the part of a cell, as [`PartialAnswer::encode`] gave it.
     ///
     /// # Errors
-    /// [`AskError::Answer`] where the answer would not be whole, or the part is of another question.
-    pub fn add(&mut self, part: &[u8]) -> Result<(), AskError> {
-        let part: Sent = rmp_serde::from_slice(part).map_err(|_| AnswerError::Part)?;
+    /// [`QueryError::Answer`] where the answer would not be whole, or the part is of another question.
+    pub fn add(&mut self, part: &[u8]) -> Result<(), QueryError> {
+        let part: EncodedPartialAnswer = rmp_serde::from_slice(part).map_err(|_| QueryResultError::Part)?;
         if let Some(groups) = &mut self.groups {
             for group in part.groups {
                 groups.add_part(group)?;
@@ -107,7 +107,7 @@ impl<'q> MergedAnswer<'q> {
         }
         self.rows.extend(part.rows.into_iter().map(|(twin, ranked, row)| (twin, (ranked, row))));
         if let Some(next) = part.next {
-            let next = Cursor::read(&next)?.after;
+            let next = QueryCursor::read(&next)?.after;
             let is_first = self.looked_up_to.as_ref().is_none_or(|before| next < *before);
             self.looked_up_to = if is_first { Some(next) } else { self.looked_up_to.take() };
         }
@@ -118,20 +118,20 @@ impl<'q> MergedAnswer<'q> {
     ///
     /// # Errors
     /// As [`Self::add`].
-    pub fn finish(self) -> Result<(Vec<MergedRow>, Option<String>), AskError> {
+    pub fn finish(self) -> Result<(Vec<MergedRow>, Option<String>), QueryError> {
         let question = &self.ask.question;
         if let Some(groups) = self.groups {
             return Ok((groups.finish()?.into_iter().map(MergedRow::Fields).collect(), None));
         }
         if question.is_ordered() {
-            let mut ranking = Ranking::new(question);
+            let mut ranking = TopRows::new(question);
             for (ranked, row) in self.rows.into_values() {
                 let bytes = row.len();
                 ranking.add_ranked(ranked, row, bytes)?;
             }
             return Ok((ranking.finish().into_iter().map(MergedRow::Json).collect(), None));
         }
-        let cursor = self.ask.after.as_deref().map(Cursor::read).transpose()?;
+        let cursor = self.ask.after.as_deref().map(QueryCursor::read).transpose()?;
         let mut given = cursor.map_or(0, |cursor| cursor.given);
         let top = question.top().unwrap_or(usize::MAX);
         let room = self.ask.limit.min(top.saturating_sub(given));
@@ -155,5 +155,5 @@ impl<'q> MergedAnswer<'q> {
 }
 
 fn next_behind(given: usize, top: usize, last: Option<String>) -> Option<String> {
-    last.filter(|_| given < top).map(|last| Cursor::write(given, last.as_bytes()))
+    last.filter(|_| given < top).map(|last| QueryCursor::write(given, last.as_bytes()))
 }

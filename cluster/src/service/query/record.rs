@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use twin_core::credentials::{Credentials, Proof};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::Version;
 use twin_core::recovery::short_version;
@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::value::{Number, Value};
 use twin_core::view::{Scalar, StoredTwin, ViewError};
-use twin_query::{Field, Part, Record};
+use twin_query::{FieldSource, SectionPart, TwinField};
 use twin_transports::auth::hex;
 
 use super::super::cluster::Cluster;
@@ -19,7 +19,7 @@ use crate::directory::FIRST_CELL_NAME;
 use crate::refusals::unreadable;
 
 /// Credentials of a device, as Azure's users know them.
-struct Registration {
+struct DeviceRegistration {
     status: &'static str,
     authentication_type: &'static str,
     /// Of the certificates that let it in.
@@ -28,7 +28,7 @@ struct Registration {
 
 /// Facts about twins that do not stand in their rows.
 #[derive(Clone, Copy)]
-pub(crate) struct Beside<'a> {
+pub(crate) struct TwinRecordContext<'a> {
     pub(crate) cluster: &'a Cluster,
     /// This node has the gateways' sessions.
     pub(crate) is_active: bool,
@@ -36,18 +36,20 @@ pub(crate) struct Beside<'a> {
     pub(crate) are_versions_short: bool,
 }
 
-impl Beside<'_> {
-    fn registration(&self, twin: &TwinId, site: &SiteId) -> Result<Registration, Refusal> {
-        let Credentials { proof, is_disabled } = self.cluster.device_credentials(twin)?;
+impl TwinRecordContext<'_> {
+    fn registration(&self, twin: &TwinId, site: &SiteId) -> Result<DeviceRegistration, Refusal> {
+        let DeviceCredentials { proof, is_disabled } = self.cluster.device_credentials(twin)?;
         let has_keys = match &self.cluster.inner.node.options.mqtt_gateway {
             Some((name, product_key)) => self.cluster.master_key_of_site(site, name, product_key)?.is_some(),
             None => false,
         };
         let thumbprint = |at: usize| match &proof {
-            Proof::Thumbprints(thumbprints) => thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase()),
+            AuthenticationMethod::Thumbprints(thumbprints) => {
+                thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase())
+            }
             _ => None,
         };
-        Ok(Registration {
+        Ok(DeviceRegistration {
             status: if is_disabled { "disabled" } else { "enabled" },
             authentication_type: proof.kind(has_keys),
             thumbprints: [thumbprint(0), thumbprint(1)],
@@ -64,14 +66,14 @@ impl Beside<'_> {
 pub(crate) struct TwinRecord<'a> {
     id: &'a str,
     stored: StoredTwin<'a>,
-    beside: Beside<'a>,
+    beside: TwinRecordContext<'a>,
     cell: OnceCell<String>,
     etag: OnceCell<String>,
-    registration: OnceCell<Registration>,
+    registration: OnceCell<DeviceRegistration>,
 }
 
 impl<'a> TwinRecord<'a> {
-    pub(crate) fn new(id: &'a str, stored: StoredTwin<'a>, beside: Beside<'a>) -> Self {
+    pub(crate) fn new(id: &'a str, stored: StoredTwin<'a>, beside: TwinRecordContext<'a>) -> Self {
         Self { id, stored, beside, cell: OnceCell::new(), etag: OnceCell::new(), registration: OnceCell::new() }
     }
 
@@ -100,7 +102,7 @@ impl<'a> TwinRecord<'a> {
         Ok(self.cell.get_or_init(|| name))
     }
 
-    fn registration(&self) -> Result<&Registration, Refusal> {
+    fn registration(&self) -> Result<&DeviceRegistration, Refusal> {
         if let Some(registration) = self.registration.get() {
             return Ok(registration);
         }
@@ -134,19 +136,19 @@ impl<'a> TwinRecord<'a> {
     }
 }
 
-impl Record for TwinRecord<'_> {
+impl FieldSource for TwinRecord<'_> {
     type Error = Refusal;
 
-    fn scalar(&self, field: &Field) -> Result<Option<Scalar<'_>>, Refusal> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
         let stored = &self.stored;
         Ok(match field {
-            Field::DeviceId => Some(Scalar::Text(self.id)),
-            Field::Site => Some(Scalar::Text(self.readable(stored.site())?)),
-            Field::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
-            Field::Cell => Some(Scalar::Text(self.cell()?)),
-            Field::ConnectionState => Some(Scalar::Text(self.connection_state()?)),
-            Field::LastActivityTime => self.readable(stored.heard_at())?.map(Scalar::Time),
-            Field::Version => {
+            TwinField::DeviceId => Some(Scalar::Text(self.id)),
+            TwinField::Site => Some(Scalar::Text(self.readable(stored.site())?)),
+            TwinField::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
+            TwinField::Cell => Some(Scalar::Text(self.cell()?)),
+            TwinField::ConnectionState => Some(Scalar::Text(self.connection_state()?)),
+            TwinField::LastActivityTime => self.readable(stored.heard_at())?.map(Scalar::Time),
+            TwinField::Version => {
                 let versions = self.versions()?;
                 // Each begins at 1, and so does the twin's.
                 Some(
@@ -155,31 +157,31 @@ impl Record for TwinRecord<'_> {
                     ),
                 )
             }
-            Field::Etag => Some(Scalar::Text(self.etag()?)),
-            Field::Status => Some(Scalar::Text(self.registration()?.status)),
-            Field::AuthenticationType => Some(Scalar::Text(self.registration()?.authentication_type)),
-            Field::Thumbprint(at) => self.registration()?.thumbprints[*at].as_deref().map(Scalar::Text),
-            Field::CloudToDeviceMessageCount => Some(Scalar::Integer(0)),
-            Field::IotEdge => Some(Scalar::Bool(false)),
-            Field::Section(kind, Part::Value(path)) => self.readable(stored.scalar(*kind, path))?,
-            Field::Section(kind, Part::Version) => {
+            TwinField::Etag => Some(Scalar::Text(self.etag()?)),
+            TwinField::Status => Some(Scalar::Text(self.registration()?.status)),
+            TwinField::AuthenticationType => Some(Scalar::Text(self.registration()?.authentication_type)),
+            TwinField::Thumbprint(at) => self.registration()?.thumbprints[*at].as_deref().map(Scalar::Text),
+            TwinField::CloudToDeviceMessageCount => Some(Scalar::Integer(0)),
+            TwinField::IotEdge => Some(Scalar::Bool(false)),
+            TwinField::Section(kind, SectionPart::Value(path)) => self.readable(stored.scalar(*kind, path))?,
+            TwinField::Section(kind, SectionPart::Version) => {
                 Some(self.beside.version(self.readable(stored.version(*kind))?.get()))
             }
-            Field::Section(kind, Part::ChangedAt(path)) => {
+            TwinField::Section(kind, SectionPart::ChangedAt(path)) => {
                 self.readable(stored.changed_at(*kind, path))?.map(Scalar::Time)
             }
-            Field::Section(kind, Part::ChangedBy(path)) => {
+            TwinField::Section(kind, SectionPart::ChangedBy(path)) => {
                 self.readable(stored.changed_by(*kind, path))?.map(|version| self.beside.version(version.get()))
             }
-            Field::Convergence(path) => {
+            TwinField::Convergence(path) => {
                 self.readable(stored.convergence(path))?.map(|state| Scalar::Text(state.name()))
             }
-            Field::JobId | Field::Missing => None,
+            TwinField::JobId | TwinField::Missing => None,
         })
     }
 
-    fn value(&self, field: &Field) -> Result<Option<Value>, Refusal> {
-        if let Field::Section(kind, Part::Value(path)) = field {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Refusal> {
+        if let TwinField::Section(kind, SectionPart::Value(path)) = field {
             return self.readable(self.stored.value(*kind, path));
         }
         Ok(self.scalar(field)?.and_then(|scalar| match scalar {

@@ -9,7 +9,7 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::view::StoredTwin;
-use twin_query::{Field, Question, Reach, Wants};
+use twin_query::{ParsedQuery, ResultShape, ScanScope, TwinField};
 use twin_storage::families::{Family, site_twin};
 use twin_storage::{GroupReader, JoinedRows};
 
@@ -18,27 +18,31 @@ use crate::refusals::unreadable;
 
 /// Rows of twins that a question reads: always the head row, as it says which twins there are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Needs {
+pub(super) struct NeededRows {
     hot: bool,
     desired: bool,
 }
 
-impl Needs {
-    pub(super) fn of(question: &Question) -> Self {
-        if question.wants() == Wants::Twins { Self { hot: true, desired: true } } else { Self::of_condition(question) }
+impl NeededRows {
+    pub(super) fn of(question: &ParsedQuery) -> Self {
+        if question.wants() == ResultShape::Twins {
+            Self { hot: true, desired: true }
+        } else {
+            Self::of_condition(question)
+        }
     }
 
     /// The rows needed to evaluate only the question's condition.
-    pub(super) fn of_condition(question: &Question) -> Self {
+    pub(super) fn of_condition(question: &ParsedQuery) -> Self {
         let mut needs = Self::default();
         for field in question.fields() {
             let (hot, desired) = match field {
-                Field::Gateway
-                | Field::ConnectionState
-                | Field::LastActivityTime
-                | Field::Section(SectionKind::Reported, _) => (true, false),
-                Field::Section(SectionKind::Desired, _) => (false, true),
-                Field::Version | Field::Etag | Field::Convergence(_) => (true, true),
+                TwinField::Gateway
+                | TwinField::ConnectionState
+                | TwinField::LastActivityTime
+                | TwinField::Section(SectionKind::Reported, _) => (true, false),
+                TwinField::Section(SectionKind::Desired, _) => (false, true),
+                TwinField::Version | TwinField::Etag | TwinField::Convergence(_) => (true, true),
                 _ => (false, false),
             };
             needs = Self { hot: needs.hot || hot, desired: needs.desired || desired };
@@ -61,16 +65,16 @@ impl Needs {
 }
 
 /// The twins that are still to be looked at.
-pub(super) struct Scan<'a> {
+pub(super) struct TwinScan<'a> {
     reader: &'a GroupReader,
     families: Vec<Family>,
-    way: Way,
+    way: ScanStrategy,
     /// The last that was looked at.
     after: Option<Bytes>,
     is_over: bool,
 }
 
-enum Way {
+enum ScanStrategy {
     /// Through the file, those whose ids begin so.
     Ids(String),
     /// Through the listing of a site.
@@ -79,37 +83,37 @@ enum Way {
     Twins(BTreeSet<String>),
 }
 
-impl Way {
+impl ScanStrategy {
     /// `None`: there is no such twin.
-    fn of(reach: Reach, site: Option<&SiteId>) -> Option<Self> {
+    fn of(reach: ScanScope, site: Option<&SiteId>) -> Option<Self> {
         Some(match (reach, site) {
-            (Reach::Twins(ids), _) => Self::Twins(ids),
+            (ScanScope::Twins(ids), _) => Self::Twins(ids),
             (_, Some(site)) => Self::Site(site.clone()),
-            (Reach::Site(site), None) => Self::Site(SiteId::new(&site).ok()?),
-            (Reach::Prefix(prefix), None) => Self::Ids(prefix),
-            (Reach::All, None) => Self::Ids(String::new()),
+            (ScanScope::Site(site), None) => Self::Site(SiteId::new(&site).ok()?),
+            (ScanScope::Prefix(prefix), None) => Self::Ids(prefix),
+            (ScanScope::All, None) => Self::Ids(String::new()),
         })
     }
 }
 
 /// Is the whole file walked, or a good part of it?
-pub(super) fn is_wide(reach: &Reach, site: Option<&SiteId>) -> bool {
-    site.is_none() && matches!(reach, Reach::All | Reach::Prefix(_))
+pub(super) fn is_wide(reach: &ScanScope, site: Option<&SiteId>) -> bool {
+    site.is_none() && matches!(reach, ScanScope::All | ScanScope::Prefix(_))
 }
 
-impl<'a> Scan<'a> {
+impl<'a> TwinScan<'a> {
     /// Of the twins behind `after`, those that the question reaches, and of this site if one is named.
     pub(super) fn new(
         reader: &'a GroupReader,
-        question: &Question,
+        question: &ParsedQuery,
         site: Option<&SiteId>,
         after: Option<&str>,
     ) -> Self {
-        let way = Way::of(question.reach(), site);
+        let way = ScanStrategy::of(question.reach(), site);
         let is_over = way.is_none();
-        let way = way.unwrap_or_else(|| Way::Twins(BTreeSet::new()));
+        let way = way.unwrap_or_else(|| ScanStrategy::Twins(BTreeSet::new()));
         let after = after.map(|after| Bytes::copy_from_slice(after.as_bytes()));
-        Self { reader, families: Needs::of(question).families(), way, after, is_over }
+        Self { reader, families: NeededRows::of(question).families(), way, after, is_over }
     }
 
     /// Was that all?
@@ -126,7 +130,7 @@ impl<'a> Scan<'a> {
     pub(super) fn next_page(&mut self) -> Result<Vec<JoinedRows>, Refusal> {
         let failed = |error| unreadable("twins on the disk", error);
         let (keys, next) = match &self.way {
-            Way::Ids(prefix) => {
+            ScanStrategy::Ids(prefix) => {
                 let page =
                     self.reader.join(&self.families, prefix.as_bytes(), self.after.as_deref(), QUESTION_PAGE_TWINS);
                 let page = page.map_err(failed)?;
@@ -134,7 +138,7 @@ impl<'a> Scan<'a> {
                 self.after = page.next;
                 return Ok(page.rows);
             }
-            Way::Site(site) => {
+            ScanStrategy::Site(site) => {
                 let prefix = site_twin::prefix(site);
                 let after = self.after.as_ref().map(|after| Bytes::from([&prefix[..], &after[..]].concat()));
                 let listed = self.reader.scan(Family::SiteTwin, &prefix, after.as_deref(), QUESTION_PAGE_TWINS);
@@ -143,7 +147,7 @@ impl<'a> Scan<'a> {
                 let next = keys.last().filter(|_| listed.more).cloned();
                 (keys, next)
             }
-            Way::Twins(ids) => {
+            ScanStrategy::Twins(ids) => {
                 let behind = |id: &&String| self.after.as_ref().is_none_or(|after| id.as_bytes() > &after[..]);
                 let mut left = ids.iter().filter(behind);
                 let keys: Vec<Bytes> =

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use serde::Deserialize;
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use crate::cluster::{Fault, name};
 use crate::output::say;
@@ -100,7 +100,9 @@ fn judge(struck: Option<(Fault, usize)>, findings: &[Finding]) -> Result<(), Str
     let is_named = match fault {
         Fault::Disk(DiskIs::Full) => says(&format!("node {node} has no room on its disk")),
         Fault::Disk(_) => says(&format!("a write to the disk of node {node} does not end")),
-        Fault::Pause | Fault::Cut(Cut::BothWays | Cut::Deaf | Cut::Mute) => says(&format!("node {node} ")),
+        Fault::Pause | Fault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
+            says(&format!("node {node} "))
+        }
         _ => true,
     };
     let other = (0..crate::cluster::NODES).map(name).find(|other| *other != node && says(&format!("node {other} ")));

@@ -10,7 +10,7 @@ use http::Method;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use twin_wires::{Weather, Wires};
+use twin_wires::{NetworkImpairment, TestNetwork};
 
 use crate::audit::SITE;
 use crate::audit::cluster::register::NUMBER_SITE;
@@ -53,9 +53,9 @@ struct Shared {
 }
 
 /// Lines from the store to the address that each node advertises, by which the rule of nearness measures.
-pub(super) fn lines(nodes: &[SocketAddr]) -> std::io::Result<Vec<Wires>> {
+pub(super) fn lines(nodes: &[SocketAddr]) -> std::io::Result<Vec<TestNetwork>> {
     let line = |node: &SocketAddr| {
-        let wires = Wires::new()?;
+        let wires = TestNetwork::new()?;
         wires.between(SocketAddr::from((ELSEWHERE, node.port())), *node)?;
         Ok(wires)
     };
@@ -64,7 +64,7 @@ pub(super) fn lines(nodes: &[SocketAddr]) -> std::io::Result<Vec<Wires>> {
 
 impl Mover {
     /// Starts the moves. With `lines` the store is left to the rule of nearness, and another line is the shortest after each move.
-    pub(super) fn start(nodes: &[Rest], seed: u64, lines: Option<Vec<Wires>>) -> Self {
+    pub(super) fn start(nodes: &[Rest], seed: u64, lines: Option<Vec<TestNetwork>>) -> Self {
         let nodes = nodes.iter().map(Rest::anew).collect();
         let shared = Arc::new(Shared { nodes, stop: AtomicBool::default(), sightings: AtomicU32::default() });
         let is_automatic = lines.is_some();
@@ -117,14 +117,14 @@ impl Shared {
     }
 
     /// Has a site move to another cell. `None`: it did not, as a fault came between.
-    fn move_once(&self, site: &str, lines: Option<&[Wires]>, random: &mut SmallRng) -> Option<()> {
+    fn move_once(&self, site: &str, lines: Option<&[TestNetwork]>, random: &mut SmallRng) -> Option<()> {
         let (from, cells) = (self.place(site)?, self.ask(&Method::GET, "cells", None)?);
         let is_other = |cell: &&Value| cell["name"] != from["cell"] && (lines.is_none() || cell["name"] != "first");
         let others: Vec<&Value> = cells["cells"].as_array()?.iter().filter(is_other).collect();
         let to = others.get(random.random_range(0..others.len().max(1)))?;
         for (at, line) in lines.into_iter().flatten().enumerate() {
             let delay = if to["leader"] == name(at) { Duration::ZERO } else { FAR };
-            line.set_weather(Weather { delay, lost_every: None });
+            line.set_weather(NetworkImpairment { delay, lost_every: None });
         }
         let place = if lines.is_some() { json!({"auto": true}) } else { json!({"cell": to["name"]}) };
         // A PUT replaces the site's settings.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use crate::cli::Plant;
 use crate::cluster::{Fault, name};
@@ -119,7 +119,13 @@ impl Plan {
 
 /// As many kills as pauses and as cuts.
 fn draw_fault(random: &mut SmallRng) -> Fault {
-    let faults = [Fault::Kill, Fault::Pause, Fault::Cut(Cut::BothWays), Fault::Cut(Cut::Deaf), Fault::Cut(Cut::Mute)];
+    let faults = [
+        Fault::Kill,
+        Fault::Pause,
+        Fault::Cut(PartitionKind::BothWays),
+        Fault::Cut(PartitionKind::Deaf),
+        Fault::Cut(PartitionKind::Mute),
+    ];
     faults[[0, 0, 0, 1, 1, 1, 2, 3, 4][random.random_range(0..9)]]
 }
 
@@ -168,9 +174,13 @@ mod tests {
         };
         let plans = draw(7);
         assert_eq!(format!("{plans:?}"), format!("{:?}", draw(7)));
-        for fault in
-            [Fault::Kill, Fault::Pause, Fault::Cut(Cut::BothWays), Fault::Cut(Cut::Deaf), Fault::Cut(Cut::Mute)]
-        {
+        for fault in [
+            Fault::Kill,
+            Fault::Pause,
+            Fault::Cut(PartitionKind::BothWays),
+            Fault::Cut(PartitionKind::Deaf),
+            Fault::Cut(PartitionKind::Mute),
+        ] {
             for active in [true, false] {
                 assert!(plans.iter().any(|plan| plan.fault == fault && (plan.at == 1) == active), "{fault:?}");
             }

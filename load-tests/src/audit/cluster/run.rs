@@ -9,7 +9,7 @@ use anyhow::ensure;
 use indicatif::ProgressBar;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use crate::audit::SITE;
 use crate::audit::cluster::doctor::{Doctor, token_file};
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Ver
     let mut founder = NodeSpec::new(None, dir.join("n1"));
     founder.plant = args.plant;
     founder.member.advertise = Some(ELSEWHERE);
-    let mut members = Members::start(founder, Some(Wires::new()?))?;
+    let mut members = Members::start(founder, Some(TestNetwork::new()?))?;
     members.grow_to(args.nodes as usize)?;
     add_cells_up_to(&members, args.cells as usize)?;
     let rests = members.rests();

@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use twin_wires::{Weather, Wires};
+use twin_wires::{NetworkImpairment, TestNetwork};
 
 use super::args::NearestArgs;
 use super::operator::{add_cells, leader, place, settled, start};
@@ -44,7 +44,7 @@ pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
     let cells = add_cells(&members)?;
     let (mut wires, mut fronts) = (Vec::new(), Vec::new());
     for node in members.quic_addrs() {
-        let wire = Wires::new()?;
+        let wire = TestNetwork::new()?;
         fronts.push(wire.between(SocketAddr::from((FRONT, node.port())), node)?.to_string());
         wires.push(wire);
     }
@@ -54,7 +54,10 @@ pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
         bench.doing(format!("store {number} of {}", args.stores));
         let lines: Vec<u32> = wires.iter().map(|_| random.random_range(LINES_MS)).collect();
         for (wire, line) in wires.iter().zip(&lines) {
-            wire.set_weather(Weather { delay: Duration::from_millis(u64::from(*line)) / 2, lost_every: None });
+            wire.set_weather(NetworkImpairment {
+                delay: Duration::from_millis(u64::from(*line)) / 2,
+                lost_every: None,
+            });
         }
         let site = format!("store-{number}");
         let made = place(&members, &site, Value::Null)?;

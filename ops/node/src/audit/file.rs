@@ -13,7 +13,7 @@ use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_FILE_READ_BYTES_MAX};
 
 /// The series' newest file, open at its end.
 #[derive(Debug)]
-pub(super) struct Series {
+pub(super) struct AuditSeriesFile {
     dir: PathBuf,
     kind: Kind,
     file: File,
@@ -55,7 +55,7 @@ fn open_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)
 }
 
-impl Series {
+impl AuditSeriesFile {
     /// Opens the series, and says which number its last line has.
     pub(super) fn open(dir: &Path, kind: Kind, files_max: usize) -> io::Result<(Self, u64)> {
         let mut numbers = numbers(dir, kind)?;
@@ -156,24 +156,24 @@ mod tests {
     #[test]
     fn a_torn_line_is_cut_off_and_numbers_go_on() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, last) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
+        let (mut series, last) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         assert_eq!(last, 0);
         series.append(&line(1)).unwrap();
         series.append(&line(2)).unwrap();
         series.append(&line(3)[..50]).unwrap();
         drop(series);
-        let (mut series, last) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
+        let (mut series, last) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         assert_eq!(last, 2);
         series.append(&line(3)).unwrap();
         drop(series);
-        assert_eq!(Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 3);
-        assert_eq!(Series::open(dir.path(), Kind::Security, FILES_MAX).unwrap().1, 0, "another series");
+        assert_eq!(AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 3);
+        assert_eq!(AuditSeriesFile::open(dir.path(), Kind::Security, FILES_MAX).unwrap().1, 0, "another series");
     }
 
     #[test]
     fn a_series_has_a_bound_and_keeps_the_newest() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, _) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
+        let (mut series, _) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         let per_file = AUDIT_FILE_BYTES_MAX / line(1).len() as u64;
         let lines = per_file * (FILES_MAX as u64 + 3);
         for n in 1..=lines {
@@ -190,7 +190,7 @@ mod tests {
     #[test]
     fn on_a_full_disk_a_line_is_refused_and_none_is_torn() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut series, _) = Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
+        let (mut series, _) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         series.append(&line(1)).unwrap();
         let real = std::mem::replace(&mut series.file, OpenOptions::new().append(true).open("/dev/full").unwrap());
         let error = series.append(&line(2)).unwrap_err();
@@ -198,6 +198,6 @@ mod tests {
         series.file = real;
         series.append(&line(2)).unwrap();
         drop(series);
-        assert_eq!(Series::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 2);
+        assert_eq!(AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap().1, 2);
     }
 }

@@ -6,12 +6,12 @@ use crate::limits::AUDIT_LOSSES_TOLD_EVERY;
 
 /// Lines that were lost, and when that was last logged.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct LostAuditLines {
     untold: u64,
     told_at: Option<Duration>,
 }
 
-impl Losses {
+impl LostAuditLines {
     /// Counts one more lost line.
     pub(super) fn add(&mut self) {
         self.untold += 1;
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn the_first_is_told_at_once_and_all_others_by_their_number_once_a_second() {
-        let mut losses = Losses::default();
+        let mut losses = LostAuditLines::default();
         let mut told = Vec::new();
         for ms in 0..3_500_u64 {
             losses.add();

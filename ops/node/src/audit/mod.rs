@@ -24,8 +24,8 @@ mod watch;
 mod writer;
 
 pub(crate) use line::{Kind, Line, Record};
-pub(crate) use watch::{Event, Watch};
-pub(crate) use writer::{Audit, AuditError};
+pub(crate) use watch::{SecurityEventKind, SecurityMonitor};
+pub(crate) use writer::{AuditError, AuditLog};
 
 /// The folder in the data directory.
 pub(crate) const AUDIT_DIR: &str = "audit";

@@ -15,7 +15,7 @@ use crate::limits::AUDIT_PAGE_BYTES_MAX;
 
 /// Some lines, newest first.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Page {
+pub(crate) struct AuditPage {
     pub(crate) lines: Vec<Line>,
     /// Lines before this number are on the next page; `None`: there are none.
     pub(crate) next: Option<u64>,
@@ -23,16 +23,16 @@ pub(crate) struct Page {
 
 /// Reads pages, and remembers a summary of the files that it has passed.
 #[derive(Debug, Default)]
-pub(super) struct Reader {
+pub(super) struct AuditReader {
     /// Summaries of full files, by series.
-    summaries: [HashMap<PathBuf, Summary>; Kind::ALL.len()],
+    summaries: [HashMap<PathBuf, AuditFileSummary>; Kind::ALL.len()],
     #[cfg(test)]
     files_read: usize,
 }
 
 /// The part of a file that concerns pages of older lines.
 #[derive(Debug)]
-struct Summary {
+struct AuditFileSummary {
     /// Number of the file's first line.
     first: u64,
     /// Lines of older files whose changes are answered in this one.
@@ -41,14 +41,14 @@ struct Summary {
 
 /// The numbers in a line, which are cheaper to read than all of it.
 #[derive(Deserialize)]
-struct Numbers {
+struct AuditLineNumbers {
     n: u64,
     begun: Option<u64>,
 }
 
-impl Reader {
+impl AuditReader {
     /// The newest lines before a number. Of a change that has its answer the beginning is left out: the answer says it all.
-    pub(super) fn read(&mut self, dir: &Path, kinds: &[Kind], before: u64, limit: usize) -> io::Result<Page> {
+    pub(super) fn read(&mut self, dir: &Path, kinds: &[Kind], before: u64, limit: usize) -> io::Result<AuditPage> {
         // Each with its bytes.
         let mut lines: Vec<(Line, usize)> = Vec::new();
         for kind in kinds {
@@ -65,7 +65,7 @@ impl Reader {
         let more = lines.len() > shown;
         let lines: Vec<Line> = lines.into_iter().take(shown).map(|(line, _)| line).collect();
         let next = if more { lines.last().map(|line| line.n) } else { None };
-        Ok(Page { lines, next })
+        Ok(AuditPage { lines, next })
     }
 
     fn of_kind(
@@ -94,7 +94,7 @@ impl Reader {
             let (mut first, mut answered_here) = (u64::MAX, Vec::new());
             for text in content.rsplit(|byte| *byte == b'\n') {
                 // What is no line was torn by a crash or a full disk.
-                let Ok(Numbers { n, begun }) = serde_json::from_slice(text) else { continue };
+                let Ok(AuditLineNumbers { n, begun }) = serde_json::from_slice(text) else { continue };
                 first = n;
                 answered_here.extend(begun);
                 answered.extend(begun);
@@ -113,7 +113,10 @@ impl Reader {
             if age > 0 {
                 summaries.insert(
                     path,
-                    Summary { first, answered: answered_here.into_iter().filter(|begun| *begun < first).collect() },
+                    AuditFileSummary {
+                        first,
+                        answered: answered_here.into_iter().filter(|begun| *begun < first).collect(),
+                    },
                 );
             }
         }
@@ -149,7 +152,7 @@ mod tests {
         write_series(dir.path());
         // The file with the answer is full.
         std::fs::write(dir.path().join(format!("changes-{FILES:010}.jsonl")), "").unwrap();
-        let (mut reader, mut numbers, mut before) = (Reader::default(), Vec::new(), Some(u64::MAX));
+        let (mut reader, mut numbers, mut before) = (AuditReader::default(), Vec::new(), Some(u64::MAX));
         while let Some(from) = before {
             reader.files_read = 0;
             let page = reader.read(dir.path(), &Kind::ALL, from, 7).unwrap();
@@ -158,6 +161,10 @@ mod tests {
             before = page.next;
         }
         assert_eq!(numbers, (2..=FILES * LINES_OF_FILE).rev().collect::<Vec<_>>());
-        assert_eq!(Reader::default().read(dir.path(), &Kind::ALL, 3, 7).unwrap().lines.len(), 1, "without summaries");
+        assert_eq!(
+            AuditReader::default().read(dir.path(), &Kind::ALL, 3, 7).unwrap().lines.len(),
+            1,
+            "without summaries"
+        );
     }
 }

@@ -10,12 +10,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 use super::line::{Kind, Record};
-use super::writer::Audit;
+use super::writer::AuditLog;
 use crate::limits::{AUDIT_SENDERS_MAX, AUDIT_SOURCES_MAX, AUDIT_TARGETS_MAX};
 
 /// The kinds of security events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Event {
+pub(crate) enum SecurityEventKind {
     /// A token that is none.
     TokenRefused,
     /// A token that has ended.
@@ -38,7 +38,7 @@ pub(crate) enum Event {
     NodeRefused,
 }
 
-impl Event {
+impl SecurityEventKind {
     const ALL: [Self; 10] = [
         Self::TokenRefused,
         Self::TokenExpired,
@@ -78,18 +78,18 @@ const OTHERS: &str = "others";
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Watch(Arc<Inner>);
+pub(crate) struct SecurityMonitor(Arc<SecurityMonitorInner>);
 
-struct Inner {
-    audit: Audit,
+struct SecurityMonitorInner {
+    audit: AuditLog,
     counted: Family<EventLabels, Counter>,
-    /// The events seen since the last [`Watch::gather`], by event and source.
-    window: Mutex<HashMap<(Event, String), Gathered>>,
+    /// The events seen since the last [`SecurityMonitor::gather`], by event and source.
+    window: Mutex<HashMap<(SecurityEventKind, String), RepeatedEvents>>,
 }
 
 /// More of what was written once: by whom, how often, and what it was about, as far as there is room.
 #[derive(Default)]
-struct Gathered {
+struct RepeatedEvents {
     more: u64,
     who: Option<String>,
     from: Option<String>,
@@ -98,7 +98,7 @@ struct Gathered {
     and_others: bool,
 }
 
-impl Gathered {
+impl RepeatedEvents {
     fn of(first: &Record) -> Self {
         let targets = first.target.iter().cloned().collect();
         Self { more: 0, who: first.who.clone(), from: first.from.clone(), targets, and_others: false }
@@ -121,7 +121,7 @@ impl Gathered {
         }
     }
 
-    fn into_record(self, event: Event) -> Record {
+    fn into_record(self, event: SecurityEventKind) -> Record {
         let mut record = Record::new(Kind::Security, event.as_str());
         record.count = Some(self.more);
         (record.who, record.from) = (self.who, self.from);
@@ -132,14 +132,14 @@ impl Gathered {
     }
 }
 
-impl Watch {
-    pub(crate) fn new(audit: Audit) -> Self {
+impl SecurityMonitor {
+    pub(crate) fn new(audit: AuditLog) -> Self {
         let counted = Family::<EventLabels, Counter>::default();
-        for event in Event::ALL {
+        for event in SecurityEventKind::ALL {
             // Shown from the start, so that a first one is an increase.
             drop(counted.get_or_create(&EventLabels { event: event.as_str() }));
         }
-        Self(Arc::new(Inner { audit, counted, window: Mutex::default() }))
+        Self(Arc::new(SecurityMonitorInner { audit, counted, window: Mutex::default() }))
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
@@ -151,16 +151,16 @@ impl Watch {
     }
 
     /// Something happened. Of one `source` only the first in a while is written by itself.
-    pub(crate) fn seen(&self, event: Event, source: String, details: impl FnOnce(&mut Record)) {
+    pub(crate) fn seen(&self, event: SecurityEventKind, source: String, details: impl FnOnce(&mut Record)) {
         self.0.counted.get_or_create(&EventLabels { event: event.as_str() }).inc();
         let mut record = Record::new(Kind::Security, event.as_str());
         details(&mut record);
         record.clip();
         {
             let mut window = self.0.window.lock();
-            let senders = window.keys().filter(|(seen, _)| *seen == Event::MessagesRefused).count();
-            let full =
-                window.len() >= AUDIT_SOURCES_MAX || (event == Event::MessagesRefused && senders >= AUDIT_SENDERS_MAX);
+            let senders = window.keys().filter(|(seen, _)| *seen == SecurityEventKind::MessagesRefused).count();
+            let full = window.len() >= AUDIT_SOURCES_MAX
+                || (event == SecurityEventKind::MessagesRefused && senders >= AUDIT_SENDERS_MAX);
             if let Some(gathered) = window.get_mut(&(event, source.clone())) {
                 return gathered.add(record);
             }
@@ -169,7 +169,7 @@ impl Watch {
                 others.from = Some(OTHERS.to_owned());
                 return others.add(record);
             }
-            window.insert((event, source), Gathered::of(&record));
+            window.insert((event, source), RepeatedEvents::of(&record));
         }
         self.0.audit.note(record);
     }
@@ -193,19 +193,22 @@ mod tests {
     #[tokio::test]
     async fn a_flood_leaves_few_lines_and_all_is_counted() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
-        let watch = Watch::new(audit.clone());
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
         for n in 0..10_000 {
             let from = format!("10.0.{}.{}", n / 250 % 250, n % 250);
-            watch.seen(Event::TokenRefused, from.clone(), |record| record.from = Some(from));
+            watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| record.from = Some(from));
         }
         for _ in 0..500 {
-            watch.seen(Event::TokenRefused, "10.0.0.1".to_owned(), |record| record.from = Some("10.0.0.1".to_owned()));
+            watch.seen(SecurityEventKind::TokenRefused, "10.0.0.1".to_owned(), |record| {
+                record.from = Some("10.0.0.1".to_owned());
+            });
         }
         watch.gather();
         audit.stop().await;
         let page = audit.read(vec![Kind::Security], u64::MAX, 10_000).await.unwrap();
-        assert!(page.lines.len() <= 2 * AUDIT_SOURCES_MAX + Event::ALL.len(), "{}", page.lines.len());
+        assert!(page.lines.len() <= 2 * AUDIT_SOURCES_MAX + SecurityEventKind::ALL.len(), "{}", page.lines.len());
         let told: u64 = page.lines.iter().map(|line| line.record.count.unwrap_or(1)).sum();
         assert_eq!(told, 10_500, "each of them is told of");
         assert_eq!(watch.0.counted.get_or_create(&EventLabels { event: "token-refused" }).get(), 10_500);
@@ -214,13 +217,16 @@ mod tests {
     #[tokio::test]
     async fn a_fleet_whose_messages_are_refused_leaves_room_for_others() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
-        let watch = Watch::new(audit.clone());
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
         for n in 0..2 * AUDIT_SOURCES_MAX {
             let lamp = format!("lamp-{n}");
-            watch.seen(Event::MessagesRefused, lamp.clone(), |record| record.target = Some(lamp));
+            watch.seen(SecurityEventKind::MessagesRefused, lamp.clone(), |record| record.target = Some(lamp));
         }
-        watch.seen(Event::TokenRefused, "10.0.0.1".to_owned(), |record| record.from = Some("10.0.0.1".to_owned()));
+        watch.seen(SecurityEventKind::TokenRefused, "10.0.0.1".to_owned(), |record| {
+            record.from = Some("10.0.0.1".to_owned());
+        });
         audit.stop().await;
         let page = audit.read(vec![Kind::Security], u64::MAX, 100).await.unwrap();
         let written = |what: &str| page.lines.iter().filter(|line| line.record.what == what).count();
@@ -230,11 +236,12 @@ mod tests {
     #[tokio::test]
     async fn what_came_after_the_first_says_who_it_was_and_what_was_tried() {
         let dir = tempfile::tempdir().unwrap();
-        let audit = Audit::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
-        let watch = Watch::new(audit.clone());
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
         let tried = ["GET /a", "POST /tokens", "POST /tokens", "DELETE /sites/s"].map(str::to_owned);
         for target in tried.into_iter().chain((0..20).map(|n| format!("GET /{n}"))) {
-            watch.seen(Event::ScopeRefused, "ci".to_owned(), |record| {
+            watch.seen(SecurityEventKind::ScopeRefused, "ci".to_owned(), |record| {
                 (record.who, record.from) = (Some("ci".to_owned()), Some("10.0.0.1".to_owned()));
                 record.target = Some(target);
             });

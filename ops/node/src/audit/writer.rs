@@ -18,10 +18,10 @@ use twin_core::clock::Clock;
 use twin_core::time_text::rfc3339;
 
 use super::AUDIT_DIR;
-use super::file::Series;
+use super::file::AuditSeriesFile;
 use super::line::{Kind, Line, Record};
-use super::losses::Losses;
-use super::read::{Page, Reader};
+use super::losses::LostAuditLines;
+use super::read::{AuditPage, AuditReader};
 use crate::limits::{
     AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITTEN_TOGETHER_MAX,
 };
@@ -45,33 +45,33 @@ pub(crate) enum AuditError {
     Closed,
 }
 
-type Written = oneshot::Sender<Result<u64, AuditError>>;
+type AuditWriteReply = oneshot::Sender<Result<u64, AuditError>>;
 
-enum Job {
-    Write(Record, Option<Written>),
+enum AuditWriterCommand {
+    Write(Record, Option<AuditWriteReply>),
     Stop,
 }
 
 /// The audit log. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Audit(Arc<Shared>);
+pub(crate) struct AuditLog(Arc<AuditLogInner>);
 
-struct Shared {
+struct AuditLogInner {
     dir: PathBuf,
-    jobs: SyncSender<Job>,
+    jobs: SyncSender<AuditWriterCommand>,
     thread: Mutex<Option<JoinHandle<()>>>,
-    counts: Arc<Counts>,
+    counts: Arc<AuditLineCounts>,
     /// One reads at a time: a reader holds a file's bytes.
-    reading: Arc<tokio::sync::Mutex<Reader>>,
+    reading: Arc<tokio::sync::Mutex<AuditReader>>,
 }
 
 #[derive(Default)]
-struct Counts {
+struct AuditLineCounts {
     written: [AtomicU64; Kind::ALL.len()],
     lost: AtomicU64,
 }
 
-impl Audit {
+impl AuditLog {
     /// Opens the log in a data directory and starts its thread. Each series gets a third of `bytes_max`, in whole files, and at least two.
     pub(crate) fn open(data_dir: &Path, bytes_max: u64, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let dir = data_dir.join(AUDIT_DIR);
@@ -82,24 +82,25 @@ impl Audit {
         let files_max = (bytes_max / Kind::ALL.len() as u64 / AUDIT_FILE_BYTES_MAX).max(2) as usize;
         let mut last = 0;
         let mut open = |kind| {
-            let (series, its_last) = Series::open(&dir, kind, files_max)?;
+            let (series, its_last) = AuditSeriesFile::open(&dir, kind, files_max)?;
             last = last.max(its_last);
             Ok::<_, io::Error>(series)
         };
         let series = [open(Kind::Changes)?, open(Kind::Steering)?, open(Kind::Security)?];
-        let counts = Arc::<Counts>::default();
+        let counts = Arc::<AuditLineCounts>::default();
         let (jobs, queue) = sync_channel(AUDIT_QUEUE_MAX);
-        let (synced_at, losses) = (Duration::ZERO, Losses::default());
-        let writer = Writer { dir: dir.clone(), series, last, synced_at, clock, losses, counts: Arc::clone(&counts) };
+        let (synced_at, losses) = (Duration::ZERO, LostAuditLines::default());
+        let writer =
+            AuditWriter { dir: dir.clone(), series, last, synced_at, clock, losses, counts: Arc::clone(&counts) };
         let thread = std::thread::Builder::new().name("twinmesh-audit".to_owned()).spawn(move || writer.run(&queue))?;
         let (thread, reading) = (Mutex::new(Some(thread)), Arc::default());
-        Ok(Self(Arc::new(Shared { dir, jobs, thread, counts, reading })))
+        Ok(Self(Arc::new(AuditLogInner { dir, jobs, thread, counts, reading })))
     }
 
     /// Writes a line and says which number it has; a line of [`Kind::Changes`] is on the disk then.
     pub(crate) async fn write(&self, record: Record) -> Result<u64, AuditError> {
         let (sender, receiver) = oneshot::channel();
-        self.0.jobs.try_send(Job::Write(record, Some(sender))).map_err(|_| self.lost())?;
+        self.0.jobs.try_send(AuditWriterCommand::Write(record, Some(sender))).map_err(|_| self.lost())?;
         match tokio::time::timeout(AUDIT_TIMEOUT, receiver).await {
             Ok(Ok(written)) => written,
             Ok(Err(_)) => Err(AuditError::Closed),
@@ -110,7 +111,7 @@ impl Audit {
 
     /// Writes a line sometime soon, or counts it as lost.
     pub(crate) fn note(&self, record: Record) {
-        if self.0.jobs.try_send(Job::Write(record, None)).is_err() {
+        if self.0.jobs.try_send(AuditWriterCommand::Write(record, None)).is_err() {
             self.lost();
         }
     }
@@ -131,7 +132,7 @@ impl Audit {
     }
 
     /// The newest lines before a number, newest first.
-    pub(crate) async fn read(&self, kinds: Vec<Kind>, before: u64, limit: usize) -> io::Result<Page> {
+    pub(crate) async fn read(&self, kinds: Vec<Kind>, before: u64, limit: usize) -> io::Result<AuditPage> {
         let mut reader = Arc::clone(&self.0.reading).lock_owned().await;
         let dir = self.0.dir.clone();
         let page = tokio::task::spawn_blocking(move || reader.read(&dir, &kinds, before, limit)).await;
@@ -143,26 +144,26 @@ impl Audit {
         let Some(thread) = self.0.thread.lock().take() else { return };
         let jobs = self.0.jobs.clone();
         let _ended = tokio::task::spawn_blocking(move || {
-            let _gone = jobs.send(Job::Stop);
+            let _gone = jobs.send(AuditWriterCommand::Stop);
             thread.join()
         })
         .await;
     }
 }
 
-struct Writer {
+struct AuditWriter {
     dir: PathBuf,
-    series: [Series; Kind::ALL.len()],
+    series: [AuditSeriesFile; Kind::ALL.len()],
     last: u64,
     /// Monotonic time of the last look for what is not on the disk.
     synced_at: Duration,
     clock: Arc<dyn Clock>,
-    losses: Losses,
-    counts: Arc<Counts>,
+    losses: LostAuditLines,
+    counts: Arc<AuditLineCounts>,
 }
 
-impl Writer {
-    fn run(mut self, queue: &Receiver<Job>) {
+impl AuditWriter {
+    fn run(mut self, queue: &Receiver<AuditWriterCommand>) {
         loop {
             let first = match queue.recv_timeout(AUDIT_SYNC_INTERVAL) {
                 Ok(job) => Some(job),
@@ -174,8 +175,8 @@ impl Writer {
             let mut stop = false;
             for job in first.into_iter().chain(more) {
                 match job {
-                    Job::Stop => stop = true,
-                    Job::Write(record, written) => {
+                    AuditWriterCommand::Stop => stop = true,
+                    AuditWriterCommand::Write(record, written) => {
                         let kind = record.kind;
                         let outcome = self.append(record);
                         told.push((kind, outcome, written));
@@ -218,7 +219,7 @@ impl Writer {
         Ok(line.n)
     }
 
-    fn tell(&mut self, told: Vec<(Kind, io::Result<u64>, Option<Written>)>) {
+    fn tell(&mut self, told: Vec<(Kind, io::Result<u64>, Option<AuditWriteReply>)>) {
         let wants_sync = told.iter().any(|(kind, outcome, _)| *kind == Kind::Changes && outcome.is_ok());
         let synced = if wants_sync { self.series[Kind::Changes as usize].sync() } else { Ok(()) };
         for (kind, outcome, written) in told {
@@ -253,8 +254,9 @@ mod tests {
     use twin_core::clock::ManualClock;
     use twin_core::numbers::WallTime;
 
-    fn open(dir: &Path) -> Audit {
-        Audit::open(dir, crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(ManualClock::new(WallTime::new(1_000)))).unwrap()
+    fn open(dir: &Path) -> AuditLog {
+        AuditLog::open(dir, crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(ManualClock::new(WallTime::new(1_000))))
+            .unwrap()
     }
 
     #[tokio::test]
@@ -294,7 +296,7 @@ mod tests {
                 let content = if number == 10 { &full } else { "" };
                 fs::write(folder.join(format!("steering-{number:010}.jsonl")), content).unwrap();
             }
-            let audit = Audit::open(dir.path(), mib << 20, Arc::new(ManualClock::new(WallTime::new(1)))).unwrap();
+            let audit = AuditLog::open(dir.path(), mib << 20, Arc::new(ManualClock::new(WallTime::new(1)))).unwrap();
             audit.write(Record::new(Kind::Steering, "begins a file")).await.unwrap();
             audit.stop().await;
             assert_eq!(crate::audit::file::newest_first(&folder, Kind::Steering).unwrap().count(), files);

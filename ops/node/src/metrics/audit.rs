@@ -8,23 +8,23 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
 
-use crate::audit::{Audit, Kind, Watch};
+use crate::audit::{AuditLog, Kind, SecurityMonitor};
 
-struct Lines(Audit);
+struct AuditCollector(AuditLog);
 
-impl fmt::Debug for Lines {
+impl fmt::Debug for AuditCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Lines")
     }
 }
 
 /// Shows the audit log and the security events.
-pub(super) fn register(registry: &mut Registry, audit: Audit, watch: &Watch) {
+pub(super) fn register(registry: &mut Registry, audit: AuditLog, watch: &SecurityMonitor) {
     watch.register(registry);
-    registry.register_collector(Box::new(Lines(audit)));
+    registry.register_collector(Box::new(AuditCollector(audit)));
 }
 
-impl Collector for Lines {
+impl Collector for AuditCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let name = "twinmesh_audit_lines";
         let mut family =

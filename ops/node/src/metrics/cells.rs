@@ -9,10 +9,10 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use twin_cluster::membership::overview::{ClusterView, NodeState};
 use twin_cluster::{Cluster, ClusterStats, FIRST_CELL, GatewaysSummary, RSSI_STEPS_DBM};
 
-use super::collected::Writer;
+use super::collected::MetricWriter;
 
 /// A cell's numbers.
-struct Cell {
+struct CellMetrics {
     /// `None`: there is one cell.
     name: Option<String>,
     /// All nodes have copies of it.
@@ -24,7 +24,7 @@ struct Cell {
     overview: Option<ClusterView>,
 }
 
-impl Cell {
+impl CellMetrics {
     fn of(name: Option<String>, part: &Cluster) -> Self {
         let is_active = part.role().is_active();
         let overview = if is_active { part.overview().ok() } else { None };
@@ -33,25 +33,25 @@ impl Cell {
     }
 }
 
-struct Cells<'a, 'w> {
-    out: &'a mut Writer<'w>,
-    cells: Vec<Cell>,
+struct CellMetricsWriter<'a, 'w> {
+    out: &'a mut MetricWriter<'w>,
+    cells: Vec<CellMetrics>,
 }
 
 /// Writes the numbers of the cells that this node has a part in.
-pub(super) fn write(out: &mut Writer<'_>, cluster: &Cluster, admitted_bytes_max: u64) -> fmt::Result {
-    let cells: Vec<Cell> = if cluster.has_further_cells() {
-        cluster.parts().into_iter().map(|(name, part)| Cell::of(Some(name), &part)).collect()
+pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &Cluster, admitted_bytes_max: u64) -> fmt::Result {
+    let cells: Vec<CellMetrics> = if cluster.has_further_cells() {
+        cluster.parts().into_iter().map(|(name, part)| CellMetrics::of(Some(name), &part)).collect()
     } else {
-        vec![Cell::of(None, cluster)]
+        vec![CellMetrics::of(None, cluster)]
     };
-    let mut cells = Cells { out, cells };
+    let mut cells = CellMetricsWriter { out, cells };
     cells.work(admitted_bytes_max)?;
     cells.nodes()?;
     cells.gateways()
 }
 
-impl Cells<'_, '_> {
+impl CellMetricsWriter<'_, '_> {
     fn counter(&mut self, name: &str, help: &str, value: impl Fn(&ClusterStats) -> u64) -> fmt::Result {
         let mut family = self.out.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         for cell in &self.cells {
@@ -65,7 +65,7 @@ impl Cells<'_, '_> {
     }
 
     /// Samples without a value are left out.
-    fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&Cell) -> Option<u64>) -> fmt::Result {
+    fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&CellMetrics) -> Option<u64>) -> fmt::Result {
         let values = self.cells.iter().filter_map(|cell| Some((&cell.name, value(cell)?)));
         let values: Vec<(&Option<String>, i64)> =
             values.map(|(name, value)| (name, i64::try_from(value).unwrap_or(i64::MAX))).collect();
@@ -120,9 +120,9 @@ impl Cells<'_, '_> {
             self.out.gauge("twinmesh_nodes_away", "Nodes that do not answer", away as u64)?;
         }
         let help = "Voting nodes that answer, have caught up and may be lost now before writes stop";
-        let losses = |cell: &Cell| Some(cell.overview.as_ref()?.losses_survived.unwrap_or_default() as u64);
+        let losses = |cell: &CellMetrics| Some(cell.overview.as_ref()?.losses_survived.unwrap_or_default() as u64);
         self.gauge("twinmesh_losses_survived", help, losses)?;
-        let lag = |cell: &Cell| {
+        let lag = |cell: &CellMetrics| {
             // Of a further cell only its voters have copies.
             let copies = cell.overview.as_ref()?.nodes.iter().filter(|node| cell.is_first || node.voter);
             Some(copies.filter_map(|node| node.lag_entries).max().unwrap_or_default())
@@ -137,7 +137,7 @@ impl Cells<'_, '_> {
         let help = "Bytes in the outboxes of connected gateways";
         self.gauge("twinmesh_gateway_backlog_bytes", help, |cell| Some(cell.gateways.backlog_bytes))?;
         let help = "Age of the oldest message in the outbox of any connected gateway";
-        let age = |cell: &Cell| Some(cell.gateways.oldest_message_ms / 1000);
+        let age = |cell: &CellMetrics| Some(cell.gateways.oldest_message_ms / 1000);
         self.gauge("twinmesh_gateway_backlog_age_seconds_max", help, age)?;
         let help = "Connected gateways that run on their batteries";
         self.gauge("twinmesh_gateways_on_battery", help, |cell| Some(cell.gateways.on_battery))?;

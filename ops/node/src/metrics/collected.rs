@@ -11,9 +11,9 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::Semaphore;
 use twin_cluster::Cluster;
 use twin_core::clock::Clock;
-use twin_mqtt::{MqttStats, NotLetIn};
-use twin_storage::{Budgets, LATENCY_BUCKETS_US, Latency, StorageStats};
-use twin_transports::server::{Backend as _, TransportStats};
+use twin_mqtt::{MqttStats, RejectionReason};
+use twin_storage::{LATENCY_BUCKETS_US, LatencyHistogram, StorageBudgets, StorageStats};
+use twin_transports::server::{SessionBackend as _, TransportStats};
 
 use super::cells;
 use super::process::resident_bytes;
@@ -21,10 +21,10 @@ use crate::limits::BATCHES_MAX;
 use crate::log_queue::LOG;
 
 /// The components that metrics are read from.
-pub(crate) struct Sources {
+pub(crate) struct MetricSources {
     pub(crate) cluster: Cluster,
     pub(crate) storage: Arc<StorageStats>,
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) budgets: Arc<StorageBudgets>,
     pub(crate) admitted_bytes_max: u64,
     pub(crate) transport: Arc<TransportStats>,
     pub(crate) mqtt: Arc<MqttStats>,
@@ -35,24 +35,24 @@ pub(crate) struct Sources {
     pub(crate) started: std::time::Duration,
 }
 
-/// Reads [`Sources`] when asked.
-pub(crate) struct Collected(Sources);
+/// Reads [`MetricSources`] when asked.
+pub(crate) struct NodeCollector(MetricSources);
 
-impl Collected {
-    pub(crate) fn new(sources: Sources) -> Self {
+impl NodeCollector {
+    pub(crate) fn new(sources: MetricSources) -> Self {
         Self(sources)
     }
 }
 
-impl fmt::Debug for Collected {
+impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Collected")
     }
 }
 
-pub(super) struct Writer<'a>(pub(super) DescriptorEncoder<'a>);
+pub(super) struct MetricWriter<'a>(pub(super) DescriptorEncoder<'a>);
 
-impl Writer<'_> {
+impl MetricWriter<'_> {
     pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         let counter = ConstCounter::new(value);
         counter.encode(self.0.encode_descriptor(name, help, None, MetricType::Counter)?)
@@ -63,7 +63,7 @@ impl Writer<'_> {
         gauge.encode(self.0.encode_descriptor(name, help, None, MetricType::Gauge)?)
     }
 
-    fn latency(&mut self, name: &str, help: &str, latency: &Latency) -> fmt::Result {
+    fn latency(&mut self, name: &str, help: &str, latency: &LatencyHistogram) -> fmt::Result {
         let counts = latency.buckets();
         let bounds = LATENCY_BUCKETS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
@@ -72,9 +72,9 @@ impl Writer<'_> {
     }
 }
 
-impl Collector for Collected {
+impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut out = Writer(encoder);
+        let mut out = MetricWriter(encoder);
         self.node(&mut out)?;
         cells::write(&mut out, &self.0.cluster, self.0.admitted_bytes_max)?;
         self.transport(&mut out)?;
@@ -83,8 +83,8 @@ impl Collector for Collected {
     }
 }
 
-impl Collected {
-    fn node(&self, out: &mut Writer<'_>) -> fmt::Result {
+impl NodeCollector {
+    fn node(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let up = self.0.clock.monotonic().saturating_sub(self.0.started);
         out.gauge("twinmesh_ready", "1 if a request would be answered now", u64::from(self.0.cluster.would_answer()))?;
         out.gauge("twinmesh_uptime_seconds", "Time since the node was started", up.as_secs())?;
@@ -101,7 +101,7 @@ impl Collected {
         Ok(())
     }
 
-    fn transport(&self, out: &mut Writer<'_>) -> fmt::Result {
+    fn transport(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let stats = &self.0.transport;
         out.counter("twinmesh_quic_connections", "QUIC connections accepted", stats.connections.get())?;
         let retries = "QUIC connections asked to show that they receive at their address";
@@ -172,20 +172,20 @@ impl Collected {
         Ok(())
     }
 
-    fn mqtt(&self, out: &mut Writer<'_>) -> fmt::Result {
+    fn mqtt(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let stats = &self.0.mqtt;
         let help = "Devices and clients of shadows that are connected by MQTT";
         out.gauge("twinmesh_mqtt_devices", help, stats.connected())?;
         let help = "MQTT clients that were not let in, by reason";
         let mut family = out.0.encode_descriptor("twinmesh_mqtt_refused", help, None, MetricType::Counter)?;
-        for why in NotLetIn::ALL {
+        for why in RejectionReason::ALL {
             let labels = [("reason", why.name())];
             ConstCounter::new(stats.not_let_in(why)).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
     }
 
-    fn storage(&self, out: &mut Writer<'_>) -> fmt::Result {
+    fn storage(&self, out: &mut MetricWriter<'_>) -> fmt::Result {
         let stats = &self.0.storage;
         out.counter("twinmesh_log_rounds", "Durable commits of the log file", stats.rounds.get())?;
         out.counter("twinmesh_log_entries", "Raft entries made durable", stats.entries.get())?;

@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 
-use crate::audit::{Audit, Watch};
-use crate::rest::Strangers;
+use crate::audit::{AuditLog, SecurityMonitor};
+use crate::rest::AnonymousConnections;
 
 pub(crate) use batches::{BatchMetrics, ItemCounts};
-pub(crate) use collected::{Collected, Sources};
+pub(crate) use collected::{MetricSources, NodeCollector};
 pub(crate) use requests::{ForwardingMetrics, RequestMetrics, RouteMetrics};
 
 /// The node's registry.
@@ -26,35 +26,35 @@ pub(crate) struct Metrics {
     pub(crate) requests: RequestMetrics,
     pub(crate) forwarding: ForwardingMetrics,
     pub(crate) batches: BatchMetrics,
-    pub(crate) strangers: Strangers,
+    pub(crate) strangers: AnonymousConnections,
 }
 
 impl Metrics {
-    pub(crate) fn new(sources: Sources, audit: Audit, watch: &Watch) -> Self {
+    pub(crate) fn new(sources: MetricSources, audit: AuditLog, watch: &SecurityMonitor) -> Self {
         let mut registry = Registry::default();
         let requests = RequestMetrics::register(&mut registry);
         let forwarding = ForwardingMetrics::register(&mut registry);
         let batches = BatchMetrics::register(&mut registry);
-        let strangers = Strangers::register(&mut registry);
+        let strangers = AnonymousConnections::register(&mut registry);
         audit::register(&mut registry, audit, watch);
-        registry.register_collector(Box::new(Arc::new(Collected::new(sources))));
+        registry.register_collector(Box::new(Arc::new(NodeCollector::new(sources))));
         Self { registry, requests, forwarding, batches, strangers }
     }
 
     /// All metrics as they are now.
-    pub(crate) fn text(&self, format: Format) -> Result<String, std::fmt::Error> {
+    pub(crate) fn text(&self, format: MetricsFormat) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
         Ok(match format {
-            Format::OpenMetrics => text,
-            Format::Plain => plain_text::from_open_metrics(&text),
+            MetricsFormat::OpenMetrics => text,
+            MetricsFormat::Plain => plain_text::from_open_metrics(&text),
         })
     }
 }
 
 /// How metrics are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
+pub(crate) enum MetricsFormat {
     /// OpenMetrics 1.0.0.
     OpenMetrics,
     /// The text format of Prometheus, 0.0.4.

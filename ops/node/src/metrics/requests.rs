@@ -76,10 +76,10 @@ impl ForwardingMetrics {
 pub(crate) struct RouteMetrics {
     all: RequestMetrics,
     route: Arc<str>,
-    found: RefCell<Vec<Found>>,
+    found: RefCell<Vec<CachedRouteSeries>>,
 }
 
-struct Found {
+struct CachedRouteSeries {
     method: &'static str,
     status: u16,
     requests: Counter,
@@ -111,10 +111,10 @@ impl RouteMetrics {
             let requests =
                 all.requests.get_or_create_owned(&RequestLabels { method, route: Arc::clone(route), status });
             let latency = all.latency.get_or_create_owned(&RouteLabels { method, route: Arc::clone(route) });
-            found.push(Found { method, status, requests, latency });
+            found.push(CachedRouteSeries { method, status, requests, latency });
             found.len() - 1
         });
-        if let Some(Found { requests, latency, .. }) = found.get(at) {
+        if let Some(CachedRouteSeries { requests, latency, .. }) = found.get(at) {
             requests.inc();
             latency.observe(took.as_secs_f64());
         }

@@ -5,12 +5,12 @@ use std::io;
 use twin_cluster::{Cluster, DeviceCells};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_mqtt::{Client, Later, Nodes, SentOn};
+use twin_mqtt::{BoxedFuture, DeviceRouting, ForwardingConnection, TlsClient};
 
 use super::sent_on;
 
 /// Nodes as a client of a cell sees them.
-pub(super) struct OfCell {
+pub(super) struct CellMqttRouting {
     pub(super) cluster: Cluster,
     pub(super) cells: DeviceCells,
     pub(super) cell: CellId,
@@ -18,12 +18,12 @@ pub(super) struct OfCell {
     pub(super) certificate: Option<[u8; 32]>,
 }
 
-impl Nodes for OfCell {
+impl DeviceRouting for CellMqttRouting {
     fn serves(&self) -> bool {
         self.cluster.role_in(self.cell).is_active()
     }
 
-    fn committed_before(&self) -> Later<Result<(), Refusal>> {
+    fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
         let (cells, cell, certificate) = (self.cells.clone(), self.cell, self.certificate);
         Box::pin(async move {
             cells.committed_before(cell).await?;
@@ -31,11 +31,11 @@ impl Nodes for OfCell {
         })
     }
 
-    fn open(&self, client: Client) -> Later<io::Result<SentOn>> {
+    fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>> {
         let (cells, cell) = (self.cells.clone(), self.cell);
         Box::pin(async move {
             let (stream, over) = cells.open_device(cell, sent_on(client)).await?;
-            Ok(SentOn { stream, over: Box::pin(over) })
+            Ok(ForwardingConnection { stream, over: Box::pin(over) })
         })
     }
 }

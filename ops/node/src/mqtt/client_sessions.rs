@@ -2,16 +2,16 @@
 
 use twin_cluster::{AwsSession, Cluster};
 use twin_core::refusal::Refusal;
-use twin_mqtt::{ClientSession, ClientSessions, Later, SessionKey};
+use twin_mqtt::{BoxedFuture, ClientSession, ClientSessions, SessionKey};
 
 /// Keeps them beside what is registered about certificates.
-pub(super) struct KeptSessions(pub(super) Cluster);
+pub(super) struct StoredClientSessions(pub(super) Cluster);
 
-impl ClientSessions for KeptSessions {
+impl ClientSessions for StoredClientSessions {
     fn find(
         &self,
         SessionKey { site, certificate, client_id }: SessionKey,
-    ) -> Later<Result<Option<ClientSession>, Refusal>> {
+    ) -> BoxedFuture<Result<Option<ClientSession>, Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
             let session = cluster.aws_session(&site, &certificate, &client_id).await?;
@@ -23,19 +23,19 @@ impl ClientSessions for KeptSessions {
         &self,
         SessionKey { site, certificate, client_id }: SessionKey,
         ClientSession { ends_at, filters }: ClientSession,
-    ) -> Later<Result<bool, Refusal>> {
+    ) -> BoxedFuture<Result<bool, Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
             cluster.keep_aws_session(&certificate, &client_id, &AwsSession { site, ends_at, filters }).await
         })
     }
 
-    fn forget(&self, SessionKey { site, certificate, client_id }: SessionKey) -> Later<Result<(), Refusal>> {
+    fn forget(&self, SessionKey { site, certificate, client_id }: SessionKey) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move { cluster.forget_aws_session(&site, &certificate, &client_id).await })
     }
 
-    fn sweep(&self) -> Later<Result<(), Refusal>> {
+    fn sweep(&self) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move { cluster.sweep_aws_sessions().await })
     }

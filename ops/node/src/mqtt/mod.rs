@@ -11,30 +11,30 @@ use socket2::SockRef;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::DeviceClient;
 use twin_cluster::{Cluster, DeviceCells};
 use twin_core::clock::Clock;
-use twin_core::credentials::Credentials;
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
 use twin_mqtt::{
-    Certificates, Client, Happened, HttpsPort, Later, MasterKey, MqttOptions, MqttServer, MqttStats, Nodes, ReadAhead,
-    SentOn, ServeHttp, Whose, WillsLeft,
+    BoxedFuture, ClaimedIdentity, CredentialLookup, DeviceRouting, DeviceWills, ForwardingConnection, HttpsPort,
+    MasterKey, MqttIncident, MqttOptions, MqttServer, MqttStats, ReadAhead, ServeHttp, TlsClient,
 };
 use twin_transports::auth::{CertificateKey, Thumbprints};
 use twin_transports::tls::NodeCertificates;
 
-use crate::audit::{Event, Watch};
+use crate::audit::{SecurityEventKind, SecurityMonitor};
 use crate::error::NodeError;
 use crate::limits::{STRANGERS_MAX, UNREAD_TIMEOUT};
 use crate::rest::ForwardedStreams;
-use client_sessions::KeptSessions;
+use client_sessions::StoredClientSessions;
 
 /// The addresses to listen on.
-pub(crate) struct Ports {
+pub(crate) struct MqttPorts {
     pub(crate) addr: SocketAddr,
     /// Of MQTT and of Azure's back offices, whose connections go to the REST.
     pub(crate) https: Option<(SocketAddr, ForwardedStreams)>,
@@ -42,10 +42,10 @@ pub(crate) struct Ports {
 
 /// Listens, and serves while this node is the active one.
 pub(crate) fn start(
-    Ports { addr, https }: Ports,
+    MqttPorts { addr, https }: MqttPorts,
     cluster: &Cluster,
     certificates: &NodeCertificates,
-    watch: Watch,
+    watch: SecurityMonitor,
     clock: Arc<dyn Clock>,
     stats: Arc<MqttStats>,
 ) -> Result<MqttServer, NodeError> {
@@ -56,9 +56,9 @@ pub(crate) fn start(
         https: https.map(|(addr, rest)| HttpsPort { addr, serve: by_rest(rest) }),
         tls: certificates.mqtt_server_config()?,
         master_key: Arc::new(move || master_key(&keys).ok().flatten()),
-        certificates: Arc::new(Registered(cells.clone())),
-        client_sessions: Arc::new(KeptSessions(cluster.clone())),
-        nodes: Arc::new(OfCluster(cluster.clone())),
+        certificates: Arc::new(RegisteredCredentials(cells.clone())),
+        client_sessions: Arc::new(StoredClientSessions(cluster.clone())),
+        nodes: Arc::new(ClusterMqttRouting(cluster.clone())),
         on_happened: Arc::new(move |happened| tell(&watch, happened)),
         clock,
         stats,
@@ -74,32 +74,32 @@ pub(crate) fn start(
             ends_at: ends_at.map(WallTime::new),
             thumbprints,
         });
-        sent_on.serve(stream, Client { addr, certificate, alpn });
+        sent_on.serve(stream, TlsClient { addr, certificate, alpn });
     }));
     Ok(server)
 }
 
 /// The cluster says which node serves devices, and its links lead there.
-struct OfCluster(Cluster);
+struct ClusterMqttRouting(Cluster);
 
-impl Nodes for OfCluster {
-    fn of_client(&self, whose: &mut dyn FnMut() -> Option<Whose>) -> Option<Arc<dyn Nodes>> {
+impl DeviceRouting for ClusterMqttRouting {
+    fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
         if !self.0.has_further_cells() {
             return None;
         }
         let cells = DeviceCells::new(self.0.clone());
         let (cell, certificate) = match whose()? {
-            Whose::Device(device) => (cells.cell_of_device(&device), None),
-            Whose::Client(sha256) => (cells.cell_of_certificate(&sha256), Some(sha256)),
+            ClaimedIdentity::Device(device) => (cells.cell_of_device(&device), None),
+            ClaimedIdentity::Client(sha256) => (cells.cell_of_certificate(&sha256), Some(sha256)),
         };
-        Some(Arc::new(cells::OfCell { cluster: self.0.clone(), cells, cell, certificate }))
+        Some(Arc::new(cells::CellMqttRouting { cluster: self.0.clone(), cells, cell, certificate }))
     }
 
     fn serves(&self) -> bool {
-        self.0.with_role(Role::is_active)
+        self.0.with_role(NodeRole::is_active)
     }
 
-    fn committed_before(&self) -> Later<Result<(), Refusal>> {
+    fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
             if cluster.is_mistaken_for_member() {
@@ -119,22 +119,22 @@ impl Nodes for OfCluster {
         DeviceCells::new(self.0.clone()).will(device).ok().flatten()
     }
 
-    fn wills_left(&self) -> Later<Result<WillsLeft, Refusal>> {
+    fn wills_left(&self) -> BoxedFuture<Result<DeviceWills, Refusal>> {
         let cells = DeviceCells::new(self.0.clone());
         Box::pin(async move { cells.wills_left().await })
     }
 
-    fn open(&self, client: Client) -> Later<io::Result<SentOn>> {
+    fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>> {
         let cluster = self.0.clone();
         Box::pin(async move {
             let (stream, over) = cluster.open_device(sent_on(client)).await?;
-            Ok(SentOn { stream, over: Box::pin(over) })
+            Ok(ForwardingConnection { stream, over: Box::pin(over) })
         })
     }
 }
 
 /// A client as other nodes are told of it.
-fn sent_on(Client { addr, certificate, alpn }: Client) -> DeviceClient {
+fn sent_on(TlsClient { addr, certificate, alpn }: TlsClient) -> DeviceClient {
     let thumbprints = certificate.map(|key| (key.thumbprints.sha1, key.thumbprints.sha256));
     let certificate = certificate.map(|key| (key.sha256, key.ends_at.map(WallTime::get)));
     DeviceClient { addr, certificate, alpn, thumbprints }
@@ -146,10 +146,10 @@ fn master_key(cluster: &Cluster) -> Result<Option<MasterKey>, Refusal> {
 }
 
 /// As the cluster has it. What cannot be read lets nobody in.
-struct Registered(DeviceCells);
+struct RegisteredCredentials(DeviceCells);
 
-impl Certificates for Registered {
-    fn of_device(&self, device: &TwinId) -> Option<Credentials> {
+impl CredentialLookup for RegisteredCredentials {
+    fn of_device(&self, device: &TwinId) -> Option<DeviceCredentials> {
         self.0.credentials(device).ok()
     }
 
@@ -179,26 +179,27 @@ fn by_rest(rest: ForwardedStreams) -> ServeHttp {
     })
 }
 
-fn tell(watch: &Watch, happened: Happened) {
+fn tell(watch: &SecurityMonitor, happened: MqttIncident) {
     match happened {
-        Happened::Refused { device, peer, why } => {
+        MqttIncident::Refused { device, peer, why } => {
             let from = peer.ip().to_string();
-            watch.seen(Event::CredentialRefused, from.clone(), |record| {
+            watch.seen(SecurityEventKind::CredentialRefused, from.clone(), |record| {
                 record.detail = Some(format!("over MQTT: {why}"));
                 record.from = Some(from);
                 record.target = Some(device);
             });
         }
-        Happened::TlsFailed { peer, distrusts, why } => {
-            let event = if distrusts { Event::CertificateDistrusted } else { Event::CredentialRefused };
+        MqttIncident::TlsFailed { peer, distrusts, why } => {
+            let event =
+                if distrusts { SecurityEventKind::CertificateDistrusted } else { SecurityEventKind::CredentialRefused };
             let from = peer.ip().to_string();
             watch.seen(event, from.clone(), |record| {
                 record.detail = Some(format!("over MQTT: {why}"));
                 record.from = Some(from);
             });
         }
-        Happened::Replaced { device, peer, standing } => {
-            watch.seen(Event::CredentialConflict, device.clone(), |record| {
+        MqttIncident::Replaced { device, peer, standing } => {
+            watch.seen(SecurityEventKind::CredentialConflict, device.clone(), |record| {
                 let standing = standing.ip();
                 record.detail =
                     Some(format!("over MQTT: it was connected from {standing}, and that connection was closed"));

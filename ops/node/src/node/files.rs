@@ -5,8 +5,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use twin_storage::{OpenedFiles, Openings, Options as StorageOptions, SealOptions, StateKey, Storage};
-use twin_transports::tls::{AbsentCa, CA_KEY_FILE, CaOptions, KeySeal, NodeCertificates};
+use twin_storage::{OpenedFiles, SealOptions, StateKey, Storage, StorageOpenStats, StorageOptions};
+use twin_transports::tls::{CA_KEY_FILE, CaKeyCipher, CaOptions, MissingCaPolicy, NodeCertificates};
 
 use crate::addresses::tls_names;
 use crate::error::NodeError;
@@ -18,7 +18,7 @@ pub(super) struct FileFacts {
     /// The node's id, which the files bear.
     pub(super) id: String,
     /// Time and bytes that opening took.
-    pub(super) openings: Openings,
+    pub(super) openings: StorageOpenStats,
     /// A group has run on them before.
     pub(super) is_used: bool,
     /// They are encrypted.
@@ -60,15 +60,15 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, File
 pub(super) fn open_certificates(
     options: &NodeOptions,
     facts: &FileFacts,
-    seal: Option<KeySeal>,
+    seal: Option<CaKeyCipher>,
 ) -> Result<Arc<NodeCertificates>, NodeError> {
     let absent = match (options.new_ca, facts.is_used) {
-        (true, _) => AbsentCa::IsGivenUp,
+        (true, _) => MissingCaPolicy::IsGivenUp,
         // Groups run only after the CA is there, durably: it was lost.
-        (false, true) => AbsentCa::IsRefused,
-        (false, false) => AbsentCa::IsMade,
+        (false, true) => MissingCaPolicy::IsRefused,
+        (false, false) => MissingCaPolicy::IsMade,
     };
-    let ca = CaOptions { absent, seal, own: Some(Arc::new(identity::CaOfNode::new(&options.data_dir))) };
+    let ca = CaOptions { absent, seal, own: Some(Arc::new(identity::NodeCaRecord::new(&options.data_dir))) };
     let mut certificates = NodeCertificates::open(&options.data_dir, &options.server_name, &tls_names(options), ca)?;
     if let Some(files) = options.rest_certificate.clone() {
         certificates = certificates.with_rest_files(files)?;
@@ -89,6 +89,6 @@ fn first_start_fits(data_dir: &Path, options: &StorageOptions) -> Result<(), Nod
 }
 
 /// Seals the CA's key, each time under a key derived for that alone.
-pub(crate) fn ca_seal(key: StateKey) -> KeySeal {
-    KeySeal::new(move |salt| key.derived(salt, CA_KEY_FILE))
+pub(crate) fn ca_seal(key: StateKey) -> CaKeyCipher {
+    CaKeyCipher::new(move |salt| key.derived(salt, CA_KEY_FILE))
 }

@@ -8,22 +8,23 @@ use actix_web::web::Data;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_mqtt::{MqttServer, MqttStats};
-use twin_storage::{BackupSource, Budgets, StorageFailure, StorageStats};
-use twin_transports::server::{Server, ServerHandle, ServerOptions, TransportStats};
+use twin_storage::{BackupSource, StorageBudgets, StorageFailure, StorageStats};
+use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions, TransportStats};
 use twin_transports::tls::NodeCertificates;
 
 use super::files::FileFacts;
 use crate::addresses::{advertised, names};
-use crate::audit::{Audit, Watch};
+use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
 use crate::limits::{BATCHES_MAX, EXPORTS_MAX, LONG_LISTS_MAX, OBSERVERS_MAX};
-use crate::metrics::{Metrics, Sources};
-use crate::mqtt::{self, Ports};
+use crate::metrics::{MetricSources, Metrics};
+use crate::mqtt::{self, MqttPorts};
 use crate::options::NodeOptions;
 use crate::rest::{
-    Alone, Backups, ConsoleCodes, OfCluster, OtherNodes, Pace, Rest, RestServer, RestTls, Serves, SiteSummaries,
+    BackupContext, BatchPacer, ClusterRouting, ConsoleCodes, NodeRouting, RestServer, RestState, RestTls, ServiceKind,
+    SingleNodeRouting, SiteSummaries,
 };
 use crate::telemetry;
 
@@ -32,11 +33,11 @@ pub(super) struct NodeParts {
     pub(super) files: FileFacts,
     pub(super) cluster: Cluster,
     pub(super) stats: Arc<StorageStats>,
-    pub(super) budgets: Arc<Budgets>,
+    pub(super) budgets: Arc<StorageBudgets>,
     pub(super) failure: watch::Receiver<Option<StorageFailure>>,
     pub(super) backups: BackupSource,
-    pub(super) audit: Audit,
-    pub(super) watch: Watch,
+    pub(super) audit: AuditLog,
+    pub(super) watch: SecurityMonitor,
     pub(super) certificates: Arc<NodeCertificates>,
     /// Cancelled when the node begins to stop.
     pub(super) closing: CancellationToken,
@@ -85,7 +86,7 @@ impl Listeners {
         options: &NodeOptions,
         parts: &NodeParts,
         socket: RestSocket,
-        nodes: Option<Arc<dyn OtherNodes>>,
+        nodes: Option<Arc<dyn NodeRouting>>,
     ) -> Result<Self, NodeError> {
         let NodeParts { cluster, certificates, watch, closing, .. } = parts;
         let (http_url, RestSocket { listener, tls, addr }) = (socket.url(), socket);
@@ -96,18 +97,18 @@ impl Listeners {
         quic_options.reset_key = Some(certificates.reset_key());
         quic_options.serves_gateways = cluster.role().is_active();
         quic_options.on_traceparent = Some(telemetry::continue_trace);
-        let server = Server::bind(quic_options, Arc::new(cluster.clone()))?;
+        let server = GatewayServer::bind(quic_options, Arc::new(cluster.clone()))?;
         let quic = server.handle();
 
         let mqtt_stats = Arc::<MqttStats>::default();
         let state = rest_state(options, parts, nodes, (Arc::clone(quic.stats()), Arc::clone(&mqtt_stats)));
         let own = Arc::clone(&state.own);
         let tls = tls.map(|tls| RestTls { gateways: is_shared.then(|| quic.clone()), ..tls });
-        let rest = RestServer::start(Serves::Node(Data::new(state)), listener, tls).await;
+        let rest = RestServer::start(ServiceKind::Node(Data::new(state)), listener, tls).await;
         let rest = rest.map_err(|cause| NodeError::Http { addr: options.http, cause })?;
 
         let mqtt = options.mqtt.map(|addr| {
-            let ports = Ports { addr, https: options.mqtt_https.map(|addr| (addr, rest.azure().clone())) };
+            let ports = MqttPorts { addr, https: options.mqtt_https.map(|addr| (addr, rest.azure().clone())) };
             mqtt::start(ports, cluster, certificates, watch.clone(), Arc::clone(&options.clock), mqtt_stats)
         });
         let mqtt = mqtt.transpose()?;
@@ -130,15 +131,15 @@ impl Listeners {
 fn rest_state(
     options: &NodeOptions,
     parts: &NodeParts,
-    nodes: Option<Arc<dyn OtherNodes>>,
+    nodes: Option<Arc<dyn NodeRouting>>,
     (transport, mqtt): (Arc<TransportStats>, Arc<MqttStats>),
-) -> Rest {
+) -> RestState {
     let NodeParts { files, cluster, stats, budgets, failure, backups, audit, watch, certificates, closing, started } =
         parts;
     let observers_max = options.observers_max.min(OBSERVERS_MAX);
     let observers = Arc::new(Semaphore::new(observers_max));
     let batches = Arc::new(Semaphore::new(BATCHES_MAX));
-    let sources = Sources {
+    let sources = MetricSources {
         cluster: cluster.clone(),
         storage: Arc::clone(stats),
         budgets: Arc::clone(budgets),
@@ -152,12 +153,12 @@ fn rest_state(
         started: *started,
     };
     let nodes = nodes.unwrap_or_else(|| match &options.peer {
-        Some(_) => Arc::new(OfCluster(cluster.clone())),
-        None => Arc::new(Alone),
+        Some(_) => Arc::new(ClusterRouting(cluster.clone())),
+        None => Arc::new(SingleNodeRouting),
     });
     let metrics = Metrics::new(sources, audit.clone(), watch);
-    Rest {
-        pace: Pace::new(metrics.batches.window.clone()),
+    RestState {
+        pace: BatchPacer::new(metrics.batches.window.clone()),
         cluster: cluster.clone(),
         names: names(options),
         nodes,
@@ -173,7 +174,7 @@ fn rest_state(
         split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
         long_lists: Arc::new(Semaphore::new(LONG_LISTS_MAX)),
         exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
-        backups: Arc::new(Backups {
+        backups: Arc::new(BackupContext {
             source: backups.clone(),
             node: files.id.clone(),
             key: options.state_key.clone().filter(|_| files.is_sealed),
@@ -200,9 +201,9 @@ async fn serve_by_role(cluster: Cluster, quic: ServerHandle, stop: CancellationT
         let leads_further_cell_now = *leads_further_cell.borrow_and_update();
         match *roles.borrow_and_update() {
             _ if leads_further_cell_now => quic.serve_gateways(true),
-            Role::Active => quic.serve_gateways(true),
-            Role::Standby { .. } => quic.serve_gateways(false),
-            Role::TakingOver => quic.take_over_gateways(),
+            NodeRole::Active => quic.serve_gateways(true),
+            NodeRole::Standby { .. } => quic.serve_gateways(false),
+            NodeRole::TakingOver => quic.take_over_gateways(),
         }
         tokio::select! {
             () = stop.cancelled() => return,

@@ -9,17 +9,17 @@ use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
 use twin_core::ids::GatewayName;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
-use twin_storage::{Openings, StorageStats};
+use twin_storage::{StorageOpenStats, StorageStats};
 
 use super::Node;
 use super::files::{ca_seal, make_data_dir, open_certificates, open_storage};
 use super::listeners::{Listeners, NodeParts, RestSocket};
-use crate::audit::{Audit, Watch};
+use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
 use crate::limits::AUDIT_WINDOW;
 use crate::member;
 use crate::options::NodeOptions;
-use crate::rest::{OtherNodes, answering};
+use crate::rest::{NodeRouting, answering};
 use crate::security_events::telling;
 use crate::token::TokenFile;
 
@@ -33,7 +33,7 @@ impl Node {
     /// Starts a node whose REST reaches others by `nodes`; `None`: as the cluster does.
     pub(crate) async fn start_among(
         options: NodeOptions,
-        nodes: Option<Arc<dyn OtherNodes>>,
+        nodes: Option<Arc<dyn NodeRouting>>,
     ) -> Result<Self, NodeError> {
         let disk = options.storage();
         let started = Box::pin(Self::start_all(options, nodes)).await;
@@ -43,7 +43,7 @@ impl Node {
         })
     }
 
-    async fn start_all(options: NodeOptions, nodes: Option<Arc<dyn OtherNodes>>) -> Result<Self, NodeError> {
+    async fn start_all(options: NodeOptions, nodes: Option<Arc<dyn NodeRouting>>) -> Result<Self, NodeError> {
         let (clock, data_dir) = (&options.clock, &options.data_dir);
         let started = clock.monotonic();
 
@@ -55,9 +55,9 @@ impl Node {
         // 2. The files. Their lock comes before the token and the CA: two nodes on one directory must not both make them.
         let (storage, files) = open_storage(&options).await?;
         let token = TokenFile::load(data_dir)?;
-        let audit = Audit::open(data_dir, options.audit_bytes_max, Arc::clone(clock))
+        let audit = AuditLog::open(data_dir, options.audit_bytes_max, Arc::clone(clock))
             .map_err(|cause| NodeError::Audit { path: data_dir.clone(), cause })?;
-        let watch = Watch::new(audit.clone());
+        let watch = SecurityMonitor::new(audit.clone());
 
         // 3. Membership, and then certificates: a node that joins gets the CA from its cluster.
         let seal = options.state_key.clone().map(ca_seal);
@@ -134,7 +134,7 @@ impl Node {
 }
 
 /// Logs what startup spent its time on. After a clean stop there is little to log.
-fn tell_of_recovery(openings: &Openings, stats: &StorageStats, groups: Duration) {
+fn tell_of_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: Duration) {
     let ms = |took: Duration| took.as_millis() as u64;
     tracing::info!(
         log_ms = ms(openings.log_took),
@@ -168,7 +168,7 @@ async fn hand_over(
 }
 
 /// Writes, once in a while, what security events came after each first one.
-async fn gather(watch: Watch, stop: CancellationToken) {
+async fn gather(watch: SecurityMonitor, stop: CancellationToken) {
     // The first ends when it is over, not at once: what came first has its line already.
     let mut windows = tokio::time::interval_at(tokio::time::Instant::now() + AUDIT_WINDOW, AUDIT_WINDOW);
     loop {

@@ -22,25 +22,25 @@ use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
 use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
-use twin_storage::{Budgets, StorageFailure};
+use twin_storage::{StorageBudgets, StorageFailure};
 use twin_transports::tls::NodeCertificates;
 
-use crate::audit::{Audit, Watch};
+use crate::audit::{AuditLog, SecurityMonitor};
 use crate::metrics::Metrics;
 
-pub(crate) use resources::backup::Backups;
-pub(crate) use resources::batch::Pace;
+pub(crate) use resources::backup::BackupContext;
+pub(crate) use resources::batch::BatchPacer;
 
-pub(crate) use connections::server::{RestServer, RestTls, Serves};
+pub(crate) use connections::server::{RestServer, RestTls, ServiceKind};
 pub(crate) use connections::starting::answering;
-pub(crate) use connections::strangers::Strangers;
+pub(crate) use connections::strangers::AnonymousConnections;
 pub(crate) use resources::console_codes::ConsoleCodes;
 pub(crate) use resources::site_summary::SiteSummaries;
-pub(crate) use routing::forward::{Alone, ForwardedStreams, OfCluster, OtherNodes};
+pub(crate) use routing::forward::{ClusterRouting, ForwardedStreams, NodeRouting, SingleNodeRouting};
 
 /// The state that the handlers work on.
 #[derive(Clone)]
-pub(crate) struct Rest {
+pub(crate) struct RestState {
     /// Of a request for a further cell, this node's part of that.
     pub(crate) cluster: Cluster,
     /// The cell that the request is for, if there are several.
@@ -52,15 +52,15 @@ pub(crate) struct Rest {
     /// By which clients reach this node.
     pub(crate) names: Vec<String>,
     /// Says which node answers, and provides the way to the others.
-    pub(crate) nodes: Arc<dyn OtherNodes>,
+    pub(crate) nodes: Arc<dyn NodeRouting>,
     /// The storage's unwritten data and free disk space.
-    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) budgets: Arc<StorageBudgets>,
     /// The storage's permanent failure, if any.
     pub(crate) failure: watch::Receiver<Option<StorageFailure>>,
     /// The audit log of changes.
-    pub(crate) audit: Audit,
+    pub(crate) audit: AuditLog,
     /// The record of security events, such as refused tokens.
-    pub(crate) watch: Watch,
+    pub(crate) watch: SecurityMonitor,
     /// The certificates that this node presents, and whose CA new gateways' credentials carry.
     pub(crate) certificates: Arc<NodeCertificates>,
     /// Bounds the open event streams.
@@ -78,8 +78,8 @@ pub(crate) struct Rest {
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
     /// Bounds what all batches together have under way.
-    pub(crate) pace: Arc<Pace>,
-    pub(crate) backups: Arc<Backups>,
+    pub(crate) pace: Arc<BatchPacer>,
+    pub(crate) backups: Arc<BackupContext>,
     /// Codes that sign browsers in.
     pub(crate) codes: Arc<ConsoleCodes>,
     /// The sites of each cell in a few numbers, for all who look at them.

@@ -9,8 +9,8 @@ use super::RestoreError;
 use crate::identity::RESTORE_MARK;
 use crate::token::{TOKEN_FILE, TokenFile};
 
-/// The directory under way. Dropped before [`Directory::keep`], it is empty again, or gone.
-pub(super) struct Directory {
+/// The directory under way. Dropped before [`RestoreDirectory::keep`], it is empty again, or gone.
+pub(super) struct RestoreDirectory {
     pub(super) path: PathBuf,
     /// The files created in the directory, to be removed again.
     pub(super) made: Vec<PathBuf>,
@@ -18,7 +18,7 @@ pub(super) struct Directory {
     is_new: bool,
 }
 
-impl Directory {
+impl RestoreDirectory {
     pub(super) fn claim(path: &Path) -> Result<Self, RestoreError> {
         let failed = |cause| RestoreError::Io { path: path.to_owned(), cause };
         let is_new = !path.exists();
@@ -78,7 +78,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for RestoreDirectory {
     fn drop(&mut self) {
         // The mark was made first, so it goes last: what cannot be removed is never taken for a node.
         for path in self.made.drain(..).rev() {

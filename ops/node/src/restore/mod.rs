@@ -15,14 +15,14 @@ pub mod recover;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 
-use twin_backup::{Manifest, ReadError, Reader};
-use twin_cluster::recovery::{Recovery, RecoveryError};
+use twin_backup::{BackupManifest, BackupReadError, BackupReader};
+use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_small_file::open_regular;
 use twin_storage::{BackupError, FORMAT_VERSION, RestoreError as StorageError, StateKey};
-use twin_transports::tls::NotOpened;
+use twin_transports::tls::UnsealError;
 
-use self::directory::Directory;
-use self::new_node::NewNode;
+use self::directory::RestoreDirectory;
+use self::new_node::NodeRestorer;
 use crate::identity::{self, IDENTITY_FILE};
 use crate::token::TokenError;
 
@@ -50,9 +50,9 @@ pub struct RestoreOptions {
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreOutcome {
     /// The backup's manifest: its node, and when it was taken.
-    pub manifest: Manifest,
+    pub manifest: BackupManifest,
     /// The restored node's lineage.
     pub lineage: u64,
     /// Rows that were read; some come twice.
@@ -70,7 +70,7 @@ pub enum RestoreError {
         /// The backup's path.
         path: PathBuf,
         /// The reason why the backup cannot be read.
-        cause: ReadError,
+        cause: BackupReadError,
     },
     /// Rows of a newer release.
     #[error(
@@ -100,7 +100,7 @@ pub enum RestoreError {
         /// The backup's path.
         path: PathBuf,
         /// Why it does not.
-        why: NotOpened,
+        why: UnsealError,
     },
     /// There is something already.
     #[error(
@@ -139,12 +139,15 @@ pub enum RestoreError {
 }
 
 /// Restores a backup. Blocks. `progress` gets how many rows were read, now and then.
-pub fn restore(options: &RestoreOptions, mut progress: impl FnMut(&Manifest, u64)) -> Result<Restored, RestoreError> {
+pub fn restore(
+    options: &RestoreOptions,
+    mut progress: impl FnMut(&BackupManifest, u64),
+) -> Result<RestoreOutcome, RestoreError> {
     let unreadable = |cause| RestoreError::Backup { path: options.from.clone(), cause };
     let open = || {
         // Read twice, which a pipe cannot be.
         let file = open_regular(&options.from).map_err(|error| unreadable(io::Error::from(error).into()))?;
-        Reader::begin(BufReader::with_capacity(READ_BYTES, file)).map_err(unreadable)
+        BackupReader::begin(BufReader::with_capacity(READ_BYTES, file)).map_err(unreadable)
     };
     // To its end before anything is made of it: what a damaged backup says is worth nothing, not even as an error.
     let (mut reader, _) = open()?;
@@ -156,15 +159,15 @@ pub fn restore(options: &RestoreOptions, mut progress: impl FnMut(&Manifest, u64
     }
     if let Some(salt) = &manifest.sealed {
         let key = options.key.as_ref().ok_or_else(|| RestoreError::Sealed { path: options.from.clone() })?;
-        let salt = unhex(salt).ok_or_else(|| unreadable(ReadError::Damaged("its salt is none".to_owned())))?;
+        let salt = unhex(salt).ok_or_else(|| unreadable(BackupReadError::Damaged("its salt is none".to_owned())))?;
         reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
     }
-    let lineage = options.lineage.unwrap_or_else(|| Recovery::next_lineage(manifest.lineage));
-    let recovery = Recovery::new(manifest.lineage, lineage)?;
-    let mut directory = Directory::claim(&options.data_dir)?;
+    let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(manifest.lineage));
+    let recovery = LineageRecovery::new(manifest.lineage, lineage)?;
+    let mut directory = RestoreDirectory::claim(&options.data_dir)?;
     // Never in clear because a flag was forgotten.
     let sealed = options.key.is_some() && (options.encrypt_state || manifest.sealed.is_some());
-    let mut node = NewNode::begin(
+    let mut node = NodeRestorer::begin(
         &mut directory,
         recovery,
         (&options.from, options.key.as_ref()),
@@ -183,7 +186,7 @@ pub fn restore(options: &RestoreOptions, mut progress: impl FnMut(&Manifest, u64
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;
     directory.keep()?;
-    Ok(Restored { manifest, lineage, rows, sealed })
+    Ok(RestoreOutcome { manifest, lineage, rows, sealed })
 }
 
 pub(crate) fn unhex(text: &str) -> Option<Vec<u8>> {

@@ -5,29 +5,29 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use twin_backup::Frame;
-use twin_cluster::recovery::Recovery;
+use twin_backup::BackupFrame;
+use twin_cluster::recovery::LineageRecovery;
 use twin_cluster::{FIRST_CELL, OLD_DIRECTORY};
 use twin_core::numbers::CellId;
-use twin_storage::{BackupRow, Options, Restorer, SealOptions, StateKey, read_rows};
-use twin_transports::tls::{CA_FILE, CA_KEY_FILE, KeySeal};
+use twin_storage::{BackupRow, Restorer, SealOptions, StateKey, StorageOptions, read_rows};
+use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher};
 
 use super::RestoreError;
-use super::directory::Directory;
+use super::directory::RestoreDirectory;
 use crate::node::ca_seal;
 
 /// From this format of the state on the directory's rows are in the cell's group.
 const ONE_GROUP_SINCE: u32 = 4;
 
 /// The node's files, frame by frame.
-pub(super) struct NewNode<'a> {
-    directory: &'a mut Directory,
+pub(super) struct NodeRestorer<'a> {
+    directory: &'a mut RestoreDirectory,
     /// The backup, or the directory.
     from: &'a Path,
     restorer: Restorer,
     /// For the CA's key.
-    seal: Option<KeySeal>,
-    recovery: Recovery,
+    seal: Option<CaKeyCipher>,
+    recovery: LineageRecovery,
     /// Of the backup's rows.
     storage_format: u32,
     /// Under way.
@@ -35,15 +35,15 @@ pub(super) struct NewNode<'a> {
     ended: Vec<CellId>,
 }
 
-impl<'a> NewNode<'a> {
+impl<'a> NodeRestorer<'a> {
     pub(super) fn begin(
-        directory: &'a mut Directory,
-        recovery: Recovery,
+        directory: &'a mut RestoreDirectory,
+        recovery: LineageRecovery,
         (from, key): (&'a Path, Option<&StateKey>),
         is_wanted: bool,
         storage_format: u32,
     ) -> Result<Self, RestoreError> {
-        let mut options = Options::in_directory(&directory.path);
+        let mut options = StorageOptions::in_directory(&directory.path);
         let seal = key.cloned().map(ca_seal);
         let random = Arc::new(ring::rand::SystemRandom::new());
         options.seal = key.cloned().map(|key| SealOptions { key, is_wanted, random });
@@ -57,23 +57,23 @@ impl<'a> NewNode<'a> {
     }
 
     /// How many rows there were in it.
-    pub(super) fn take(&mut self, frame: Frame) -> Result<u64, RestoreError> {
+    pub(super) fn take(&mut self, frame: BackupFrame) -> Result<u64, RestoreError> {
         let incomplete = |what: &str| Err(RestoreError::Incomplete(what.to_owned()));
         match frame {
             // Opened, or never come to.
-            Frame::Sealed { .. } => return incomplete("it is sealed"),
-            Frame::File { name, content } => {
+            BackupFrame::Sealed { .. } => return incomplete("it is sealed"),
+            BackupFrame::File { name, content } => {
                 if name != CA_FILE && name != CA_KEY_FILE {
                     return incomplete(&format!("it holds a file {name}, which no node has"));
                 }
                 self.write_file(&name, content)?;
             }
-            Frame::Group(group) => {
+            BackupFrame::Group(group) => {
                 if self.group.replace(CellId::new(group)).is_some() {
                     return incomplete("a group begins within another");
                 }
             }
-            Frame::Rows { count, bytes } => {
+            BackupFrame::Rows { count, bytes } => {
                 let Some(group) = self.group else { return incomplete("there are rows of no group") };
                 let rows = read_rows(bytes.into())?;
                 if rows.len() != count as usize {
@@ -82,7 +82,7 @@ impl<'a> NewNode<'a> {
                 self.put(group, rows)?;
                 return Ok(u64::from(count));
             }
-            Frame::GroupEnd { group, covered } => {
+            BackupFrame::GroupEnd { group, covered } => {
                 let group = CellId::new(group);
                 if self.group.take() != Some(group) {
                     return incomplete("a group ends that did not begin");

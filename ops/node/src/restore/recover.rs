@@ -13,21 +13,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use twin_backup::Frame;
+use twin_backup::BackupFrame;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::recovery::{Recovery, lineage_of};
+use twin_cluster::recovery::{LineageRecovery, lineage_of};
 use twin_cluster::stored_cells::StoredCells;
 use twin_small_file::read_small_file;
 use twin_storage::{
-    BackupChunk, BackupRow, DataFile, DirectoryDisk, Disk as _, FORMAT_VERSION, LogTailError, OpenError, Options,
-    SealOptions, StateKey, Storage, StorageFailure,
+    BackupChunk, BackupRow, DataFile, DirectoryDisk, Disk as _, FORMAT_VERSION, LogTailError, OpenError, SealOptions,
+    StateKey, Storage, StorageFailure, StorageOptions,
 };
-use twin_transports::tls::{CA_FILE, CA_KEY_FILE, OwnCa as _, TlsError};
+use twin_transports::tls::{CA_FILE, CA_KEY_FILE, OwnCaRecord as _, TlsError};
 
-use super::directory::Directory;
-use super::new_node::NewNode;
+use super::directory::RestoreDirectory;
+use super::new_node::NodeRestorer;
 use super::{RecoveryError, RestoreError};
-use crate::identity::{self, CaOfNode, IDENTITY_FILE, IdentityError};
+use crate::identity::{self, IDENTITY_FILE, IdentityError, NodeCaRecord};
 
 /// Longest file of the CA that is read.
 const CA_BYTES_MAX: u64 = 64 * 1024;
@@ -54,7 +54,7 @@ pub struct RecoverOptions {
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoverOutcome {
     /// The new cluster's lineage.
     pub lineage: u64,
     /// Rows that were read; some come twice.
@@ -110,7 +110,10 @@ pub enum RecoverError {
 
 /// Makes the new cluster. `progress` gets how many rows were read, now and then, and how many there are, about. Needs a runtime of several
 /// threads, one of which it blocks.
-pub async fn recover(options: &RecoverOptions, mut progress: impl FnMut(u64, u64)) -> Result<Recovered, RecoverError> {
+pub async fn recover(
+    options: &RecoverOptions,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<RecoverOutcome, RecoverError> {
     let (storage, is_sealed) = open(&options.from, options)?;
     let others = options.also.iter().map(|path| open(path, options)).collect::<Result<Vec<_>, _>>()?;
     let is_sealed = is_sealed || options.encrypt_state || others.iter().any(|(_, is_sealed)| *is_sealed);
@@ -130,7 +133,7 @@ fn open(directory: &Path, options: &RecoverOptions) -> Result<(Storage, bool), R
         return Err(RecoverError::NoNode { missing });
     }
     identity::check(directory, &disk, false)?;
-    let mut files = Options::in_directory(directory);
+    let mut files = StorageOptions::in_directory(directory);
     let random = Arc::new(ring::rand::SystemRandom::new());
     files.seal = options.key.clone().map(|key| SealOptions { key, is_wanted: false, random });
     let opened = twin_storage::OpenedFiles::open(files)?;
@@ -143,7 +146,7 @@ async fn write(
     (storage, others): (&Storage, &[Storage]),
     is_sealed: bool,
     progress: &mut impl FnMut(u64, u64),
-) -> Result<Recovered, RecoverError> {
+) -> Result<RecoverOutcome, RecoverError> {
     let path = || options.from.clone();
     let rows_failed = |cause| RecoverError::Rows { path: path(), cause };
     let from =
@@ -152,11 +155,11 @@ async fn write(
     for group in storage.groups().into_iter().filter(|group| *group != FIRST_CELL) {
         storage.set_aside(group);
     }
-    let lineage = options.lineage.unwrap_or_else(|| Recovery::next_lineage(from));
-    let recovery = Recovery::new(from, lineage).map_err(rows_failed)?.in_place_of_the_old();
-    let mut directory = Directory::claim(&options.to)?;
+    let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(from));
+    let recovery = LineageRecovery::new(from, lineage).map_err(rows_failed)?.in_place_of_the_old();
+    let mut directory = RestoreDirectory::claim(&options.to)?;
     let source = (options.from.as_path(), options.key.as_ref());
-    let mut node = NewNode::begin(&mut directory, recovery, source, is_sealed, FORMAT_VERSION)?;
+    let mut node = NodeRestorer::begin(&mut directory, recovery, source, is_sealed, FORMAT_VERSION)?;
     let ca = [CA_FILE, CA_KEY_FILE].map(|name| (name, read_small_file(&options.from.join(name), CA_BYTES_MAX)));
     let keys = ca.iter().all(|(_, content)| content.is_ok());
     for (name, content) in ca {
@@ -169,31 +172,35 @@ async fn write(
     let mut rows = 0;
     while let Some(chunk) = backup.next_chunk().map_err(RestoreError::from)? {
         let frame = match chunk {
-            BackupChunk::Group(group) => Frame::Group(group.get()),
+            BackupChunk::Group(group) => BackupFrame::Group(group.get()),
             // With several cells only the place at which the first one's rows end is taken from here.
             BackupChunk::Rows { .. } if cells.is_some() => continue,
-            BackupChunk::Rows { count, bytes } => Frame::Rows { count, bytes: bytes.into() },
+            BackupChunk::Rows { count, bytes } => BackupFrame::Rows { count, bytes: bytes.into() },
             BackupChunk::End { group, covered } => {
                 rows += match &cells {
                     Some(cells) => put_cells(cells, &mut node, |rows| progress(rows, about.max(rows)))?,
                     None => put_log(storage, &mut node).await?,
                 };
-                Frame::GroupEnd { group: group.get(), covered: covered.into() }
+                BackupFrame::GroupEnd { group: group.get(), covered: covered.into() }
             }
         };
         rows += node.take(frame)?;
         progress(rows, about.max(rows));
     }
-    let (id, identity) = identity::drawn(CaOfNode::new(&options.from).known()?.as_deref())?;
+    let (id, identity) = identity::drawn(NodeCaRecord::new(&options.from).known()?.as_deref())?;
     node.finish(&id)?;
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;
     directory.keep()?;
-    Ok(Recovered { lineage, rows, keys, sealed: is_sealed })
+    Ok(RecoverOutcome { lineage, rows, keys, sealed: is_sealed })
 }
 
 /// The rows of all cells, as those of the first one. `progress` gets how many there were so far.
-fn put_cells(cells: &StoredCells, node: &mut NewNode<'_>, mut progress: impl FnMut(u64)) -> Result<u64, RestoreError> {
+fn put_cells(
+    cells: &StoredCells,
+    node: &mut NodeRestorer<'_>,
+    mut progress: impl FnMut(u64),
+) -> Result<u64, RestoreError> {
     let (mut rows, mut count) = (Vec::new(), 0);
     cells.write(|row| {
         rows.push(row);
@@ -209,7 +216,7 @@ fn put_cells(cells: &StoredCells, node: &mut NewNode<'_>, mut progress: impl FnM
 }
 
 /// What no checkpoint has yet.
-async fn put_log(storage: &Storage, node: &mut NewNode<'_>) -> Result<u64, RecoverError> {
+async fn put_log(storage: &Storage, node: &mut NodeRestorer<'_>) -> Result<u64, RecoverError> {
     let mut tail = storage.log_tail(FIRST_CELL).await?;
     let mut count = 0;
     while let Some(rows) = tail.next().await? {

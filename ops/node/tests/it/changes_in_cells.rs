@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use twin_cluster::{ChangeMethod, ChangePlan, Job, Rule, Targets};
+use twin_cluster::{ChangeMethod, ChangePlan, ChangeTargets, Job, Rule};
 use twin_core::ids::ChangeId;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
@@ -82,7 +82,7 @@ async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
     let (nodes, clients) = three(folder.path()).await;
     furnish(&clients[0]);
     let plan = |execution_max_ms| ChangePlan {
-        targets: Targets::Where("tags.n < 2".to_owned()),
+        targets: ChangeTargets::Where("tags.n < 2".to_owned()),
         tags: None,
         desired: None,
         start_at: None,

@@ -1,7 +1,7 @@
 //! Server-sent events.
 
 use serde_json::json;
-use twin_core::command::{Answer, Command, Sender};
+use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{Boot, OutboxId, Seq, Stay};
 use twin_core::value::Value;
@@ -298,12 +298,12 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
     let mut events = client.observe_narrowly("events");
     events.next_id();
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() };
-    let sender = Sender { gateway, outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } };
+    let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(1), counter: 1 } };
     let twin = TwinId::new("t").unwrap();
     let tell = |number: i64| {
         let (seq, payload) = (Seq::new(number.unsigned_abs()), Value::Array(vec![number.into(); NUMBERS]).into());
         let (sender, boot, name) = (sender.clone(), Boot::new(1), "tick".to_owned());
-        world.node.cluster().call(&twin, Command::Event { sender, boot, seq, name, payload }, 4 * NUMBERS)
+        world.node.cluster().call(&twin, TwinCommand::Event { sender, boot, seq, name, payload }, 4 * NUMBERS)
     };
     let (mut heard, mut gaps) = (0, 0);
     let mut hear = || {
@@ -318,7 +318,7 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
         heard
     };
     for number in 1..=EVENTS {
-        assert_eq!(tell(number).await, Ok(Answer::Done));
+        assert_eq!(tell(number).await, Ok(CommandAnswer::Done));
         // One of 20, as above.
         if number % 20 == 0 {
             hear();

@@ -1,7 +1,7 @@
 //! Exports, and imports of what they gave.
 
 use serde_json::{Value, json};
-use twin_cluster::Enrolment;
+use twin_cluster::EnrolmentPolicy;
 use twin_core::ids::SiteId;
 
 use crate::batch_stream::{Batch, register, setting};
@@ -114,7 +114,7 @@ async fn a_prefix_is_found_in_every_one_of_many_sites() {
     let client = world.client();
     for n in 0..150 {
         let site = SiteId::new(&format!("s{n:03}")).unwrap();
-        world.node.cluster().put_site(&site, Enrolment::Registered).await.unwrap();
+        world.node.cluster().put_site(&site, EnrolmentPolicy::Registered).await.unwrap();
         put(&client, site.as_str(), &format!("a-{n:03}"), n);
         if n % 40 == 39 {
             put(&client, site.as_str(), &format!("m-{n:03}"), n);

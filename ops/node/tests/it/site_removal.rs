@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use serde_json::{Value, json};
-use twin_backup::{Frame, Manifest, Reader, Writer};
+use twin_backup::{BackupFrame, BackupManifest, BackupReader, BackupWriter};
 use twin_node::restore::{RestoreOptions, restore};
 
 use crate::batch_stream::Batch;
@@ -119,8 +119,8 @@ fn back_up(client: &Client) -> Vec<u8> {
 }
 
 /// Reads a backup's manifest and frames.
-fn frames(backup: &[u8]) -> (Manifest, Vec<Frame>) {
-    let (mut reader, manifest) = Reader::begin(backup).unwrap();
+fn frames(backup: &[u8]) -> (BackupManifest, Vec<BackupFrame>) {
+    let (mut reader, manifest) = BackupReader::begin(backup).unwrap();
     let mut all = Vec::new();
     while let Some(frame) = reader.next_frame().unwrap() {
         all.push(frame);
@@ -182,13 +182,14 @@ async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_r
     let world = World::start().await;
     let (today, files) = frames(&back_up(&world.client()));
     world.node.shutdown().await;
-    let files = files.into_iter().filter(|frame| matches!(frame, Frame::File { .. }));
+    let files = files.into_iter().filter(|frame| matches!(frame, BackupFrame::File { .. }));
     let (manifest, mut cell) = frames(there);
     let (_, mut directory) = frames(gone);
-    let begins = |frames: &[Frame]| frames.iter().position(|frame| matches!(frame, Frame::Group(0))).unwrap();
+    let begins =
+        |frames: &[BackupFrame]| frames.iter().position(|frame| matches!(frame, BackupFrame::Group(0))).unwrap();
     cell.truncate(begins(&cell));
     directory.drain(..begins(&directory));
-    let (mut writer, mut backup) = Writer::begin(&Manifest { ca: today.ca, ..manifest }, None);
+    let (mut writer, mut backup) = BackupWriter::begin(&BackupManifest { ca: today.ca, ..manifest }, None);
     for frame in files.chain(cell).chain(directory) {
         backup.extend(writer.frame(&frame));
     }

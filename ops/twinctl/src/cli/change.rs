@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use twin_table_file::Decimal;
+use twin_table_file::DecimalSeparator;
 
 use super::time::seconds;
 
@@ -108,7 +108,7 @@ pub(crate) enum DecimalMark {
     Comma,
 }
 
-impl From<DecimalMark> for Decimal {
+impl From<DecimalMark> for DecimalSeparator {
     fn from(mark: DecimalMark) -> Self {
         match mark {
             DecimalMark::Point => Self::Point,

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
-use twin_backup::{FILE_EXTENSION, Frame, MEDIA_TYPE, Manifest, ReadError, Reader};
+use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, FILE_EXTENSION, MEDIA_TYPE};
 use twin_client::{ApiPath, Method, Request};
 use twin_small_file::open_regular;
 
@@ -36,7 +36,7 @@ pub(crate) fn run(client: &Client, output: Output, command: &Backup) -> Result<(
             let mut upload = Upload::new(location.open()?, Arc::clone(&plan))?;
             let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             // The head of the stream says how it is called and how long it may be, long before the first part is full.
-            let named = |manifest: &Manifest| {
+            let named = |manifest: &BackupManifest| {
                 drop(plan.set(Plan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));
             };
             let taken = receive(body, &mut upload, named, "backing up").map_err(|error| broken(error, &url))?;
@@ -55,7 +55,9 @@ pub(crate) fn fetch(output: Output, command: &BackupFetch) -> Result<(), Failure
     let download = Download::open(store)?;
     let url = download.at().to_string();
     let taken = receive(download, &mut file, |_| (), "fetching").map_err(|error| match error {
-        Received::Bad(ReadError::Io(error)) => Failure::Store { url, reason: format!("{error}; nothing was kept") },
+        Received::Bad(BackupReadError::Io(error)) => {
+            Failure::Store { url, reason: format!("{error}; nothing was kept") }
+        }
         error => broken(error, &url),
     })?;
     let kept = file.keep(name)?;
@@ -65,7 +67,7 @@ pub(crate) fn fetch(output: Output, command: &BackupFetch) -> Result<(), Failure
 fn broken(error: Received, url: &str) -> Failure {
     let url = url.to_owned();
     match error {
-        Received::Bad(ReadError::Io(error)) => Failure::Unreachable {
+        Received::Bad(BackupReadError::Io(error)) => Failure::Unreachable {
             url,
             reason: format!("the backup broke off: {error}; nothing was kept"),
             was_sent: true,
@@ -87,7 +89,7 @@ fn tell(output: Output, path: &str, taken: &Taken) -> Result<(), Failure> {
 
 /// A backup that came whole.
 struct Taken {
-    manifest: Manifest,
+    manifest: BackupManifest,
     rows: u64,
     bytes: u64,
 }
@@ -119,18 +121,23 @@ impl Sink for Upload {
 }
 
 enum Received {
-    Bad(ReadError),
+    Bad(BackupReadError),
     Unwritten(Failure),
 }
 
-impl From<ReadError> for Received {
-    fn from(error: ReadError) -> Self {
+impl From<BackupReadError> for Received {
+    fn from(error: BackupReadError) -> Self {
         Self::Bad(error)
     }
 }
 
 /// Takes the stream where it is kept as it comes, and checks it on the way.
-fn receive(body: impl Read, to: &mut impl Sink, named: impl Fn(&Manifest), doing: &str) -> Result<Taken, Received> {
+fn receive(
+    body: impl Read,
+    to: &mut impl Sink,
+    named: impl Fn(&BackupManifest),
+    doing: &str,
+) -> Result<Taken, Received> {
     let mut tee = Tee { from: body, to, bytes: 0, unwritten: None };
     // Shown on a terminal only.
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
@@ -148,20 +155,20 @@ fn receive(body: impl Read, to: &mut impl Sink, named: impl Fn(&Manifest), doing
 
 fn check_frames(
     tee: &mut Tee<'_, impl Read, impl Sink>,
-    named: impl Fn(&Manifest),
+    named: impl Fn(&BackupManifest),
     bar: &ProgressBar,
-) -> Result<(Manifest, u64), ReadError> {
-    let (mut reader, manifest) = Reader::begin(tee)?;
+) -> Result<(BackupManifest, u64), BackupReadError> {
+    let (mut reader, manifest) = BackupReader::begin(tee)?;
     named(&manifest);
     let (mut rows, mut bytes) = (0, 0);
     while let Some(frame) = reader.next_frame()? {
         match frame {
-            Frame::Rows { count, bytes: of_rows } => {
+            BackupFrame::Rows { count, bytes: of_rows } => {
                 rows += u64::from(count);
                 bytes += of_rows.len() as u64;
             }
             // Of a node whose state is sealed: how many rows is not to be seen.
-            Frame::Sealed { bytes: sealed } => bytes += sealed as u64,
+            BackupFrame::Sealed { bytes: sealed } => bytes += sealed as u64,
             _ => {}
         }
         // An estimate: what changes meanwhile comes again.
@@ -192,7 +199,7 @@ impl<R: Read, S: Sink> Read for Tee<'_, R, S> {
 }
 
 /// `twinmesh-<node>-<time>.twinbackup`. Both come from the node, so only what is plain is taken.
-fn name_of(manifest: &Manifest) -> String {
+fn name_of(manifest: &BackupManifest) -> String {
     let plain =
         |text: &str, most: usize| -> String { text.chars().filter(char::is_ascii_alphanumeric).take(most).collect() };
     // 2026-11-21T17:30:00.123Z
@@ -283,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_name_is_made_of_what_is_plain() {
-        let mut manifest = Manifest {
+        let mut manifest = BackupManifest {
             node: "0123456789abcdef".into(),
             created_at: "2026-11-21T17:30:00.123Z".into(),
             release: String::new(),

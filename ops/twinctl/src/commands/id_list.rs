@@ -1,7 +1,7 @@
 //! Files of device ids: one a line, or a table from a spreadsheet.
 
 use csv::StringRecord;
-use twin_table_file::{RowError, Rows, Start, Text, TextError, cell};
+use twin_table_file::{RowError, TableRows, TableStart, TableText, TextError, cell};
 
 /// The accepted names of the id column, ignoring case and separators between words.
 const ID_COLUMNS: [&str; 3] = ["id", "deviceid", "twinid"];
@@ -81,7 +81,7 @@ pub(super) enum IdListError {
 
 /// The ids, in their order.
 pub(super) fn ids_of(bytes: &[u8]) -> Result<Vec<String>, IdListError> {
-    let text = Text::of_bytes(bytes)?;
+    let text = TableText::of_bytes(bytes)?;
     let (start, column) = column_of(&text)?;
     let mut rows = open(&text, start)?;
     let mut row = StringRecord::new();
@@ -107,8 +107,8 @@ pub(super) fn ids_of(bytes: &[u8]) -> Result<Vec<String>, IdListError> {
     Ok(ids)
 }
 
-fn open(text: &Text, start: Start) -> Result<Rows, IdListError> {
-    Rows::open(text, start).map_err(|error| TextError::from(error).into())
+fn open(text: &TableText, start: TableStart) -> Result<TableRows, IdListError> {
+    TableRows::open(text, start).map_err(|error| TextError::from(error).into())
 }
 
 /// As spreadsheets write below a table, and people between its rows; or a comment: in no id a space follows. Or the fence around a table that was
@@ -131,9 +131,9 @@ fn id_in(id: &str, line: u64) -> Result<String, IdListError> {
 }
 
 /// Finds where the table begins, and which of its columns has the ids. No column is returned if the first row is not a header but the first id.
-fn column_of(text: &Text) -> Result<(Start, Option<usize>), IdListError> {
-    let first = Start::of_first_row(text)?;
-    if let Some((start, row)) = Start::of_header(text, |row| named(row).next().is_some())?
+fn column_of(text: &TableText) -> Result<(TableStart, Option<usize>), IdListError> {
+    let first = TableStart::of_first_row(text)?;
+    if let Some((start, row)) = TableStart::of_header(text, |row| named(row).next().is_some())?
         && (row.len() > 1 || has_titles_alone(text, first, start)?)
     {
         let mut named = named(&row);
@@ -161,7 +161,7 @@ fn column_of(text: &Text) -> Result<(Start, Option<usize>), IdListError> {
 }
 
 /// Is each row above this one a title? With a space in it, it is no id.
-fn has_titles_alone(text: &Text, first: Start, below: Start) -> Result<bool, IdListError> {
+fn has_titles_alone(text: &TableText, first: TableStart, below: TableStart) -> Result<bool, IdListError> {
     let (mut rows, mut row) = (open(text, first)?, StringRecord::new());
     while rows.next(&mut row)?.is_some_and(|at| at.start.line < below.line) {
         if !is_blank(&row) && !row.iter().any(|cell| cell.trim().contains(char::is_whitespace)) {

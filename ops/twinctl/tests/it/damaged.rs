@@ -8,7 +8,7 @@ use std::time::Duration;
 use redb::{Database, ReadableTable as _, TableDefinition};
 use tempfile::TempDir;
 use twin_node::{Node, NodeOptions};
-use twin_summed_file::SummedFile;
+use twin_summed_file::ChecksummedFile;
 
 use crate::twinctl::{Operator, Ran};
 
@@ -89,7 +89,7 @@ async fn a_flipped_bit_ends_backup_and_export_with_words_and_the_node_as_well() 
 
 /// Writes something that is no row in the place of a twin's.
 fn spoil(state_file: &Path, id: &str) {
-    let database = Database::builder().create_with_backend(SummedFile::at(state_file).unwrap()).unwrap();
+    let database = Database::builder().create_with_backend(ChecksummedFile::at(state_file).unwrap()).unwrap();
     let write = database.begin_write().unwrap();
     {
         let mut rows = write.open_table(TableDefinition::<&[u8], &[u8]>::new("twin_head")).unwrap();

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use twin_backup::{Frame, Manifest, Writer};
+use twin_backup::{BackupFrame, BackupManifest, BackupWriter};
 use twin_visible_skip::skipped;
 
 use crate::backup::node_that_says;
@@ -110,7 +110,7 @@ impl Drop for Moto {
 
 /// A backup as a node sends it, of about so many bytes, that do not repeat.
 pub(crate) fn backup(at: &str, bytes: usize) -> Vec<u8> {
-    let manifest = Manifest {
+    let manifest = BackupManifest {
         node: "0123456789abcdef".into(),
         created_at: format!("2026-11-21T17:30:{at}.000Z"),
         release: "0".into(),
@@ -122,17 +122,17 @@ pub(crate) fn backup(at: &str, bytes: usize) -> Vec<u8> {
         bytes_estimate: bytes as u64,
         sealed: None,
     };
-    let (mut writer, mut out) = Writer::begin(&manifest, None);
-    out.extend(writer.frame(&Frame::Group(1)));
+    let (mut writer, mut out) = BackupWriter::begin(&manifest, None);
+    out.extend(writer.frame(&BackupFrame::Group(1)));
     let mut word = 7_u64;
     while out.len() < bytes {
         let rows = (0..8192).flat_map(|_| {
             word = word.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             word.to_be_bytes()
         });
-        out.extend(writer.frame(&Frame::Rows { count: 1, bytes: rows.collect() }));
+        out.extend(writer.frame(&BackupFrame::Rows { count: 1, bytes: rows.collect() }));
     }
-    out.extend(writer.frame(&Frame::GroupEnd { group: 1, covered: vec![0] }));
+    out.extend(writer.frame(&BackupFrame::GroupEnd { group: 1, covered: vec![0] }));
     out.extend(writer.end());
     out
 }

@@ -21,7 +21,7 @@ const LISTEN_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// How many prices went which way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
+pub(crate) struct PriceTally {
     pub(crate) set: u64,
     pub(crate) delivered: u64,
     pub(crate) applied: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Tally {
 }
 
 #[derive(Debug)]
-struct Followed {
+struct TrackedPrice {
     version: u64,
     price: Value,
     set_at: Duration,
@@ -49,17 +49,17 @@ struct Followed {
 
 /// Follows prices from event to event.
 #[derive(Debug, Default)]
-pub(crate) struct Convergence {
-    tally: Tally,
-    followed: BTreeMap<String, Followed>,
+pub(crate) struct PriceTracker {
+    tally: PriceTally,
+    followed: BTreeMap<String, TrackedPrice>,
     times: VecDeque<Duration>,
 }
 
-impl Convergence {
-    pub(crate) fn tally(&self) -> Tally {
+impl PriceTracker {
+    pub(crate) fn tally(&self) -> PriceTally {
         let mut times: Vec<Duration> = self.times.iter().copied().collect();
         times.sort_unstable();
-        Tally {
+        PriceTally {
             on_their_way: self.followed.len() as u64,
             at_the_device: self.followed.values().filter(|followed| followed.delivered).count() as u64,
             applied_p50: times.get(times.len() / 2).copied(),
@@ -103,7 +103,7 @@ impl Convergence {
     fn desired(&mut self, twin: &str, version: u64, data: &Value, now: Duration) {
         let Some(price) = price_in(data) else { return };
         self.tally.set += 1;
-        let followed = Followed { version, price: price.clone(), set_at: now, delivered: false };
+        let followed = TrackedPrice { version, price: price.clone(), set_at: now, delivered: false };
         if self.followed.insert(twin.to_owned(), followed).is_some() {
             self.tally.superseded += 1;
         }
@@ -156,10 +156,10 @@ fn price_in(data: &Value) -> Option<&Value> {
 
 /// Listens on a thread of its own for as long as the tally is wanted. A stream that ends with its node is opened at another one. Prices that
 /// were on their way are then looked up; any that were set in between are not in the tally.
-pub(crate) fn listen(rest: &Client, clock: Arc<dyn Clock>) -> anyhow::Result<Arc<Mutex<Convergence>>> {
+pub(crate) fn listen(rest: &Client, clock: Arc<dyn Clock>) -> anyhow::Result<Arc<Mutex<PriceTracker>>> {
     let open = |rest: &Client| EventConnection::open(rest, EventFilter::site(SITE).route(), None);
     let mut stream = open(rest)?;
-    let shared = Arc::new(Mutex::new(Convergence::default()));
+    let shared = Arc::new(Mutex::new(PriceTracker::default()));
     let (heard, rest) = (Arc::downgrade(&shared), rest.clone());
     std::thread::Builder::new().name("demo-events".into()).spawn(move || {
         loop {
@@ -182,7 +182,7 @@ pub(crate) fn listen(rest: &Client, clock: Arc<dyn Clock>) -> anyhow::Result<Arc
 }
 
 /// Finds out what became of the prices that were on their way.
-fn look_up(rest: &Client, heard: &Weak<Mutex<Convergence>>) -> anyhow::Result<()> {
+fn look_up(rest: &Client, heard: &Weak<Mutex<PriceTracker>>) -> anyhow::Result<()> {
     let Some(convergence) = heard.upgrade() else { return Ok(()) };
     let waiting = convergence.lock().waiting();
     for twin in waiting {
@@ -196,7 +196,7 @@ fn look_up(rest: &Client, heard: &Weak<Mutex<Convergence>>) -> anyhow::Result<()
 }
 
 /// Until the stream ends, or lacks events.
-fn hear(stream: &mut EventConnection, heard: &Weak<Mutex<Convergence>>, clock: &dyn Clock) {
+fn hear(stream: &mut EventConnection, heard: &Weak<Mutex<PriceTracker>>, clock: &dyn Clock) {
     while let Ok(event) = stream.next_event() {
         let Some(heard) = heard.upgrade() else { return };
         // Most events are measurements, which are not followed.
@@ -217,8 +217,8 @@ mod tests {
 
     use super::*;
 
-    fn after(events: &[(&str, Value)]) -> Tally {
-        let mut convergence = Convergence::default();
+    fn after(events: &[(&str, Value)]) -> PriceTally {
+        let mut convergence = PriceTracker::default();
         for (at, (kind, data)) in events.iter().enumerate() {
             let mut data = data.clone();
             data["deviceId"] = json!("label-1");
@@ -236,12 +236,12 @@ mod tests {
         let shows = json!({"version": 9, "ops": [{"op": "set", "path": "/price", "value": 1.5}]});
         for last in [("reported", shows), ("applied", json!({"version": 2}))] {
             let tally = after(&[set(2, 1.5), ("delivered", json!({"version": 2})), last]);
-            let expected = Tally {
+            let expected = PriceTally {
                 set: 1,
                 delivered: 1,
                 applied: 1,
                 applied_p50: Some(Duration::from_secs(2)),
-                ..Tally::default()
+                ..PriceTally::default()
             };
             assert_eq!(tally, expected);
         }
@@ -259,7 +259,7 @@ mod tests {
         for (state, on_their_way, applied, rejected) in
             [("pending", 1, 0, 0), ("delivered", 1, 0, 0), ("applied", 0, 1, 0), ("rejected", 0, 0, 1)]
         {
-            let mut convergence = Convergence::default();
+            let mut convergence = PriceTracker::default();
             let (kind, mut data) = set(2, 1.5);
             data["deviceId"] = json!("label-1");
             convergence.event(kind, &data, Duration::ZERO);

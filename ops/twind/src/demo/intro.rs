@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use super::SITE;
-use super::picture::{Paint, grouped};
+use super::picture::{ColourPainter, grouped};
 
 /// The values shown in the introduction.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Intro<'a> {
+pub(crate) struct DemoIntro<'a> {
     pub(crate) http_url: &'a str,
     /// Opens the console, signed in.
     pub(crate) console: &'a str,
@@ -25,9 +25,9 @@ pub(crate) struct Intro<'a> {
     pub(crate) tls: bool,
 }
 
-impl Intro<'_> {
+impl DemoIntro<'_> {
     /// Lines above the picture, which shall be seen at once: the commands come with a key.
-    pub(crate) fn head(&self, paint: Paint) -> String {
+    pub(crate) fn head(&self, paint: ColourPainter) -> String {
         let title = format!("a store with {} gateways and {} devices", self.gateways, grouped(self.devices as u64));
         let kill = if self.nodes > 1 { "k kills the active node · " } else { "" };
         format!(
@@ -38,7 +38,7 @@ impl Intro<'_> {
     }
 
     /// The text, with commands to paste.
-    pub(crate) fn text(&self, paint: Paint) -> String {
+    pub(crate) fn text(&self, paint: ColourPainter) -> String {
         let Self { http_url, quic, data_dir, .. } = self;
         let mut out = String::new();
         let title = format!("a store with {} gateways and {} devices", self.gateways, grouped(self.devices as u64));
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn the_commands_name_token_file_and_address() {
-        let intro = Intro {
+        let intro = DemoIntro {
             http_url: "http://127.0.0.1:8080",
             console: "http://127.0.0.1:8080/#code=x",
             quic: "127.0.0.1:7443",
@@ -116,8 +116,8 @@ mod tests {
             other_port: false,
             tls: false,
         };
-        let text = intro.text(Paint(false));
-        let head = intro.head(Paint(false));
+        let text = intro.text(ColourPainter(false));
+        let head = intro.head(ColourPainter(false));
         assert!(head.lines().all(|line| line.chars().count() < 80) && head.contains("/#code=x"), "{head}");
         assert!(text.contains(
             "auth=\"Authorization: Bearer $(cat '/tmp/a demo/admin.token')\" api=http://127.0.0.1:8080/api/v1"

@@ -6,12 +6,12 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use tokio::sync::mpsc;
 
 /// A terminal that gives each key at once. It is as before when this is dropped.
-pub(crate) struct Keys {
+pub(crate) struct KeyboardInput {
     before: Option<Termios>,
     pressed: mpsc::UnboundedReceiver<char>,
 }
 
-impl Keys {
+impl KeyboardInput {
     /// Listens on a thread of its own, which ends with the process. Where there is no terminal, no key is ever pressed.
     pub(crate) fn listen() -> Self {
         let (sender, pressed) = mpsc::unbounded_channel();
@@ -43,7 +43,7 @@ impl Keys {
     }
 }
 
-impl Drop for Keys {
+impl Drop for KeyboardInput {
     fn drop(&mut self) {
         if let Some(before) = &self.before {
             let _ = tcsetattr(std::io::stdin(), OptionalActions::Now, before);

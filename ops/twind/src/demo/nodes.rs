@@ -10,23 +10,23 @@ use twin_sim::store::rest_client;
 
 use super::args::DemoArgs;
 use super::process::ANY;
-use super::trio::Trio;
-use super::workplace::Workplace;
+use super::trio::ThreeNodeCluster;
+use super::workplace::DemoDataDir;
 
 /// The REST address, unless the port is taken.
 const HTTP_USUAL: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 8080);
 
 /// The nodes.
-pub(crate) enum Nodes {
+pub(crate) enum DemoNodes {
     /// In this process.
     One(Box<Node>),
     /// Each a process.
-    Three(Arc<Trio>),
+    Three(Arc<ThreeNodeCluster>),
 }
 
 /// The nodes' activity, for the display.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NodesSeen {
+pub(crate) struct NodeActivity {
     /// Raft entries committed.
     pub(crate) entries: u64,
     /// Twins in memory.
@@ -35,9 +35,9 @@ pub(crate) struct NodesSeen {
     pub(crate) cluster: Vec<(String, String)>,
 }
 
-impl Nodes {
+impl DemoNodes {
     /// Starts them. Says whether the REST had to take another port than usual.
-    pub(crate) async fn start(args: &DemoArgs, workplace: &Workplace) -> anyhow::Result<(Self, bool)> {
+    pub(crate) async fn start(args: &DemoArgs, workplace: &DemoDataDir) -> anyhow::Result<(Self, bool)> {
         if args.nodes == 1 || workplace.has_one_node() {
             let (node, other_port) = start_one(args, workplace).await?;
             return Ok((Self::One(Box::new(node)), other_port));
@@ -49,7 +49,7 @@ impl Nodes {
         let usual = if is_taken { ANY.to_owned() } else { HTTP_USUAL.to_string() };
         let (folder, http) = (workplace.path().to_owned(), args.http.map_or(usual, |http| http.to_string()));
         let traces = args.traces.clone();
-        let trio = tokio::task::spawn_blocking(move || Trio::start(&folder, &http, &traces)).await??;
+        let trio = tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, &http, &traces)).await??;
         Ok((Self::Three(Arc::new(trio)), is_taken))
     }
 
@@ -78,15 +78,15 @@ impl Nodes {
     }
 
     /// The nodes' current activity.
-    pub(crate) fn seen(&self) -> NodesSeen {
+    pub(crate) fn seen(&self) -> NodeActivity {
         match self {
             Self::One(node) => {
                 let stats = node.cluster().stats();
-                NodesSeen { entries: stats.entries, grains: stats.grains_active, cluster: Vec::new() }
+                NodeActivity { entries: stats.entries, grains: stats.grains_active, cluster: Vec::new() }
             }
             Self::Three(trio) => {
                 let seen = trio.seen();
-                NodesSeen { entries: seen.entries, grains: seen.grains, cluster: seen.nodes }
+                NodeActivity { entries: seen.entries, grains: seen.grains, cluster: seen.nodes }
             }
         }
     }
@@ -121,7 +121,7 @@ impl Nodes {
     }
 }
 
-async fn start_one(args: &DemoArgs, workplace: &Workplace) -> anyhow::Result<(Node, bool)> {
+async fn start_one(args: &DemoArgs, workplace: &DemoDataDir) -> anyhow::Result<(Node, bool)> {
     let mut options = NodeOptions::local(workplace.path());
     options.http = args.http.unwrap_or(HTTP_USUAL);
     if let Some(quic) = args.quic {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use twin_sim::store::{Latencies, StoreView};
 
-use super::convergence::Tally;
-use super::loss::Course;
+use super::convergence::PriceTally;
+use super::loss::KillSchedule;
 use super::sparkline::Sparkline;
 
 /// The figures of one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct FrameFigures {
     pub(crate) up: Duration,
     pub(crate) store: StoreView,
     /// The gateway that holds the store's uplink, and how many others go through it.
@@ -21,7 +21,7 @@ pub(crate) struct Moment {
     pub(crate) rates: Sparkline,
     /// Lately.
     pub(crate) latencies: Latencies,
-    pub(crate) tally: Tally,
+    pub(crate) tally: PriceTally,
     pub(crate) entries_per_s: f64,
     pub(crate) grains: u64,
     pub(crate) log_bytes: u64,
@@ -35,9 +35,9 @@ pub(crate) struct Moment {
 
 /// Text with or without colours.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Paint(pub(crate) bool);
+pub(crate) struct ColourPainter(pub(crate) bool);
 
-impl Paint {
+impl ColourPainter {
     fn in_code(self, code: &str, text: &str) -> String {
         if self.0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
     }
@@ -64,8 +64,8 @@ impl Paint {
 }
 
 /// The picture, redrawn a few times a second.
-pub(crate) fn picture(moment: &Moment, paint: Paint) -> String {
-    let Moment { store, tally, latencies, .. } = moment;
+pub(crate) fn picture(moment: &FrameFigures, paint: ColourPainter) -> String {
+    let FrameFigures { store, tally, latencies, .. } = moment;
     let mut out = String::with_capacity(1024);
     let mut row = |name: &str, text: String| {
         let _ = writeln!(out, "  {} {text}", paint.dim(&format!("{name:<9}")));
@@ -140,8 +140,8 @@ pub(crate) fn picture(moment: &Moment, paint: Paint) -> String {
 }
 
 /// Renders the figures as a single line, for output to a file. While no gateway goes through another, `proxy` is `none`.
-pub(crate) fn line(moment: &Moment) -> String {
-    let Moment { store, tally, latencies, .. } = moment;
+pub(crate) fn line(moment: &FrameFigures) -> String {
+    let FrameFigures { store, tally, latencies, .. } = moment;
     let proxy = moment.proxy.as_ref().map_or("none", |(proxy, _)| proxy.as_str());
     format!(
         "up={}s acked={} reports/s={:.0} p50={} p99={} attached={}/{} waiting={} set={} delivered={} applied={} rejected={} proxy={proxy}",
@@ -165,8 +165,8 @@ pub(crate) fn summary(
     acked_s: Duration,
     store: &StoreView,
     latencies: Latencies,
-    tally: &Tally,
-    course: &Course,
+    tally: &PriceTally,
+    course: &KillSchedule,
 ) -> String {
     let back_after_ms = course.back_after().map_or("none".to_owned(), |waited| waited.as_millis().to_string());
     let rate = store.acked as f64 / acked_s.as_secs_f64().max(0.001);
@@ -228,8 +228,8 @@ fn clock_text(up: Duration) -> String {
 mod tests {
     use super::*;
 
-    fn moment() -> Moment {
-        Moment {
+    fn moment() -> FrameFigures {
+        FrameFigures {
             up: Duration::from_secs(75),
             store: StoreView {
                 gateways: 10,
@@ -243,7 +243,14 @@ mod tests {
             rate: 1012.4,
             rates: Sparkline::new(10),
             latencies: Latencies { count: 9, p50: Duration::from_micros(3140), p99: Duration::from_millis(12) },
-            tally: Tally { set: 7, delivered: 7, applied: 5, rejected: 1, on_their_way: 1, ..Tally::default() },
+            tally: PriceTally {
+                set: 7,
+                delivered: 7,
+                applied: 5,
+                rejected: 1,
+                on_their_way: 1,
+                ..PriceTally::default()
+            },
             entries_per_s: 88.0,
             grains: 1000,
             log_bytes: 3 << 20,
@@ -258,7 +265,7 @@ mod tests {
     fn the_picture_fits_a_small_terminal_and_has_no_colours_unless_wanted() {
         let mut busy = moment();
         busy.store = StoreView { acked: 9_999_999, backlog_messages: 99_999, refused_at_cap: 9_999, ..busy.store };
-        busy.tally = Tally {
+        busy.tally = PriceTally {
             set: 99_999,
             delivered: 99_999,
             applied: 99_999,
@@ -270,12 +277,12 @@ mod tests {
         (busy.log_bytes, busy.state_bytes, busy.memory_bytes) = (1 << 30, 1 << 30, Some(1 << 30));
         let standby = |name: &str| (name.to_owned(), "standby, 9999 behind".to_owned());
         busy.cluster = vec![("n1".to_owned(), "active".to_owned()), standby("n2"), standby("n3")];
-        for plain in [picture(&moment(), Paint(false)), picture(&busy, Paint(false))] {
+        for plain in [picture(&moment(), ColourPainter(false)), picture(&busy, ColourPainter(false))] {
             assert!(plain.lines().all(|line| line.chars().count() < 80), "{plain}");
             // With what stands above it.
             assert!(plain.lines().count() + 5 < 24, "{plain}");
         }
-        let plain = picture(&moment(), Paint(false));
+        let plain = picture(&moment(), ColourPainter(false));
         assert!(!plain.contains('\x1b'));
         for figure in [
             "01:15",
@@ -291,23 +298,24 @@ mod tests {
         ] {
             assert!(plain.contains(figure), "{figure} in\n{plain}");
         }
-        assert!(picture(&moment(), Paint(true)).contains('\x1b'));
+        assert!(picture(&moment(), ColourPainter(true)).contains('\x1b'));
     }
 
     #[test]
     fn the_holder_of_the_uplink_is_named_also_while_not_all_go_through_it() {
-        let some = Moment { proxy: Some(("gw-03".into(), 4)), ..moment() };
-        assert!(picture(&some, Paint(false)).contains(" devices · 4 through gw-03\n"));
+        let some = FrameFigures { proxy: Some(("gw-03".into(), 4)), ..moment() };
+        assert!(picture(&some, ColourPainter(false)).contains(" devices · 4 through gw-03\n"));
         assert!(line(&some).ends_with(" rejected=1 proxy=gw-03"), "{}", line(&some));
-        let none = Moment { proxy: None, ..moment() };
-        assert!(!picture(&none, Paint(false)).contains("through"));
+        let none = FrameFigures { proxy: None, ..moment() };
+        assert!(!picture(&none, ColourPainter(false)).contains("through"));
         assert!(line(&none).ends_with(" proxy=none"), "{}", line(&none));
     }
 
     #[test]
     fn the_summary_is_made_of_words_that_a_script_can_split() {
-        let Moment { store, latencies, tally, .. } = moment();
-        let last = |waited| summary(Duration::from_secs(40), &store, latencies, &tally, &Course::after_a_kill(waited));
+        let FrameFigures { store, latencies, tally, .. } = moment();
+        let last =
+            |waited| summary(Duration::from_secs(40), &store, latencies, &tally, &KillSchedule::after_a_kill(waited));
         let text = last(Some(Duration::from_millis(1600)));
         assert!(text.starts_with("acked=41223 reports/s=1031 p50=3.14ms p99=12ms set=7 "), "{text}");
         assert!(text.contains(" applied=5 ") && text.ends_with(" kills=1 back_after_ms=1600 refused=0"), "{text}");

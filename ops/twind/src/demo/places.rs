@@ -15,12 +15,12 @@ use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 use twin_sim::store::prepare;
-use twin_wires::{Weather, Wires};
+use twin_wires::{NetworkImpairment, TestNetwork};
 
-use super::process::{ANY, Addresses, NodeProcess, NodeStart};
-use super::stop::Stop;
+use super::process::{ANY, NodeAddresses, NodeProcess, NodeStart};
+use super::stop::DemoStopSignals;
 use super::trio::{client, invitation};
-use super::workplace::Workplace;
+use super::workplace::DemoDataDir;
 use crate::cli::TracesArgs;
 
 /// The nodes and their zones. The store is in the second zone.
@@ -36,12 +36,12 @@ const PATIENCE: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The running nodes.
-struct Places {
+struct MultiZoneCluster {
     processes: Vec<NodeProcess>,
     rest: Client,
     /// Addresses for gateways, with commas between them.
     quic: String,
-    _wires: Wires,
+    _wires: TestNetwork,
 }
 
 fn say(line: &str) {
@@ -50,8 +50,8 @@ fn say(line: &str) {
 }
 
 /// Runs the demo to its end, or until it is stopped.
-pub(super) async fn run(traces: &TracesArgs, stop: &mut Stop) -> anyhow::Result<()> {
-    let workplace = Workplace::new(None)?;
+pub(super) async fn run(traces: &TracesArgs, stop: &mut DemoStopSignals) -> anyhow::Result<()> {
+    let workplace = DemoDataDir::new(None)?;
     say(&format!(
         "Starting n1 and n2 in Berlin, n3 and n4 in Tokyo, with a round trip of {} ms between the two.",
         ROUND_TRIP.as_millis()
@@ -67,9 +67,9 @@ pub(super) async fn run(traces: &TracesArgs, stop: &mut Stop) -> anyhow::Result<
     outcome
 }
 
-fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<Places> {
-    let wires = Wires::new()?;
-    wires.set_weather(Weather { delay: ROUND_TRIP / 2, lost_every: None });
+fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<MultiZoneCluster> {
+    let wires = TestNetwork::new()?;
+    wires.set_weather(NetworkImpairment { delay: ROUND_TRIP / 2, lost_every: None });
     let (mut processes, mut urls, mut fronts) = (Vec::new(), Vec::new(), Vec::new());
     for (name, zone) in NODES {
         let invite = || invitation(&client(&urls, &folder.join("n1"))?, folder, name);
@@ -78,7 +78,7 @@ fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<Places> {
         if zone == "berlin" {
             wires.set_apart(peer);
         }
-        let at = Addresses { http: ANY.to_owned(), quic: ANY.to_owned(), peer: peer.to_string() };
+        let at = NodeAddresses { http: ANY.to_owned(), quic: ANY.to_owned(), peer: peer.to_string() };
         let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
         let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
         let (process, url, quic) =
@@ -92,10 +92,10 @@ fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<Places> {
         processes.push(process);
         urls.push(url);
     }
-    Ok(Places { processes, rest: client(&urls, &folder.join("n1"))?, quic: fronts.join(","), _wires: wires })
+    Ok(MultiZoneCluster { processes, rest: client(&urls, &folder.join("n1"))?, quic: fronts.join(","), _wires: wires })
 }
 
-async fn show(places: &Places, workplace: &Workplace) -> anyhow::Result<()> {
+async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Result<()> {
     let rest = &places.rest;
     for (cell, near) in [("berlin", "n2"), ("tokyo", "n3")] {
         // 400: it was added, and the answer was lost.

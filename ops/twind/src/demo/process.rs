@@ -14,7 +14,7 @@ use crate::cli::TracesArgs;
 
 /// The addresses that a node listens on. They are saved, so that the node is found again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Addresses {
+pub(crate) struct NodeAddresses {
     /// `host:port` of the REST.
     pub(crate) http: String,
     /// `host:port` for gateways.
@@ -36,7 +36,7 @@ pub(crate) struct NodeProcess {
 pub(crate) struct NodeStart {
     pub(crate) name: String,
     pub(crate) data_dir: PathBuf,
-    pub(crate) at: Addresses,
+    pub(crate) at: NodeAddresses,
     /// The cluster's address, and the file of an invitation.
     pub(crate) join: Option<(String, PathBuf)>,
     pub(crate) traces: TracesArgs,
@@ -118,6 +118,6 @@ impl NodeProcess {
 }
 
 /// Addresses of the nodes of an earlier run, by name.
-pub(crate) fn read_addresses(path: &Path) -> Vec<(String, Addresses)> {
+pub(crate) fn read_addresses(path: &Path) -> Vec<(String, NodeAddresses)> {
     std::fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }

@@ -21,17 +21,17 @@ use twin_sim::traces::trace_batch;
 use super::SITE;
 use super::args::DemoArgs;
 use super::console;
-use super::convergence::{self, Convergence};
-use super::intro::Intro;
-use super::keys::Keys;
-use super::loss::Losses;
-use super::nodes::Nodes;
-use super::picture::{self, Moment, Paint};
+use super::convergence::{self, PriceTracker};
+use super::intro::DemoIntro;
+use super::keys::KeyboardInput;
+use super::loss::NodeKiller;
+use super::nodes::DemoNodes;
+use super::picture::{self, ColourPainter, FrameFigures};
 use super::prices;
 use super::screen::Screen;
 use super::sparkline::Sparkline;
-use super::stop::Stop;
-use super::workplace::{Workplace, resident_bytes};
+use super::stop::DemoStopSignals;
+use super::workplace::{DemoDataDir, resident_bytes};
 
 /// Between two pictures. Not in step with the gateways, which report twice a second: the pictures would all show the same one in
 /// the middle of its commit, as if its messages were stuck.
@@ -47,7 +47,7 @@ const OUTBOX_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Runs the demo until Ctrl-C, SIGTERM or its time is over.
 pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
-    let mut stop = Stop::listen(args.seconds)?;
+    let mut stop = DemoStopSignals::listen(args.seconds)?;
     if args.places {
         return super::places::run(&args.traces, &mut stop).await;
     }
@@ -56,9 +56,9 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     options.otlp_endpoint.clone_from(&args.traces.otlp_endpoint);
     options.sample_ratio = args.traces.trace_ratio;
     let telemetry = telemetry::start(&options)?;
-    let workplace = Workplace::new(args.data_dir.clone())?;
+    let workplace = DemoDataDir::new(args.data_dir.clone())?;
     let (nodes, other_port) = {
-        let mut starting = pin!(Nodes::start(&args, &workplace));
+        let mut starting = pin!(DemoNodes::start(&args, &workplace));
         tokio::select! {
             started = &mut starting => started?,
             () = stop.wanted() => {
@@ -82,11 +82,11 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
 
 async fn show(
     args: &DemoArgs,
-    workplace: &Workplace,
-    nodes: &Nodes,
+    workplace: &DemoDataDir,
+    nodes: &DemoNodes,
     other_port: bool,
     traced: bool,
-    stop: &mut Stop,
+    stop: &mut DemoStopSignals,
 ) -> anyhow::Result<()> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let rest = nodes.rest()?;
@@ -106,7 +106,7 @@ async fn show(
     // Without a link the page asks for a token, and the demo goes on.
     let console = console::link(rest.clone(), nodes.http_url()).await;
     let console = console.unwrap_or_else(|_| format!("{}/", nodes.http_url()));
-    let intro = Intro {
+    let intro = DemoIntro {
         console: &console,
         http_url: nodes.http_url(),
         quic: &quic,
@@ -114,11 +114,11 @@ async fn show(
         temporary: workplace.is_temporary(),
         gateways: credentials.len(),
         devices: args.devices as usize,
-        nodes: usize::from(if matches!(nodes, Nodes::One(_)) { 1 } else { args.nodes }),
+        nodes: usize::from(if matches!(nodes, DemoNodes::One(_)) { 1 } else { args.nodes }),
         other_port,
         tls: nodes.http_url().starts_with("https"),
     };
-    let paint = Paint(screen.colours());
+    let paint = ColourPainter(screen.colours());
     screen.write(&if screen.is_live() { intro.head(paint) } else { intro.text(paint) });
 
     let mut store = Store::start(StoreOptions {
@@ -139,7 +139,7 @@ async fn show(
     let steering = CancellationToken::new();
     let steered = tokio::spawn(prices::run(rest, labels, args.seed, steering.clone()));
     let begun = clock.monotonic();
-    let mut show = Show {
+    let mut show = Dashboard {
         nodes,
         workplace,
         convergence: &convergence,
@@ -149,11 +149,11 @@ async fn show(
         rates: Sparkline::new(SPARKS),
         latencies: Latencies::default(),
         frames: 0,
-        losses: Losses::new(nodes, args.seconds.map(Duration::from_secs)),
+        losses: NodeKiller::new(nodes, args.seconds.map(Duration::from_secs)),
     };
     let mut looks = tokio::time::interval(LOOK);
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut keys = Keys::listen();
+    let mut keys = KeyboardInput::listen();
     let (links, mut new_links) = mpsc::channel(1);
     let mut frame = tokio::time::interval(FRAME);
     frame.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -199,10 +199,10 @@ async fn show(
 }
 
 /// Takes the figures of each frame.
-struct Show<'a> {
-    nodes: &'a Nodes,
-    workplace: &'a Workplace,
-    convergence: &'a Mutex<Convergence>,
+struct Dashboard<'a> {
+    nodes: &'a DemoNodes,
+    workplace: &'a DemoDataDir,
+    convergence: &'a Mutex<PriceTracker>,
     clock: &'a dyn Clock,
     begun: Duration,
     /// Time, acked and entries at the last frames, oldest first.
@@ -210,11 +210,11 @@ struct Show<'a> {
     rates: Sparkline,
     latencies: Latencies,
     frames: usize,
-    losses: Losses,
+    losses: NodeKiller,
 }
 
-impl Show<'_> {
-    fn moment(&mut self, store: &Store) -> Moment {
+impl Dashboard<'_> {
+    fn moment(&mut self, store: &Store) -> FrameFigures {
         let now = self.clock.monotonic();
         let (view, stats) = (store.view(), self.nodes.seen());
         let (at, acked, entries) = self.before.front().copied().unwrap_or((self.begun, 0, 0));
@@ -230,7 +230,7 @@ impl Show<'_> {
         let rate = view.acked.saturating_sub(acked) as f64 / passed_s;
         self.rates.push(rate);
         let (log_bytes, state_bytes) = self.workplace.storage_bytes();
-        Moment {
+        FrameFigures {
             up: now.saturating_sub(self.begun),
             store: view,
             proxy: store.proxy().map(|(name, count)| (name.to_string(), count)),

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Waits for the end of the demo.
-pub(crate) struct Stop {
+pub(crate) struct DemoStopSignals {
     terminate: Signal,
     interrupt: Signal,
     /// `None`: it is ignored, as under `nohup`, and would end the demo if it were listened for.
@@ -15,7 +15,7 @@ pub(crate) struct Stop {
     timer: Option<std::pin::Pin<Box<tokio::time::Sleep>>>,
 }
 
-impl Stop {
+impl DemoStopSignals {
     /// Listens from now on, so that what the demo made is removed whenever it ends.
     pub(crate) fn listen(seconds: Option<u64>) -> anyhow::Result<Self> {
         let listen = |kind| signal(kind).context("cannot listen for signals");

@@ -11,7 +11,7 @@ use twin_client::{ApiPath, Client, Method, Request};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_sim::store::rest_client;
 
-use super::process::{ANY, Addresses, NodeProcess, NodeStart, read_addresses};
+use super::process::{ANY, NodeAddresses, NodeProcess, NodeStart, read_addresses};
 use crate::cli::TracesArgs;
 
 /// The file in the demo's directory that holds the nodes' addresses.
@@ -23,7 +23,7 @@ const TOGETHER_WITHIN: Duration = Duration::from_secs(60);
 
 /// The cluster's last known status.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ClusterStatus {
     /// Name of the active node; empty: none is known.
     pub(crate) active: String,
     /// Each node's name, and how it is.
@@ -34,25 +34,25 @@ pub(crate) struct Seen {
     pub(crate) grains: u64,
 }
 
-struct Member {
+struct DemoMember {
     start: NodeStart,
     process: Option<NodeProcess>,
 }
 
 /// The nodes.
-pub(crate) struct Trio {
-    members: Mutex<Vec<Member>>,
+pub(crate) struct ThreeNodeCluster {
+    members: Mutex<Vec<DemoMember>>,
     rest: Client,
     first_url: String,
     quic: String,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<ClusterStatus>>,
 }
 
-impl Trio {
+impl ThreeNodeCluster {
     /// Starts them, or those of an earlier run again. Blocks until writes survive the loss of any of them.
     pub(crate) fn start(folder: &Path, http: &str, traces: &TracesArgs) -> anyhow::Result<Self> {
         let known = read_addresses(&folder.join(ADDRESSES_FILE));
-        let mut members: Vec<Member> = Vec::new();
+        let mut members: Vec<DemoMember> = Vec::new();
         let mut urls = Vec::new();
         let mut rest: Option<Client> = None;
         for number in 1..=3 {
@@ -61,7 +61,7 @@ impl Trio {
             let is_new = before.is_none();
             let any = |text: &str| text.to_owned();
             let first = if number == 1 { http } else { ANY };
-            let at = before.unwrap_or_else(|| Addresses { http: any(first), quic: any(ANY), peer: String::new() });
+            let at = before.unwrap_or_else(|| NodeAddresses { http: any(first), quic: any(ANY), peer: String::new() });
             let join = match &rest {
                 Some(rest) if is_new => Some(invitation(rest, folder, &name)?),
                 _ => None,
@@ -72,7 +72,7 @@ impl Trio {
             start.join = None;
             (start.at.http, start.at.quic) = (url.split("//").last().unwrap_or_default().to_owned(), quic);
             urls.push(url);
-            members.push(Member { start, process: Some(process) });
+            members.push(DemoMember { start, process: Some(process) });
             // The first one has the token and the CA, which are the cluster's.
             rest = Some(client(&urls, &folder.join("n1"))?);
         }
@@ -81,14 +81,14 @@ impl Trio {
         for (member, node) in members.iter_mut().zip(nodes["nodes"].as_array().into_iter().flatten()) {
             node["peer"].as_str().unwrap_or_default().clone_into(&mut member.start.at.peer);
         }
-        let addresses: Vec<(&str, &Addresses)> =
+        let addresses: Vec<(&str, &NodeAddresses)> =
             members.iter().map(|member| (&*member.start.name, &member.start.at)).collect();
         std::fs::write(folder.join(ADDRESSES_FILE), serde_json::to_vec(&addresses)?)?;
         for name in ["admin.token", "ca.pem"] {
             copy_private(&folder.join("n1").join(name), &folder.join(name))?;
         }
         let quic = members.iter().map(|member| &*member.start.at.quic).collect::<Vec<_>>().join(",");
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(ClusterStatus::default()));
         look(rest.clone(), Arc::downgrade(&seen));
         let first_url = urls.swap_remove(0);
         Ok(Self { members: Mutex::new(members), rest, first_url, quic, seen })
@@ -110,7 +110,7 @@ impl Trio {
     }
 
     /// How the cluster was when it was last asked.
-    pub(crate) fn seen(&self) -> Seen {
+    pub(crate) fn seen(&self) -> ClusterStatus {
         self.seen.lock().clone()
     }
 
@@ -198,7 +198,7 @@ fn until_together(rest: &Client) -> anyhow::Result<Value> {
 }
 
 /// Asks how the cluster is, on a thread of its own, for as long as `seen` is in use.
-fn look(rest: Client, seen: std::sync::Weak<Mutex<Seen>>) {
+fn look(rest: Client, seen: std::sync::Weak<Mutex<ClusterStatus>>) {
     let looking = std::thread::Builder::new().name("demo-cluster".into()).spawn(move || {
         while let Some(seen) = seen.upgrade() {
             let now = look_once(&rest).unwrap_or_default();
@@ -212,7 +212,7 @@ fn look(rest: Client, seen: std::sync::Weak<Mutex<Seen>>) {
     }
 }
 
-fn look_once(rest: &Client) -> Option<Seen> {
+fn look_once(rest: &Client) -> Option<ClusterStatus> {
     let all = read_nodes(rest).ok()?;
     let active = all["active"].as_str()?.to_owned();
     let nodes = all["nodes"].as_array()?.iter().map(|node| {
@@ -232,7 +232,7 @@ fn look_once(rest: &Client) -> Option<Seen> {
         value.unwrap_or_default()
     };
     let (entries, grains) = (metric("twinmesh_entries_total"), metric("twinmesh_grains_active"));
-    Some(Seen { nodes: nodes.collect(), active, entries, grains })
+    Some(ClusterStatus { nodes: nodes.collect(), active, entries, grains })
 }
 
 /// For the commands that the demo shows: mode 0600, like the file itself.

@@ -9,12 +9,12 @@ use tempfile::TempDir;
 
 /// The node's data directory: given, or temporary and gone at the end.
 #[derive(Debug)]
-pub(crate) struct Workplace {
+pub(crate) struct DemoDataDir {
     path: PathBuf,
     temporary: Option<TempDir>,
 }
 
-impl Workplace {
+impl DemoDataDir {
     pub(crate) fn new(given: Option<PathBuf>) -> anyhow::Result<Self> {
         if let Some(path) = given {
             // A command to be pasted elsewhere needs the whole path.
@@ -74,7 +74,7 @@ mod tests {
     fn a_directory_is_made_for_the_owner_only() {
         let parent = tempfile::tempdir().unwrap();
         for given in [None, Some(parent.path().join("a/b"))] {
-            let place = Workplace::new(given).unwrap();
+            let place = DemoDataDir::new(given).unwrap();
             assert_eq!(std::fs::metadata(place.path()).unwrap().permissions().mode() & 0o777, 0o700);
         }
     }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 /// The node sees gateways that come by TCP from here: another host than the tests' own.
 const FROM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
@@ -15,9 +15,9 @@ const FROM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2))
 pub struct WayIn {
     pub addr: SocketAddr,
     node: SocketAddr,
-    udp: Wires,
+    udp: TestNetwork,
     /// How TCP is cut.
-    tcp: watch::Sender<Option<Cut>>,
+    tcp: watch::Sender<Option<PartitionKind>>,
     /// Bytes that may have gone up by TCP.
     allowed: watch::Sender<u64>,
     carried: Arc<AtomicU64>,
@@ -26,8 +26,8 @@ pub struct WayIn {
 impl WayIn {
     /// To this node, with UDP blocked.
     pub fn to(node: SocketAddr) -> Self {
-        let udp = Wires::new().unwrap();
-        udp.cut(node, Cut::BothWays);
+        let udp = TestNetwork::new().unwrap();
+        udp.cut(node, PartitionKind::BothWays);
         let (addr, listener) = loop {
             let addr = udp.to(node).unwrap();
             // The port may be taken for TCP.
@@ -56,7 +56,7 @@ impl WayIn {
     }
 
     /// Cuts the node off on this way, by UDP and TCP.
-    pub fn cut(&self, how: Cut) {
+    pub fn cut(&self, how: PartitionKind) {
         self.udp.cut(self.node, how);
         self.tcp.send_replace(Some(how));
     }
@@ -85,7 +85,7 @@ async fn carry(
     node: SocketAddr,
     mut may: watch::Receiver<u64>,
     carried: Arc<AtomicU64>,
-    cut: watch::Receiver<Option<Cut>>,
+    cut: watch::Receiver<Option<PartitionKind>>,
 ) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(FROM).unwrap();
@@ -98,7 +98,7 @@ async fn carry(
             let Ok(read @ 1..) = from_gateway.read(&mut bytes).await else { return };
             let so_far = carried.load(Ordering::SeqCst);
             if may.wait_for(|allowed| *allowed > so_far).await.is_err()
-                || cut_up.wait_for(|cut| matches!(cut, None | Some(Cut::Mute))).await.is_err()
+                || cut_up.wait_for(|cut| matches!(cut, None | Some(PartitionKind::Mute))).await.is_err()
                 || to_node.write_all(&bytes[..read]).await.is_err()
             {
                 return;
@@ -109,7 +109,7 @@ async fn carry(
     let down = async {
         let mut bytes = [0; 1024];
         while let Ok(read @ 1..) = from_node.read(&mut bytes).await {
-            if cut_down.wait_for(|cut| matches!(cut, None | Some(Cut::Deaf))).await.is_err()
+            if cut_down.wait_for(|cut| matches!(cut, None | Some(PartitionKind::Deaf))).await.is_err()
                 || to_gateway.write_all(&bytes[..read]).await.is_err()
             {
                 return;

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use redb::StorageBackend;
-use twin_waiting_file::WaitingFile;
+use twin_waiting_file::SpaceWaitingFile;
 
-use super::frame::{Frame, Head, Kind};
-use super::header::{Header, SLOTS_AT};
-use super::place::Place;
-use super::roots::Roots;
+use super::frame::{JournalFrameBuilder, JournalFrameHeader, JournalItemKind};
+use super::header::{JournalHeader, SLOTS_AT};
+use super::place::EntryLocation;
+use super::roots::LogMetadata;
 use crate::codec;
 use crate::limits::FRAME_BYTES;
-use crate::space::FileRoom;
+use crate::space::FileSpace;
 
 /// A slot that holds less than one part in so many of what it could is emptied into another one before the file grows.
 const SPARSE_PART: u64 = 4;
@@ -24,7 +24,7 @@ const FRAMES_A_SLOT_MIN: u64 = 8;
 
 /// A part of the file.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Slot {
+pub(super) struct JournalSlot {
     /// The order in which slots were begun, from 1; 0: never.
     pub(super) sequence: u64,
     /// Entries in it that are of use.
@@ -36,9 +36,9 @@ pub(super) struct Slot {
 /// The file, as its one writer has it.
 #[derive(Debug)]
 pub(crate) struct Journal {
-    pub(super) file: Arc<WaitingFile<FileRoom>>,
-    pub(super) header: Header,
-    pub(super) slots: Vec<Slot>,
+    pub(super) file: Arc<SpaceWaitingFile<FileSpace>>,
+    pub(super) header: JournalHeader,
+    pub(super) slots: Vec<JournalSlot>,
     /// The slot that is being written; `None`: none ever was.
     pub(super) current: Option<usize>,
     /// File offset of the next frame.
@@ -97,7 +97,11 @@ impl Journal {
     }
 
     /// Writes a frame; says where it is. `roots` is what was known before it. Durable after the next [`Self::sync`].
-    pub(in crate::log) fn append(&mut self, frame: &mut Frame, roots: &BTreeMap<u32, Roots>) -> io::Result<u64> {
+    pub(in crate::log) fn append(
+        &mut self,
+        frame: &mut JournalFrameBuilder,
+        roots: &BTreeMap<u32, LogMetadata>,
+    ) -> io::Result<u64> {
         if self.room() < frame.file_bytes() {
             self.begin_slot(frame.file_bytes(), roots)?;
         }
@@ -127,10 +131,10 @@ impl Journal {
         SLOTS_AT + slot as u64 * self.header.slot_bytes
     }
 
-    fn write(&mut self, frame: &mut Frame) -> io::Result<u64> {
+    fn write(&mut self, frame: &mut JournalFrameBuilder) -> io::Result<u64> {
         let Some(slot) = self.current else { return Err(io::Error::other("no slot has begun")) };
         let (number, opening) = (self.last + 1, self.header.opening);
-        let head = Head { sequence: self.slots[slot].sequence, number, durable: self.durable, opening };
+        let head = JournalFrameHeader { sequence: self.slots[slot].sequence, number, durable: self.durable, opening };
         let at = self.end;
         let bytes = frame.finish(head);
         self.file.write(at, bytes)?;
@@ -140,11 +144,11 @@ impl Journal {
     }
 
     /// Goes on in another slot, which begins with the roots.
-    fn begin_slot(&mut self, wanted_bytes: u64, roots: &BTreeMap<u32, Roots>) -> io::Result<()> {
+    fn begin_slot(&mut self, wanted_bytes: u64, roots: &BTreeMap<u32, LogMetadata>) -> io::Result<()> {
         // **Invariant:** where there is a slot with a whole beginning, all before it is there.
         self.sync()?;
-        let mut begin = Frame::new();
-        begin.push(Kind::Begin, 0, 0, &codec::encode(roots, 0)?);
+        let mut begin = JournalFrameBuilder::new();
+        begin.push(JournalItemKind::Begin, 0, 0, &codec::encode(roots, 0)?);
         let needed_bytes = begin.file_bytes() + wanted_bytes;
         if needed_bytes > self.header.slot_bytes {
             let slot_bytes = self.header.slot_bytes;
@@ -155,7 +159,7 @@ impl Journal {
             Some(slot) if !self.keeps_spare || self.count_unused() > 1 => slot,
             _ => self.grow()?,
         };
-        self.slots[slot] = Slot { sequence, ..Slot::default() };
+        self.slots[slot] = JournalSlot { sequence, ..JournalSlot::default() };
         self.current = Some(slot);
         self.end = self.slot_at(slot);
         self.write(&mut begin)?;
@@ -200,7 +204,7 @@ impl Journal {
     fn add_slot(&mut self) -> io::Result<usize> {
         let slot = self.slots.len();
         self.file.sync_data()?;
-        self.slots.push(Slot::default());
+        self.slots.push(JournalSlot::default());
         self.header.slots = self.slots.len() as u64;
         self.header.opening += 1;
         self.header.write(&*self.file)?;
@@ -220,19 +224,19 @@ impl Journal {
     }
 
     /// The slot that contains this location.
-    pub(in crate::log) fn slot_of(&self, place: &Place) -> usize {
+    pub(in crate::log) fn slot_of(&self, place: &EntryLocation) -> usize {
         ((place.at - SLOTS_AT) / self.header.slot_bytes) as usize
     }
 
     /// Counts the entry at this location as live in its slot.
-    pub(in crate::log) fn hold(&mut self, place: &Place) {
+    pub(in crate::log) fn hold(&mut self, place: &EntryLocation) {
         let slot = self.slot_of(place);
         self.slots[slot].entries += 1;
         self.slots[slot].bytes += u64::from(place.bytes);
     }
 
     /// Releases the entry at this location, once its removal is durable.
-    pub(in crate::log) fn release(&mut self, place: &Place) {
+    pub(in crate::log) fn release(&mut self, place: &EntryLocation) {
         let slot = self.slot_of(place);
         let slot = &mut self.slots[slot];
         debug_assert!(slot.entries > 0, "what is released was held");

@@ -13,7 +13,7 @@ use std::io;
 
 use redb::StorageBackend;
 
-use super::place::Place;
+use super::place::EntryLocation;
 use crate::limits::{FRAME_ITEMS_MAX, LOG_NUMBER_MAX};
 
 /// The unit that a disk writes atomically.
@@ -27,7 +27,7 @@ const CHECKED_FROM: usize = 8;
 /// The kind of an item in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(in crate::log) enum Kind {
+pub(in crate::log) enum JournalItemKind {
     /// The roots of all groups that there are. A slot begins with them, and they are written again when a group was dropped.
     Begin = 0,
     /// An entry. One that was there already was carried here from a slot that is to be written over.
@@ -42,7 +42,7 @@ pub(in crate::log) enum Kind {
     Truncated = 5,
 }
 
-impl Kind {
+impl JournalItemKind {
     fn of(byte: u8) -> Option<Self> {
         [Self::Begin, Self::Entry, Self::Vote, Self::Committed, Self::Purged, Self::Truncated]
             .into_iter()
@@ -52,8 +52,8 @@ impl Kind {
 
 /// An item of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::log) struct Item {
-    pub(in crate::log) kind: Kind,
+pub(in crate::log) struct JournalItem {
+    pub(in crate::log) kind: JournalItemKind,
     pub(in crate::log) group: u32,
     pub(in crate::log) index: u64,
     /// Offset of the item's payload from the start of the frame.
@@ -62,16 +62,16 @@ pub(in crate::log) struct Item {
     check: u32,
 }
 
-impl Item {
+impl JournalItem {
     /// The file location of the item's payload, if its frame is at `frame_at`.
-    pub(in crate::log) fn place(&self, frame_at: u64) -> Place {
-        Place { at: frame_at + u64::from(self.at), bytes: self.bytes, check: self.check }
+    pub(in crate::log) fn place(&self, frame_at: u64) -> EntryLocation {
+        EntryLocation { at: frame_at + u64::from(self.at), bytes: self.bytes, check: self.check }
     }
 }
 
 /// The header fields that identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct JournalFrameHeader {
     /// Of the slot that it is in.
     pub(super) sequence: u64,
     /// The previous frame's number plus one.
@@ -84,12 +84,12 @@ pub(super) struct Head {
 
 /// A frame that is being made, and made anew: its memory stays.
 #[derive(Debug)]
-pub(in crate::log) struct Frame {
+pub(in crate::log) struct JournalFrameBuilder {
     bytes: Vec<u8>,
-    items: Vec<Item>,
+    items: Vec<JournalItem>,
 }
 
-impl Frame {
+impl JournalFrameBuilder {
     /// An empty one.
     pub(in crate::log) fn new() -> Self {
         Self { bytes: vec![0; HEAD_BYTES], items: Vec::new() }
@@ -99,12 +99,12 @@ impl Frame {
         self.items.is_empty()
     }
 
-    pub(in crate::log) fn items(&self) -> &[Item] {
+    pub(in crate::log) fn items(&self) -> &[JournalItem] {
         &self.items
     }
 
     /// The item's payload.
-    pub(in crate::log) fn payload(&self, item: &Item) -> &[u8] {
+    pub(in crate::log) fn payload(&self, item: &JournalItem) -> &[u8] {
         &self.bytes[item.at as usize..(item.at + item.bytes) as usize]
     }
 
@@ -113,10 +113,10 @@ impl Frame {
         self.bytes.len() >= bytes_max || self.items.len() >= FRAME_ITEMS_MAX
     }
 
-    pub(in crate::log) fn push(&mut self, kind: Kind, group: u32, index: u64, payload: &[u8]) {
+    pub(in crate::log) fn push(&mut self, kind: JournalItemKind, group: u32, index: u64, payload: &[u8]) {
         let (at, bytes) = (self.bytes.len() as u32, payload.len() as u32);
         self.bytes.extend_from_slice(payload);
-        self.items.push(Item { kind, group, index, at, bytes, check: crc32fast::hash(payload) });
+        self.items.push(JournalItem { kind, group, index, at, bytes, check: crc32fast::hash(payload) });
     }
 
     /// Bytes that the frame takes in the file, in whole sectors.
@@ -125,7 +125,7 @@ impl Frame {
     }
 
     /// Completes the frame and returns the bytes to write.
-    pub(super) fn finish(&mut self, head: Head) -> &[u8] {
+    pub(super) fn finish(&mut self, head: JournalFrameHeader) -> &[u8] {
         let file_bytes = self.file_bytes() as usize;
         let body_bytes = (self.bytes.len() - HEAD_BYTES) as u32;
         let table_at = self.bytes.len();
@@ -169,14 +169,14 @@ fn check(head: &[u8], table: &[u8]) -> u32 {
 
 /// A frame that was found.
 #[derive(Debug)]
-pub(super) struct Found {
-    pub(super) head: Head,
-    pub(super) items: Vec<Item>,
+pub(super) struct ParsedJournalFrame {
+    pub(super) head: JournalFrameHeader,
+    pub(super) items: Vec<JournalItem>,
     /// Bytes that the frame takes in the file.
     pub(super) file_bytes: u64,
 }
 
-impl Found {
+impl ParsedJournalFrame {
     /// Does it hold what its items say?
     pub(super) fn is_whole(&self, file: &dyn StorageBackend, at: u64) -> io::Result<bool> {
         for item in &self.items {
@@ -196,7 +196,7 @@ pub(super) fn begins_like_one(bytes: &[u8]) -> bool {
 }
 
 /// The frame at `at`, which ends before `end`, if there is one there. What its items say is not looked at.
-pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<Option<Found>> {
+pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<Option<ParsedJournalFrame>> {
     let room = end.saturating_sub(at);
     if room < HEAD_BYTES as u64 {
         return Ok(None);
@@ -223,21 +223,21 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
     let mut item_at = HEAD_BYTES as u64;
     for row in table.chunks_exact(ITEM_BYTES) {
         let small = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| row[at + byte]));
-        let Some(kind) = Kind::of(row[0]) else { return Ok(None) };
+        let Some(kind) = JournalItemKind::of(row[0]) else { return Ok(None) };
         let index = u64::from_be_bytes(std::array::from_fn(|byte| row[5 + byte]));
         let bytes = small(13);
-        items.push(Item { kind, group: small(1), index, at: item_at as u32, bytes, check: small(17) });
+        items.push(JournalItem { kind, group: small(1), index, at: item_at as u32, bytes, check: small(17) });
         item_at += u64::from(bytes);
     }
     if item_at != HEAD_BYTES as u64 + body_bytes {
         return Ok(None);
     }
-    let head = Head { sequence: number(8), number: number(16), durable: number(24), opening: number(32) };
+    let head = JournalFrameHeader { sequence: number(8), number: number(16), durable: number(24), opening: number(32) };
     let indexes = items.iter().map(|item| item.index);
     if [head.sequence, head.number, head.opening].into_iter().chain(indexes).any(|number| number > LOG_NUMBER_MAX) {
         return Ok(None);
     }
-    Ok(Some(Found { head, items, file_bytes }))
+    Ok(Some(ParsedJournalFrame { head, items, file_bytes }))
 }
 
 /// The bytes that a frame at `at` says it has, if it says that it is this one of this slot, whole or not; 0: it does not.
@@ -263,13 +263,13 @@ mod tests {
 
     use super::*;
 
-    const HEAD: Head = Head { sequence: 7, number: 8, durable: 6, opening: 2 };
+    const HEAD: JournalFrameHeader = JournalFrameHeader { sequence: 7, number: 8, durable: 6, opening: 2 };
 
-    fn written(at: u64) -> (InMemoryBackend, Frame, u64) {
-        let mut frame = Frame::new();
-        frame.push(Kind::Entry, 1, 5, b"an entry");
-        frame.push(Kind::Truncated, 2, 9, b"");
-        frame.push(Kind::Entry, 1, 6, &[3; 700]);
+    fn written(at: u64) -> (InMemoryBackend, JournalFrameBuilder, u64) {
+        let mut frame = JournalFrameBuilder::new();
+        frame.push(JournalItemKind::Entry, 1, 5, b"an entry");
+        frame.push(JournalItemKind::Truncated, 2, 9, b"");
+        frame.push(JournalItemKind::Entry, 1, 6, &[3; 700]);
         let file = InMemoryBackend::new();
         let bytes = frame.finish(HEAD).to_vec();
         file.set_len(at + bytes.len() as u64).expect("memory");

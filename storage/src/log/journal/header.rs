@@ -22,7 +22,7 @@ const PREFIX_BYTES: usize = 28;
 
 /// The content of the journal's header. Written as a map, so that a later release can add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Header {
+pub(super) struct JournalHeader {
     /// Counts the openings and whatever else changed the header. The first is 1.
     pub(super) opening: u64,
     /// Bytes of a slot.
@@ -49,7 +49,7 @@ fn check(version: u32, said: &[u8]) -> u32 {
 pub(super) enum FoundHeader {
     /// The file is empty.
     Nothing,
-    Whole(Header),
+    Whole(JournalHeader),
     /// Of a newer release.
     Newer(u32),
     /// Not a file of ours.
@@ -58,7 +58,7 @@ pub(super) enum FoundHeader {
     Damaged,
 }
 
-impl Header {
+impl JournalHeader {
     /// Writes it over the older copy, durably.
     pub(super) fn write(&self, file: &dyn StorageBackend) -> io::Result<()> {
         let said = rmp_serde::to_vec_named(self).map_err(io::Error::other)?;
@@ -84,7 +84,7 @@ impl Header {
         if len == 0 {
             return Ok(FoundHeader::Nothing);
         }
-        let mut best: Option<Header> = None;
+        let mut best: Option<JournalHeader> = None;
         let (mut newer, mut ours, mut damaged) = (None, false, false);
         for copy in 0..2 {
             let mut bytes = vec![0; COPY_BYTES.min(len.saturating_sub(copy * COPY_BYTES)) as usize];

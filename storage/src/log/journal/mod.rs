@@ -5,7 +5,7 @@
 //! So the file is written in order, mostly over itself, and a durable round costs one write and one fsync. (As a B-tree's commit it
 //! took several writes all over the file, and ten times as long.)
 //!
-//! - A slot begins with a frame that says all there is to know of every group but its entries ([`Roots`]). So the newest slot, and whichever
+//! - A slot begins with a frame that says all there is to know of every group but its entries ([`LogMetadata`]). So the newest slot, and whichever
 //!   others hold entries that are not purged, are all that counts.
 //! - Frames are numbered. The log ends before the first frame that is missing or not whole.
 //! - **Invariant:** nothing durable is ever taken for the torn end. A frame says up to which number all was durable when it was written;
@@ -32,7 +32,7 @@ mod recovery;
 mod roots;
 
 pub(crate) use file::Journal;
-pub(super) use frame::{Frame, Kind};
-pub(super) use place::Place;
-pub(super) use recovery::Opened;
-pub(super) use roots::Roots;
+pub(super) use frame::{JournalFrameBuilder, JournalItemKind};
+pub(super) use place::EntryLocation;
+pub(super) use recovery::OpenedJournal;
+pub(super) use roots::LogMetadata;

@@ -6,7 +6,7 @@ use redb::StorageBackend;
 
 /// The location of an entry's record in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::log) struct Place {
+pub(in crate::log) struct EntryLocation {
     /// From the beginning of the file.
     pub(in crate::log) at: u64,
     pub(in crate::log) bytes: u32,
@@ -14,7 +14,7 @@ pub(in crate::log) struct Place {
     pub(super) check: u32,
 }
 
-impl Place {
+impl EntryLocation {
     /// The record; `InvalidData`: another one is there, or it is damaged.
     pub(in crate::log) fn read(&self, file: &dyn StorageBackend) -> io::Result<Vec<u8>> {
         let mut record = vec![0; self.bytes as usize];

@@ -6,41 +6,41 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::Arc;
 
 use redb::{BackendError, StorageBackend};
-use twin_waiting_file::WaitingFile;
+use twin_waiting_file::SpaceWaitingFile;
 
-use super::file::{Journal, Slot};
-use super::frame::{self, Found, Kind, SECTOR_BYTES};
-use super::header::{FoundHeader, Header, JOURNAL_VERSION, SLOTS_AT};
-use super::place::Place;
-use super::roots::Roots;
+use super::file::{Journal, JournalSlot};
+use super::frame::{self, JournalItemKind, ParsedJournalFrame, SECTOR_BYTES};
+use super::header::{FoundHeader, JOURNAL_VERSION, JournalHeader, SLOTS_AT};
+use super::place::EntryLocation;
+use super::roots::LogMetadata;
 use crate::codec;
 use crate::disk::Disk;
 use crate::failure::DataFile;
 use crate::limits::LOG_SLOT_BYTES_MAX;
-use crate::open_error::{Lost, OpenError};
-use crate::space::{FileRoom, Space};
+use crate::open_error::{FileLoss, OpenError};
+use crate::space::{DiskSpace, FileSpace};
 
 /// How much is read at once where frames are looked for.
 const LOOK_BYTES: u64 = 1024 * 1024;
 
 /// Each group's metadata and the locations of its entries, from the first on.
-pub(in crate::log) type Recovered = BTreeMap<u32, (Roots, Vec<Place>)>;
+pub(in crate::log) type RecoveredGroups = BTreeMap<u32, (LogMetadata, Vec<EntryLocation>)>;
 
 /// An opened journal and the groups recovered from it.
-pub(in crate::log) struct Opened {
+pub(in crate::log) struct OpenedJournal {
     pub(in crate::log) journal: Journal,
-    pub(in crate::log) groups: Recovered,
+    pub(in crate::log) groups: RecoveredGroups,
     /// Bytes of a write that was not finished, behind the last frame.
     pub(in crate::log) unfinished_bytes: u64,
 }
 
 /// Why the file is not opened.
-enum Refused {
+enum JournalOpenError {
     Io(io::Error),
     Damaged(String),
 }
 
-impl From<io::Error> for Refused {
+impl From<io::Error> for JournalOpenError {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
@@ -50,25 +50,25 @@ impl Journal {
     /// Opens the file, or makes it with slots of this size, unless it was made before.
     pub(in crate::log) fn open(
         disk: &dyn Disk,
-        space: &Arc<Space>,
+        space: &Arc<DiskSpace>,
         slot_bytes: u64,
         was_made: bool,
-    ) -> Result<Opened, OpenError> {
+    ) -> Result<OpenedJournal, OpenError> {
         let path = || disk.path(DataFile::Journal);
         let io = |cause: io::Error| match cause.kind() {
             io::ErrorKind::WouldBlock => OpenError::InUse { path: path() },
             _ => OpenError::Io { path: path(), cause },
         };
         let backend = disk.open(DataFile::Journal).map_err(io)?;
-        let file = Arc::new(WaitingFile::new(backend, FileRoom::new(DataFile::Journal, Arc::clone(space))));
+        let file = Arc::new(SpaceWaitingFile::new(backend, FileSpace::new(DataFile::Journal, Arc::clone(space))));
         lock(&*file).map_err(io)?;
-        let mut header = match Header::read(&*file).map_err(io)? {
+        let mut header = match JournalHeader::read(&*file).map_err(io)? {
             FoundHeader::Whole(header) => header,
             FoundHeader::Nothing if was_made => {
-                let how = if path().exists() { Lost::Empty } else { Lost::Gone };
+                let how = if path().exists() { FileLoss::Empty } else { FileLoss::Gone };
                 return Err(OpenError::Lost { lost: path(), how, left: disk.path(DataFile::Log) });
             }
-            FoundHeader::Nothing => Header { opening: 0, slot_bytes, slots: 0, node: None },
+            FoundHeader::Nothing => JournalHeader { opening: 0, slot_bytes, slots: 0, node: None },
             FoundHeader::Newer(found) => return Err(OpenError::Newer { path: path(), found, reads: JOURNAL_VERSION }),
             FoundHeader::Foreign => {
                 return Err(OpenError::Foreign {
@@ -83,8 +83,8 @@ impl Journal {
         let is_new = header.opening == 0;
         let recovered = recover(Arc::clone(&file), header.clone());
         let mut opened = recovered.map_err(|refused| match refused {
-            Refused::Io(cause) => OpenError::Io { path: path(), cause },
-            Refused::Damaged(cause) => OpenError::Damaged { path: path(), cause },
+            JournalOpenError::Io(cause) => OpenError::Io { path: path(), cause },
+            JournalOpenError::Damaged(cause) => OpenError::Damaged { path: path(), cause },
         })?;
         // **Invariant:** the number of an opening is durable before its first frame is written.
         header.opening += 1;
@@ -122,7 +122,7 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
 }
 
 /// Frames of a slot, one behind the other.
-struct Walk<'a> {
+struct SlotFrameReader<'a> {
     file: &'a dyn StorageBackend,
     sequence: u64,
     /// Openings of frames do not pass this.
@@ -131,17 +131,17 @@ struct Walk<'a> {
     /// End of the slot.
     end: u64,
     /// Of the frame before.
-    last: Option<frame::Head>,
+    last: Option<frame::JournalFrameHeader>,
 }
 
-impl Walk<'_> {
+impl SlotFrameReader<'_> {
     /// The next frame, where it is; `None`: it is not there, or not whole.
-    fn next(&mut self, looks_inside: bool) -> io::Result<Option<(u64, Found)>> {
+    fn next(&mut self, looks_inside: bool) -> io::Result<Option<(u64, ParsedJournalFrame)>> {
         let at = self.at;
         let Some(found) = frame::read(self.file, at, self.end)? else { return Ok(None) };
         let follows = match &self.last {
             Some(last) => found.head.number == last.number + 1 && found.head.opening >= last.opening,
-            None => found.items.first().is_some_and(|item| item.kind == Kind::Begin),
+            None => found.items.first().is_some_and(|item| item.kind == JournalItemKind::Begin),
         };
         let is_ours = found.head.sequence == self.sequence && found.head.opening <= self.opening_max;
         if !follows || !is_ours || looks_inside && !found.is_whole(self.file, at)? {
@@ -153,22 +153,22 @@ impl Walk<'_> {
     }
 }
 
-fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, Refused> {
+fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Result<OpenedJournal, JournalOpenError> {
     let len = file.len()?;
     let slot_bytes = 1..=LOG_SLOT_BYTES_MAX;
     if !slot_bytes.contains(&header.slot_bytes) || !header.slot_bytes.is_multiple_of(SECTOR_BYTES) {
-        return Err(Refused::Damaged(format!("it has slots of {} bytes", header.slot_bytes)));
+        return Err(JournalOpenError::Damaged(format!("it has slots of {} bytes", header.slot_bytes)));
     }
     // **Invariant:** the file is never shorter than its header says, as it grew durably before that was written.
     let len_min = header.slots.saturating_mul(header.slot_bytes).saturating_add(SLOTS_AT);
     if header.opening > 0 && len < len_min {
-        return Err(Refused::Damaged(format!("it is cut short: of {len_min} bytes there are {len}")));
+        return Err(JournalOpenError::Damaged(format!("it is cut short: of {len_min} bytes there are {len}")));
     }
     let count = len.saturating_sub(SLOTS_AT).div_ceil(header.slot_bytes) as usize;
     let walk = |slot: usize, sequence: u64| {
         let at = SLOTS_AT + slot as u64 * header.slot_bytes;
         let end = (at + header.slot_bytes).min(len);
-        Walk { file: &*file, sequence, opening_max: header.opening, at, end, last: None }
+        SlotFrameReader { file: &*file, sequence, opening_max: header.opening, at, end, last: None }
     };
     // In the order in which they were begun.
     let mut begun: Vec<(u64, usize)> = Vec::new();
@@ -181,9 +181,9 @@ fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, R
     }
     begun.sort_unstable();
     if begun.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-        return Err(Refused::Damaged("two of its slots say that they are the same".to_owned()));
+        return Err(JournalOpenError::Damaged("two of its slots say that they are the same".to_owned()));
     }
-    let mut slots = vec![Slot::default(); count];
+    let mut slots = vec![JournalSlot::default(); count];
     for (sequence, slot) in &begun {
         slots[*slot].sequence = *sequence;
     }
@@ -208,15 +208,15 @@ fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, R
     let Some((newest, older)) = begun.split_last() else {
         look_into_others(0, 0)?;
         let unfinished_bytes = if count == 0 { 0 } else { unfinished(&*file, &walk(0, 1), true)? };
-        return Ok(Opened { journal, groups: Recovered::new(), unfinished_bytes });
+        return Ok(OpenedJournal { journal, groups: RecoveredGroups::new(), unfinished_bytes });
     };
 
     // Entries of the slots before: which of them count, the newest one says. A later one takes an earlier one's place.
-    let mut places: BTreeMap<u32, BTreeMap<u64, Place>> = BTreeMap::new();
+    let mut places: BTreeMap<u32, BTreeMap<u64, EntryLocation>> = BTreeMap::new();
     for (sequence, slot) in older {
         let mut walk = walk(*slot, *sequence);
         while let Some((at, found)) = walk.next(false)? {
-            for item in found.items.iter().filter(|item| item.kind == Kind::Entry) {
+            for item in found.items.iter().filter(|item| item.kind == JournalItemKind::Entry) {
                 places.entry(item.group).or_default().insert(item.index, item.place(at));
             }
         }
@@ -224,15 +224,16 @@ fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, R
 
     let of_slot = &walk;
     let mut walk = of_slot(newest.1, newest.0);
-    let mut roots: BTreeMap<u32, Roots> = BTreeMap::new();
+    let mut roots: BTreeMap<u32, LogMetadata> = BTreeMap::new();
     while let Some((at, found)) = walk.next(true)? {
         for item in &found.items {
             let said = item.place(at);
-            let damaged = |error| Refused::Damaged(format!("a record of its frame {} ({error})", found.head.number));
-            if item.kind == Kind::Begin {
+            let damaged =
+                |error| JournalOpenError::Damaged(format!("a record of its frame {} ({error})", found.head.number));
+            if item.kind == JournalItemKind::Begin {
                 roots = codec::decode(&said.read(&*file)?).map_err(damaged)?;
                 if let Some((group, _)) = roots.iter().find(|(_, roots)| roots.first > roots.next) {
-                    return Err(Refused::Damaged(format!("group {group} ends before it begins")));
+                    return Err(JournalOpenError::Damaged(format!("group {group} ends before it begins")));
                 }
                 for (group, places) in &mut places {
                     let range = roots.get(group).map_or(0..0, |roots| roots.first..roots.next);
@@ -240,17 +241,19 @@ fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, R
                 }
                 continue;
             }
-            let payload = if item.kind == Kind::Entry { Vec::new() } else { said.read(&*file)? };
+            let payload = if item.kind == JournalItemKind::Entry { Vec::new() } else { said.read(&*file)? };
             roots.entry(item.group).or_default().apply(item.kind, item.index, &payload).map_err(damaged)?;
             let places = places.entry(item.group).or_default();
             match item.kind {
-                Kind::Entry => drop(places.insert(item.index, said)),
-                Kind::Truncated => drop(places.split_off(&item.index)),
+                JournalItemKind::Entry => drop(places.insert(item.index, said)),
+                JournalItemKind::Truncated => drop(places.split_off(&item.index)),
                 _ => {}
             }
         }
     }
-    let Some(last) = walk.last else { return Err(Refused::Damaged("a slot changed while it was read".to_owned())) };
+    let Some(last) = walk.last else {
+        return Err(JournalOpenError::Damaged("a slot changed while it was read".to_owned()));
+    };
     (journal.current, journal.end) = (Some(newest.1), walk.at);
     journal.last = last.number;
     look(&*file, walk.at..walk.end, newest.0..=newest.0, last.number)?;
@@ -260,33 +263,33 @@ fn recover(file: Arc<WaitingFile<FileRoom>>, header: Header) -> Result<Opened, R
     let mut unfinished_bytes = unfinished(&*file, &walk, is_first_round)?;
     // Or it was the beginning of another slot.
     for slot in unbegun {
-        let other = Walk { last: walk.last, ..of_slot(slot, newest.0 + 1) };
+        let other = SlotFrameReader { last: walk.last, ..of_slot(slot, newest.0 + 1) };
         unfinished_bytes += unfinished(&*file, &other, is_first_round)?;
     }
 
-    let mut recovered = Recovered::new();
+    let mut recovered = RecoveredGroups::new();
     for (group, roots) in roots {
         let mut of_group = places.remove(&group).unwrap_or_default();
         of_group.retain(|index, _| (roots.first..roots.next).contains(index));
         let wanted = roots.next - roots.first;
         if of_group.len() as u64 != wanted {
             let missing = (roots.first..roots.next).find(|index| !of_group.contains_key(index)).unwrap_or_default();
-            return Err(Refused::Damaged(format!("entry {missing} of group {group} is not in it")));
+            return Err(JournalOpenError::Damaged(format!("entry {missing} of group {group} is not in it")));
         }
-        let places: Vec<Place> = of_group.into_values().collect();
+        let places: Vec<EntryLocation> = of_group.into_values().collect();
         for place in &places {
             journal.hold(place);
         }
         recovered.insert(group, (roots, places));
     }
-    Ok(Opened { journal, groups: recovered, unfinished_bytes })
+    Ok(OpenedJournal { journal, groups: recovered, unfinished_bytes })
 }
 
 /// Bytes of a write behind the last frame that is whole, which are to be dropped: as many as the frame that begins there says that it
 /// has, if it is the one that comes next. Where `rest_is_zero` unless something was written, all up to the last byte that is not.
 ///
 /// Otherwise a write whose first sector is missing looks the same as what an earlier round left there, and is not counted.
-fn unfinished(file: &dyn StorageBackend, behind: &Walk<'_>, rest_is_zero: bool) -> io::Result<u64> {
+fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
     if rest_is_zero {
         let (mut at, mut end) = (behind.at, behind.at);
         while at < behind.end {
@@ -309,7 +312,7 @@ fn look(
     part: Range<u64>,
     sequences: impl RangeBounds<u64>,
     last: u64,
-) -> Result<(), Refused> {
+) -> Result<(), JournalOpenError> {
     let Range { start: mut at, end } = part;
     while at < end {
         let mut bytes = vec![0; LOOK_BYTES.min(end - at) as usize];
@@ -319,10 +322,11 @@ fn look(
                 continue;
             }
             let found = frame::read(file, at + sector as u64, end)?;
-            let tells = |found: &Found| sequences.contains(&found.head.sequence) && found.head.durable > last;
+            let tells =
+                |found: &ParsedJournalFrame| sequences.contains(&found.head.sequence) && found.head.durable > last;
             if let Some(found) = found.filter(tells) {
                 let (missing, number) = (last + 1, found.head.number);
-                return Err(Refused::Damaged(format!(
+                return Err(JournalOpenError::Damaged(format!(
                     "its frame {missing} is, which was durable before frame {number}"
                 )));
             }

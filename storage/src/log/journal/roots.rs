@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::frame::Kind;
+use super::frame::JournalItemKind;
 use crate::codec::{self, CodecError};
 use crate::consensus::{LogId, Vote};
 
 /// A group's log metadata: its vote, its commit point, and which entries exist.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(in crate::log) struct Roots {
+pub(in crate::log) struct LogMetadata {
     pub(in crate::log) vote: Option<Vote>,
     pub(in crate::log) committed: Option<LogId>,
     pub(in crate::log) purged: Option<LogId>,
@@ -18,21 +18,26 @@ pub(in crate::log) struct Roots {
     pub(in crate::log) next: u64,
 }
 
-impl Roots {
+impl LogMetadata {
     /// Takes what an item of the group says.
-    pub(in crate::log) fn apply(&mut self, kind: Kind, index: u64, payload: &[u8]) -> Result<(), CodecError> {
+    pub(in crate::log) fn apply(
+        &mut self,
+        kind: JournalItemKind,
+        index: u64,
+        payload: &[u8],
+    ) -> Result<(), CodecError> {
         match kind {
-            Kind::Entry => self.appended(index),
-            Kind::Vote => self.vote = codec::decode(payload)?,
-            Kind::Committed => self.committed = codec::decode(payload)?,
-            Kind::Purged => {
+            JournalItemKind::Entry => self.appended(index),
+            JournalItemKind::Vote => self.vote = codec::decode(payload)?,
+            JournalItemKind::Committed => self.committed = codec::decode(payload)?,
+            JournalItemKind::Purged => {
                 let purged: Option<LogId> = codec::decode(payload)?;
                 self.purged = self.purged.max(purged);
                 self.first = self.first.max(purged.map_or(0, |id| id.index.saturating_add(1)));
                 self.next = self.next.max(self.first);
             }
-            Kind::Truncated => self.next = self.next.min(index).max(self.first),
-            Kind::Begin => {}
+            JournalItemKind::Truncated => self.next = self.next.min(index).max(self.first),
+            JournalItemKind::Begin => {}
         }
         Ok(())
     }
@@ -53,11 +58,12 @@ impl Roots {
 mod tests {
     use super::*;
 
-    fn range(items: &[(Kind, u64)]) -> (u64, u64) {
-        let mut roots = Roots::default();
+    fn range(items: &[(JournalItemKind, u64)]) -> (u64, u64) {
+        let mut roots = LogMetadata::default();
         for (kind, index) in items {
             let purged = Some(LogId { leader_id: 1.into(), index: *index });
-            let payload = if *kind == Kind::Purged { codec::encode(&purged, 0).expect("encodes") } else { Vec::new() };
+            let payload =
+                if *kind == JournalItemKind::Purged { codec::encode(&purged, 0).expect("encodes") } else { Vec::new() };
             roots.apply(*kind, *index, &payload).expect("readable");
         }
         (roots.first, roots.next)
@@ -65,7 +71,7 @@ mod tests {
 
     #[test]
     fn they_know_which_entries_there_are() {
-        use Kind::{Entry, Purged, Truncated};
+        use JournalItemKind::{Entry, Purged, Truncated};
         assert_eq!(range(&[]), (0, 0));
         assert_eq!(range(&[(Entry, 0), (Entry, 1)]), (0, 2));
         assert_eq!(range(&[(Entry, 7), (Entry, 8)]), (7, 9), "it never had its beginning");

@@ -28,4 +28,4 @@ mod tracking;
 pub use rows::{BackupRow, read_rows, write_rows};
 pub use source::{Backup, BackupChunk, BackupError, BackupSource};
 
-pub(crate) use tracking::Tracking;
+pub(crate) use tracking::BackupChangeTracker;

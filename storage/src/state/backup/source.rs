@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use twin_core::numbers::CellId;
 
 use super::rows::{RowsChunk, row_bytes};
-use super::tracking::{Read, RowName, Tracking};
+use super::tracking::{BackupChangeTracker, BackupReadProgress, RowName};
 use crate::codec;
 use crate::failure::{DataFile, RESTORE_A_BACKUP, StorageFailure};
 use crate::families::{Family, cluster};
@@ -17,10 +17,10 @@ use crate::limits::{
     BACKUP_CHANGED_BYTES_MAX, BACKUP_CHUNK_BYTES, BACKUP_END_BYTES_MAX, BACKUP_END_ROWS_MAX, BACKUP_REREAD_DIVISOR,
     BACKUP_REREAD_ROWS, BACKUP_ROUNDS_MAX, BACKUP_SAMPLE_ROWS, DISK_RETRY_INTERVAL,
 };
-use crate::state::base::Base;
-use crate::state::checkpoint::Command;
+use crate::state::base::CheckpointView;
+use crate::state::checkpoint::CheckpointCommand;
 use crate::state::group::StateShared;
-use crate::state::tables::{Covered, row_key};
+use crate::state::tables::{CheckpointMetadata, row_key};
 
 /// Why there is no backup, or no more of it.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +108,7 @@ pub struct Backup {
     groups: Vec<CellId>,
     /// The number under which the file holds the rows of the group under way. It stays: a backup ends where they are replaced.
     prefix: u32,
-    phase: Phase,
+    phase: BackupPhase,
     /// Read already.
     ready: VecDeque<BackupChunk>,
     /// The last chunk was of rows that changed.
@@ -121,7 +121,7 @@ impl std::fmt::Debug for Backup {
     }
 }
 
-enum Phase {
+enum BackupPhase {
     /// Between groups.
     Next,
     /// Reading the group in key order.
@@ -151,20 +151,20 @@ impl BackupSource {
             if tracking.is_some() {
                 return Err(BackupError::UnderWay);
             }
-            *tracking = Some(Tracking::default());
+            *tracking = Some(BackupChangeTracker::default());
             // By number, the highest first: group 0 is the directory.
             let groups = self.shared.groups.read().keys().copied().filter(|group| wants(*group)).collect();
             Backup {
                 shared: Arc::clone(&self.shared),
                 groups,
                 prefix: 0,
-                phase: Phase::Next,
+                phase: BackupPhase::Next,
                 ready: VecDeque::new(),
                 reread: false,
             }
         };
         let (reply, done) = oneshot::channel();
-        self.shared.send(Command::Now { reply }).map_err(|_| BackupError::ShutDown)?;
+        self.shared.send(CheckpointCommand::Now { reply }).map_err(|_| BackupError::ShutDown)?;
         let mut done = pin!(done);
         loop {
             match tokio::time::timeout(DISK_RETRY_INTERVAL, &mut done).await {
@@ -209,7 +209,7 @@ impl Backup {
                 return Ok(Some(chunk));
             }
             match self.phase {
-                Phase::Next => {
+                BackupPhase::Next => {
                     let Some(group) = self.groups.pop() else { return Ok(None) };
                     // Dropped meanwhile: it is in no backup.
                     let Some(state) = self.shared.group(group) else { continue };
@@ -217,16 +217,16 @@ impl Backup {
                         tracking.begin(group);
                         Ok(state.view.read().prefix)
                     })?;
-                    self.phase = Phase::Rows(group);
+                    self.phase = BackupPhase::Rows(group);
                     return Ok(Some(BackupChunk::Group(group)));
                 }
-                Phase::Rows(group) => {
+                BackupPhase::Rows(group) => {
                     if let Some(chunk) = self.rows()? {
                         return Ok(Some(chunk));
                     }
-                    self.phase = Phase::Settle(group, 0);
+                    self.phase = BackupPhase::Settle(group, 0);
                 }
-                Phase::Settle(group, rounds) => self.settle(group, rounds)?,
+                BackupPhase::Settle(group, rounds) => self.settle(group, rounds)?,
             }
         }
     }
@@ -234,7 +234,7 @@ impl Backup {
     /// Does `work` with what is noted and the checkpoint of this moment, which nobody replaces meanwhile.
     fn tracking<T>(
         &self,
-        work: impl FnOnce(&mut Tracking, Arc<Base>) -> Result<T, BackupError>,
+        work: impl FnOnce(&mut BackupChangeTracker, Arc<CheckpointView>) -> Result<T, BackupError>,
     ) -> Result<T, BackupError> {
         let mut tracking = self.shared.backup.lock();
         let tracking = tracking.as_mut().ok_or(BackupError::ShutDown)?;
@@ -289,13 +289,13 @@ impl Backup {
         if were_all && done == names.len() {
             let covered = base.covered(group.get()).map_err(BackupError::File)?;
             self.ready.push_back(BackupChunk::End { group, covered: encode(&covered)? });
-            self.phase = Phase::Next;
+            self.phase = BackupPhase::Next;
             return self.tracking(|tracking, _| {
                 tracking.end();
                 Ok(())
             });
         }
-        self.phase = Phase::Settle(group, rounds + 1);
+        self.phase = BackupPhase::Settle(group, rounds + 1);
         self.tracking(|tracking, _| {
             if rounds + 1 >= BACKUP_ROUNDS_MAX {
                 tracking.overtaken();
@@ -312,14 +312,14 @@ impl Drop for Backup {
     }
 }
 
-fn encode(covered: &Covered) -> Result<Bytes, BackupError> {
+fn encode(covered: &CheckpointMetadata) -> Result<Bytes, BackupError> {
     let encoded =
         codec::encode(covered, 256).map_err(|error| BackupError::File(redb::Error::Corrupted(error.to_string())))?;
     Ok(encoded.into())
 }
 
 /// Estimates rows and bytes of twins' histories from those of the first group that has twins.
-fn estimate_histories(base: &Arc<Base>) -> Result<(u64, u64), BackupError> {
+fn estimate_histories(base: &Arc<CheckpointView>) -> Result<(u64, u64), BackupError> {
     let Some((home, _)) = base.range(Family::Home, &[])?.next().transpose()? else { return Ok((0, 0)) };
     let prefix = [home.value().get(..4).unwrap_or_default(), &cluster::histories()].concat();
     let (mut sampled, mut sampled_bytes) = (0, 0);
@@ -339,7 +339,7 @@ fn rows_chunk(chunk: RowsChunk) -> Option<BackupChunk> {
     (chunk.count > 0).then(|| BackupChunk::Rows { count: chunk.count, bytes: chunk.bytes.freeze() })
 }
 
-fn read_again(base: &Base, prefix: u32, names: &[RowName]) -> Result<RowsChunk, BackupError> {
+fn read_again(base: &CheckpointView, prefix: u32, names: &[RowName]) -> Result<RowsChunk, BackupError> {
     let mut chunk = RowsChunk::default();
     let mut whole_key = Vec::new();
     for (family, key) in names {
@@ -350,17 +350,22 @@ fn read_again(base: &Base, prefix: u32, names: &[RowName]) -> Result<RowsChunk, 
 }
 
 /// Fills the chunk with the rows behind those that were read, and says how far it came.
-fn read_on(base: &Arc<Base>, number: u32, read: &Read, chunk: &mut RowsChunk) -> Result<Read, BackupError> {
+fn read_on(
+    base: &Arc<CheckpointView>,
+    number: u32,
+    read: &BackupReadProgress,
+    chunk: &mut RowsChunk,
+) -> Result<BackupReadProgress, BackupError> {
     let prefix = number.to_be_bytes();
     let (first, mut from) = match read {
-        Read::Nothing => (Family::ALL[0], row_key(number, &[])),
-        Read::UpTo((family, key)) => {
+        BackupReadProgress::Nothing => (Family::ALL[0], row_key(number, &[])),
+        BackupReadProgress::UpTo((family, key)) => {
             let mut behind = row_key(number, key);
             // The next key there can be.
             behind.push(0);
             (*family, behind)
         }
-        Read::All => return Ok(Read::All),
+        BackupReadProgress::All => return Ok(BackupReadProgress::All),
     };
     for family in Family::ALL.into_iter().skip(first.at()) {
         for row in base.range(family, &from)? {
@@ -372,10 +377,10 @@ fn read_on(base: &Arc<Base>, number: u32, read: &Read, chunk: &mut RowsChunk) ->
             let value = base.value(family, whole_key.value(), value.value())?;
             chunk.put(family, key, Some(&value));
             if chunk.bytes.len() >= BACKUP_CHUNK_BYTES {
-                return Ok(Read::UpTo((family, key.into())));
+                return Ok(BackupReadProgress::UpTo((family, key.into())));
             }
         }
         from = row_key(number, &[]);
     }
-    Ok(Read::All)
+    Ok(BackupReadProgress::All)
 }

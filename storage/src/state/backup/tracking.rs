@@ -14,7 +14,7 @@ pub(super) type RowName = (Family, Box<[u8]>);
 
 /// How far the group under way was read.
 #[derive(Debug, Default)]
-pub(super) enum Read {
+pub(super) enum BackupReadProgress {
     /// Nothing of it: whatever changes will be read yet.
     #[default]
     Nothing,
@@ -30,17 +30,17 @@ pub(super) enum Read {
 /// that view is replaced. So a row that a checkpoint replaces was either read before, and is noted, or is read from that checkpoint or a
 /// later one.
 #[derive(Debug, Default)]
-pub(crate) struct Tracking {
+pub(crate) struct BackupChangeTracker {
     group: Option<CellId>,
-    read: Read,
+    read: BackupReadProgress,
     changed: BTreeSet<RowName>,
     changed_bytes: u64,
-    broken: Option<Broken>,
+    broken: Option<BackupInterruption>,
 }
 
 /// Why a backup cannot go on.
 #[derive(Clone, Copy, Debug)]
-enum Broken {
+enum BackupInterruption {
     Overtaken,
     Replaced(CellId),
 }
@@ -49,7 +49,7 @@ fn weight(name: &RowName) -> u64 {
     name.1.len() as u64 + BACKUP_CHANGED_ROW_OVERHEAD_BYTES
 }
 
-impl Tracking {
+impl BackupChangeTracker {
     /// Rows of this group are read from here on; those of groups before it no more.
     pub(super) fn begin(&mut self, group: CellId) {
         *self = Self { group: Some(group), broken: self.broken, ..Self::default() };
@@ -61,11 +61,11 @@ impl Tracking {
     }
 
     /// How far the reading came.
-    pub(super) fn read_to(&mut self, read: Read) {
+    pub(super) fn read_to(&mut self, read: BackupReadProgress) {
         self.read = read;
     }
 
-    pub(super) fn read(&self) -> &Read {
+    pub(super) fn read(&self) -> &BackupReadProgress {
         &self.read
     }
 
@@ -73,8 +73,8 @@ impl Tracking {
     pub(super) fn check(&self) -> Result<(), BackupError> {
         match self.broken {
             None => Ok(()),
-            Some(Broken::Overtaken) => Err(BackupError::Overtaken),
-            Some(Broken::Replaced(group)) => Err(BackupError::Replaced(group)),
+            Some(BackupInterruption::Overtaken) => Err(BackupError::Overtaken),
+            Some(BackupInterruption::Replaced(group)) => Err(BackupError::Replaced(group)),
         }
     }
 
@@ -85,9 +85,9 @@ impl Tracking {
         }
         for (family, key) in rows.keys().filter(|(family, key)| family.is_backed_up(key)) {
             let was_read = match &self.read {
-                Read::Nothing => false,
-                Read::UpTo((read, last)) => (family, key.as_ref()) <= (*read, last.as_ref()),
-                Read::All => true,
+                BackupReadProgress::Nothing => false,
+                BackupReadProgress::UpTo((read, last)) => (family, key.as_ref()) <= (*read, last.as_ref()),
+                BackupReadProgress::All => true,
             };
             if was_read {
                 self.insert((family, key.as_ref().into()));
@@ -101,14 +101,14 @@ impl Tracking {
     /// All rows of a group were replaced at once: no backup of it can go on.
     pub(in crate::state) fn replaced(&mut self, group: CellId) {
         if self.group == Some(group) {
-            self.broken = Some(Broken::Replaced(group));
+            self.broken = Some(BackupInterruption::Replaced(group));
             self.changed.clear();
         }
     }
 
     /// Changes come faster than they are taken.
     pub(super) fn overtaken(&mut self) {
-        self.broken = Some(Broken::Overtaken);
+        self.broken = Some(BackupInterruption::Overtaken);
         self.changed.clear();
         self.changed_bytes = 0;
     }
@@ -144,21 +144,21 @@ mod tests {
 
     use super::*;
     use crate::entry::RowChange;
-    use crate::state::dirty::Buffers;
+    use crate::state::dirty::BufferOwnership;
 
     const GROUP: CellId = CellId::new(3);
 
     fn dirty(keys: impl IntoIterator<Item = (Family, String)>) -> DirtyRows {
         let mut rows = DirtyRows::default();
         for (family, key) in keys {
-            let _ = rows.put(&RowChange::delete(family, Bytes::from(key)), Buffers::OfRows);
+            let _ = rows.put(&RowChange::delete(family, Bytes::from(key)), BufferOwnership::OfRows);
         }
         rows
     }
 
     #[test]
     fn only_what_was_read_before_is_noted() {
-        let mut tracking = Tracking::default();
+        let mut tracking = BackupChangeTracker::default();
         let rows = || {
             dirty(
                 ["a", "m", "z"].into_iter().flat_map(|key| [(Family::TwinHot, key.into()), (Family::Home, key.into())]),
@@ -167,7 +167,7 @@ mod tests {
         tracking.begin(GROUP);
         tracking.note(GROUP, &rows());
         assert!(tracking.is_unchanged(), "all of it will be read yet");
-        tracking.read_to(Read::UpTo((Family::Home, b"m".as_slice().into())));
+        tracking.read_to(BackupReadProgress::UpTo((Family::Home, b"m".as_slice().into())));
         tracking.note(CellId::new(4), &rows());
         assert!(tracking.is_unchanged(), "another group");
         tracking.note(GROUP, &rows());
@@ -182,9 +182,9 @@ mod tests {
 
     #[test]
     fn more_names_than_the_bound_end_the_backup_and_take_no_memory() {
-        let mut tracking = Tracking::default();
+        let mut tracking = BackupChangeTracker::default();
         tracking.begin(GROUP);
-        tracking.read_to(Read::All);
+        tracking.read_to(BackupReadProgress::All);
         let rows = BACKUP_CHANGED_BYTES_MAX / (200 + BACKUP_CHANGED_ROW_OVERHEAD_BYTES) + 1;
         tracking.note(GROUP, &dirty((0..rows).map(|n| (Family::TwinHot, format!("{n:0200}")))));
         assert!(matches!(tracking.check(), Err(BackupError::Overtaken)));
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_group_that_is_replaced_ends_the_backup() {
-        let mut tracking = Tracking::default();
+        let mut tracking = BackupChangeTracker::default();
         tracking.begin(GROUP);
         tracking.replaced(CellId::new(9));
         assert!(tracking.check().is_ok());

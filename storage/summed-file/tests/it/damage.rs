@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase as _, StorageBackend, TableDefinition};
-use twin_faulty_disk::{Chance, FaultyDisk};
-use twin_summed_file::{Damage, SummedFile, copy_plain, is_plain};
+use twin_faulty_disk::{FaultyDisk, SeededRng};
+use twin_summed_file::{ChecksumMismatch, ChecksummedFile, copy_plain, is_plain};
 
 use crate::world::{LARGE, Rows, commit, content, fresh, next, open_file, read};
 
@@ -14,7 +14,7 @@ use crate::world::{LARGE, Rows, commit, content, fresh, next, open_file, read};
 fn written() -> (Vec<u8>, Rows) {
     let disk = FaultyDisk::new();
     let database = fresh(&disk);
-    let (mut rows, mut chance) = (Rows::new(), Chance(3));
+    let (mut rows, mut chance) = (Rows::new(), SeededRng(3));
     for step in 0..20 {
         let mut newer = next(&rows, step, &mut chance);
         newer.retain(|key, _| !LARGE.contains(key));
@@ -35,7 +35,7 @@ fn file_of(content: &[u8]) -> InMemoryBackend {
 #[test]
 fn a_flipped_bit_is_told_or_of_no_effect_wherever_it_is() {
     let (mut content, rows) = written();
-    let (mut chance, mut told) = (Chance(1), 0);
+    let (mut chance, mut told) = (SeededRng(1), 0);
     let is_used = |page: &usize| content[page * 4096..][..4096].iter().any(|byte| *byte != 0);
     let used: Vec<usize> = (0..content.len() / 4096).filter(is_used).collect();
     for n in 0..300 {
@@ -62,13 +62,13 @@ fn a_flipped_bit_is_told_or_of_no_effect_wherever_it_is() {
 fn a_damaged_page_is_named_by_its_place_and_the_first_one_is_remembered() {
     let (mut content, _) = written();
     content[3 * 4096 + 100] ^= 4;
-    let file = SummedFile::new(Box::new(file_of(&content))).unwrap();
+    let file = ChecksummedFile::new(Box::new(file_of(&content))).unwrap();
     let mut page = [0; 4096];
     // redb sees no sums, which are before it.
     let error = file.read(2 * 4096, &mut page).unwrap_err();
-    assert!(Damage::is_in(&error) && error.kind() == io::ErrorKind::InvalidData, "{error}");
+    assert!(ChecksumMismatch::is_in(&error) && error.kind() == io::ErrorKind::InvalidData, "{error}");
     assert!(error.to_string().contains("page 3 "), "{error}");
-    assert_eq!(file.damage().get(), Some(&Damage::Page { page: 3, sums: 1 }));
+    assert_eq!(file.damage().get(), Some(&ChecksumMismatch::Page { page: 3, sums: 1 }));
     file.read(4096, &mut page).unwrap();
 }
 
@@ -81,9 +81,13 @@ fn a_damaged_block_of_sums_is_told_from_a_damaged_page() {
     for (block, lost) in [1, 3].into_iter().flat_map(|page| LOST.map(|lost| (page, lost))) {
         let mut content = whole.clone();
         content[block * 4096..][..4096].iter_mut().enumerate().for_each(|(at, byte)| *byte = lost(at));
-        let file = SummedFile::new(Box::new(file_of(&content))).unwrap();
+        let file = ChecksummedFile::new(Box::new(file_of(&content))).unwrap();
         let error = file.read(2 * 4096, &mut [0; 4096]).unwrap_err();
-        let expected = if block == 1 { Damage::Sums { page: 3, sums: 1 } } else { Damage::Page { page: 3, sums: 1 } };
+        let expected = if block == 1 {
+            ChecksumMismatch::Sums { page: 3, sums: 1 }
+        } else {
+            ChecksumMismatch::Page { page: 3, sums: 1 }
+        };
         assert_eq!(file.damage().get(), Some(&expected), "{error}");
         assert!(error.to_string().contains("in page 1"), "{error}");
     }
@@ -92,25 +96,25 @@ fn a_damaged_block_of_sums_is_told_from_a_damaged_page() {
 #[test]
 fn a_file_whose_beginning_is_damaged_is_told_from_one_that_was_never_ours() {
     let (whole, _) = written();
-    let refused = |content: &[u8]| SummedFile::new(Box::new(file_of(content))).unwrap_err();
+    let refused = |content: &[u8]| ChecksummedFile::new(Box::new(file_of(content))).unwrap_err();
     for (from, to) in [(0, 1), (15, 16), (0, 512), (0, 4096)] {
         for lost in LOST {
             let mut content = whole.clone();
             content[from..to].iter_mut().enumerate().for_each(|(at, byte)| *byte = lost(at));
             let error = refused(&content);
-            assert!(Damage::is_in(&error), "bytes {from}..{to}: {error}");
+            assert!(ChecksumMismatch::is_in(&error), "bytes {from}..{to}: {error}");
         }
     }
     for foreign in [vec![0; 1 << 20], b"dear diary, ".repeat(100_000), b"short".repeat(4)] {
         let error = refused(&foreign);
-        assert!(!Damage::is_in(&error) && error.kind() == io::ErrorKind::InvalidData, "{error}");
+        assert!(!ChecksumMismatch::is_in(&error) && error.kind() == io::ErrorKind::InvalidData, "{error}");
     }
 }
 
 #[test]
 fn what_is_cut_off_is_gone_and_what_is_left_keeps_its_sums() {
     const PAGES: u64 = 2500;
-    let file = SummedFile::new(Box::new(InMemoryBackend::new())).unwrap();
+    let file = ChecksummedFile::new(Box::new(InMemoryBackend::new())).unwrap();
     let page = |n: u64| vec![n as u8 | 1; 4096];
     file.set_len(PAGES * 4096).unwrap();
     (1..PAGES).for_each(|n| file.write(n * 4096, &page(n)).unwrap());
@@ -123,7 +127,9 @@ fn what_is_cut_off_is_gone_and_what_is_left_keeps_its_sums() {
     let mut read = vec![0; 1099 * 4096];
     file.read(4096, &mut read).unwrap();
     assert!(read.chunks(4096).zip(1..).all(|(read, n)| read == page(n)));
-    assert!((1100..PAGES).all(|n| file.read(n * 4096, &mut [0; 4096]).is_err_and(|error| Damage::is_in(&error))));
+    assert!(
+        (1100..PAGES).all(|n| file.read(n * 4096, &mut [0; 4096]).is_err_and(|error| ChecksumMismatch::is_in(&error)))
+    );
     file.write(2000 * 4096, &page(2000)).unwrap();
     file.read(2000 * 4096, &mut [0; 4096]).unwrap();
 }
@@ -140,7 +146,7 @@ fn a_file_of_redbs_own_is_known_and_its_copy_has_the_same_rows() {
     drop(database);
     let plain = file_of(&std::fs::read(&path).unwrap());
     assert!(is_plain(&plain).unwrap() && !is_plain(&InMemoryBackend::new()).unwrap());
-    assert!(SummedFile::new(Box::new(file_of(&std::fs::read(&path).unwrap()))).is_err());
+    assert!(ChecksummedFile::new(Box::new(file_of(&std::fs::read(&path).unwrap()))).is_err());
     std::fs::write(&path, "").unwrap();
     copy_plain(
         &plain,
@@ -151,7 +157,7 @@ fn a_file_of_redbs_own_is_known_and_its_copy_has_the_same_rows() {
     )
     .unwrap();
     assert!(!is_plain(&file_of(&std::fs::read(&path).unwrap())).unwrap());
-    let database = Database::builder().create_with_backend(SummedFile::at(&path).unwrap()).unwrap();
+    let database = Database::builder().create_with_backend(ChecksummedFile::at(&path).unwrap()).unwrap();
     let read = database.begin_read().unwrap().open_table(table).unwrap();
     assert!((0..50_000).all(|n| read.get(n).unwrap().unwrap().value() == n * n));
 }

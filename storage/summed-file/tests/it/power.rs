@@ -1,8 +1,8 @@
 //! The power goes in the midst of commits that grow the file over several blocks of sums, and once more while it is opened again.
 //!
-//! See [`Cuts`] for how to choose at which calls.
+//! See [`PowerCuts`] for how to choose at which calls.
 
-use twin_faulty_disk::{Chance, Cuts, Fate, FaultyDisk};
+use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 
 use crate::world::{Rows, commit, file_bytes, fresh, next, open, read};
 
@@ -20,8 +20,8 @@ struct Run {
 }
 
 /// Commits until the power goes at this call, or to the end.
-fn run(disk: &FaultyDisk, call: u64, fate: Fate) -> Run {
-    let mut chance = Chance(7);
+fn run(disk: &FaultyDisk, call: u64, fate: PowerCutEffect) -> Run {
+    let mut chance = SeededRng(7);
     let mut run = Run { tried: vec![Rows::new()], acked: 0, file_bytes: Vec::new() };
     let database = fresh(disk);
     disk.cut_at(disk.calls() + call, fate, call);
@@ -41,7 +41,7 @@ fn run(disk: &FaultyDisk, call: u64, fate: Fate) -> Run {
 
 #[test]
 fn after_a_power_cut_no_sum_is_wrong_and_the_last_commit_is_there() {
-    let cuts = Cuts::from_environment(STRIDE);
+    let cuts = PowerCuts::from_environment(STRIDE);
     for call in (cuts.first()..).step_by(cuts.stride as usize) {
         let mut came_so_far = false;
         for fate in cuts.fates(call) {
@@ -50,7 +50,7 @@ fn after_a_power_cut_no_sum_is_wrong_and_the_last_commit_is_there() {
             let Run { tried, acked, file_bytes } = run(&disk, call, fate);
             came_so_far |= disk.is_off();
             disk.power_on();
-            disk.cut_at(Chance(call).below(OPENING_CALLS), fate, call);
+            disk.cut_at(SeededRng(call).below(OPENING_CALLS), fate, call);
             drop(open(&disk));
             disk.power_on();
             let found = read(&open(&disk).unwrap_or_else(|error| panic!("{when}: {error}")));

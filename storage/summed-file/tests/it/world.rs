@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use redb::{Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, StorageBackend, TableDefinition};
-use twin_faulty_disk::{Chance, FaultyDisk};
-use twin_summed_file::SummedFile;
+use twin_faulty_disk::{FaultyDisk, SeededRng};
+use twin_summed_file::ChecksummedFile;
 
 const FILE: &str = "state";
 const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
@@ -23,7 +23,7 @@ pub(crate) fn open(disk: &FaultyDisk) -> Result<Database, DatabaseError> {
 }
 
 pub(crate) fn open_file(file: Box<dyn StorageBackend>) -> Result<Database, DatabaseError> {
-    let file = SummedFile::new(file).map_err(redb::StorageError::from)?;
+    let file = ChecksummedFile::new(file).map_err(redb::StorageError::from)?;
     Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file)
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn read(database: &Database) -> Result<Rows, redb::Error> {
 }
 
 /// The rows after some more changes: small rows, and large ones that come and go.
-pub(crate) fn next(rows: &Rows, step: u64, chance: &mut Chance) -> Rows {
+pub(crate) fn next(rows: &Rows, step: u64, chance: &mut SeededRng) -> Rows {
     let mut rows = rows.clone();
     for _ in 0..10 {
         let key = chance.below(200);

@@ -11,7 +11,7 @@ use twin_storage::{DataFile, Storage};
 
 use super::script::{Replica, options, rows};
 use super::witness::Witness;
-use crate::faulty_disk::{Chance, Fate, FaultyDisk};
+use crate::faulty_disk::{FaultyDisk, PowerCutEffect, SeededRng};
 use crate::world::{CELL, OTHER, barrier, batch, log_id};
 
 /// A group that does something once, and then nothing: its entries must not keep the file from being written over.
@@ -74,7 +74,12 @@ impl Busy {
     }
 }
 
-async fn steps(storage: &Storage, groups: &mut [Busy; 2], quiet: &mut Replica, chance: &mut Chance) -> io::Result<()> {
+async fn steps(
+    storage: &Storage,
+    groups: &mut [Busy; 2],
+    quiet: &mut Replica,
+    chance: &mut SeededRng,
+) -> io::Result<()> {
     quiet.vote(1).await?;
     let kept = barrier(1, 0, 0);
     quiet.append(std::slice::from_ref(&kept)).await?;
@@ -111,7 +116,7 @@ async fn run(disk: &FaultyDisk, seed: u64) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
     let mut groups = [CELL, OTHER].map(|cell| Busy::of(&storage, cell));
     let mut quiet = Replica::of(&storage, QUIET);
-    let ended = steps(&storage, &mut groups, &mut quiet, &mut Chance(seed)).await;
+    let ended = steps(&storage, &mut groups, &mut quiet, &mut SeededRng(seed)).await;
     assert!(ended.is_ok() || disk.is_off(), "seed {seed}: with power the script goes through: {ended:?}");
     drop(storage);
     groups.map(|group| group.replica.witness).into_iter().chain([quiet.witness]).collect()
@@ -122,8 +127,8 @@ async fn a_power_cut_of_any_script_loses_nothing_acked_while_the_log_goes_round(
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let (first, count) = (number("TWINMESH_SEED").unwrap_or(1), number("TWINMESH_POWER_SEEDS").unwrap_or(40));
     for seed in first..first + count {
-        let mut chance = Chance(seed.rotate_left(17));
-        let (call, fate) = (chance.below(CALLS), Fate::ALL[chance.below(4) as usize]);
+        let mut chance = SeededRng(seed.rotate_left(17));
+        let (call, fate) = (chance.below(CALLS), PowerCutEffect::ALL[chance.below(4) as usize]);
         let when = format!("seed {seed}, {fate:?} at call {call}");
         let disk = FaultyDisk::new();
         disk.cut_at(call, fate, chance.next());
@@ -180,7 +185,7 @@ async fn opened(disk: &FaultyDisk, witnesses: &[&Witness], when: &str) -> Storag
 #[tokio::test]
 async fn a_slot_is_not_written_over_before_what_was_in_it_is_durably_purged() {
     for (before, calls) in (1..14).flat_map(|before| (0..5).map(move |calls| (before, calls))) {
-        for fate in Fate::ALL {
+        for fate in PowerCutEffect::ALL {
             let when = format!("{before} batches, {fate:?} {calls} calls later");
             let disk = FaultyDisk::new();
             let storage = Storage::open(options(&disk)).expect("it has power");
@@ -216,7 +221,7 @@ async fn what_a_cut_left_behind_the_end_is_not_taken_for_what_came_later() {
         group.open_term().await.expect("it has power");
         group.commit(1).await.expect("it has power");
         // Two frames, the first with two entries; the cut is at the sync.
-        disk.cut_at(disk.calls() + 2, Fate::Mixed, seed);
+        disk.cut_at(disk.calls() + 2, PowerCutEffect::Mixed, seed);
         group.commit(3).await.expect_err("no power");
         drop(storage);
         let storage = opened(&disk, &[&group.replica.witness], &when).await;

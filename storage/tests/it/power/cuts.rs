@@ -1,12 +1,12 @@
-//! The cuts: at a sample of the calls, or at all of them, and again while the files are opened. See [`Cuts`] for how to choose.
+//! The cuts: at a sample of the calls, or at all of them, and again while the files are opened. See [`PowerCuts`] for how to choose.
 
 use openraft::storage::RaftLogStorage;
 use twin_storage::consensus::openraft;
-use twin_storage::{Group, Storage};
+use twin_storage::{GroupStores, Storage};
 
 use super::script::{Sent, options, run, sent};
 use super::witness::Witness;
-use crate::faulty_disk::{Chance, Cuts, Fate, FaultyDisk};
+use crate::faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 use crate::world::{CELL, append, apply, barrier};
 
 /// Second cuts come within so many calls: opening takes few.
@@ -16,7 +16,7 @@ const OPENING_CALLS: u64 = 24;
 const STRIDE: u64 = 4;
 
 /// The power goes at this call of the script and once more while the files are opened again. Says whether the script came so far.
-async fn cut(sent: &Sent, call: u64, fate: Fate, seed: u64) -> bool {
+async fn cut(sent: &Sent, call: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let when = format!("seed {seed}, {fate:?} at call {call}");
     let disk = FaultyDisk::new();
     disk.cut_at(call, fate, seed ^ call);
@@ -24,7 +24,7 @@ async fn cut(sent: &Sent, call: u64, fate: Fate, seed: u64) -> bool {
     let came_so_far = disk.is_off();
     disk.power_on();
 
-    let mut chance = Chance(seed ^ call.rotate_left(32));
+    let mut chance = SeededRng(seed ^ call.rotate_left(32));
     disk.cut_at(chance.below(OPENING_CALLS), fate, chance.next());
     // It may open before its power goes.
     drop(Storage::open(options(&disk)));
@@ -40,7 +40,7 @@ async fn cut(sent: &Sent, call: u64, fate: Fate, seed: u64) -> bool {
 
 /// Checks that a storage reopened after a power cut accepts and keeps further writes.
 async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], when: &str) {
-    let Group { mut log, mut state_machine, .. } = storage.group(CELL);
+    let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let state = log.get_log_state().await.expect("readable");
     let index = state.last_log_id.map_or(0, |last| last.index + 1);
     // Openraft closes a gap between a purged log and what it appends; a fresh group has none.
@@ -58,7 +58,7 @@ async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], whe
 }
 
 /// Cuts at every `step`th call, from `first` on, until the script ends before it; says how many calls that were.
-async fn cut_all(sent: &Sent, cuts: Cuts, first: u64, step: u64) -> u64 {
+async fn cut_all(sent: &Sent, cuts: PowerCuts, first: u64, step: u64) -> u64 {
     let mut call = first;
     loop {
         let mut came_so_far = true;
@@ -74,7 +74,7 @@ async fn cut_all(sent: &Sent, cuts: Cuts, first: u64, step: u64) -> u64 {
 
 #[test]
 fn a_power_cut_at_any_call_loses_nothing_acked_and_the_files_open() {
-    let cuts = Cuts::from_environment(STRIDE);
+    let cuts = PowerCuts::from_environment(STRIDE);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let sent = runtime().block_on(sent());
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;

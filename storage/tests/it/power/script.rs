@@ -12,7 +12,7 @@ use openraft::type_config::TypeConfigExt;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{Entry, LeaderId, LogId, SnapshotMeta, TypeConfig, Vote, openraft::impls};
-use twin_storage::{Family, Group, LogStore, Options, RowChange, SnapshotReceiver, StateMachine, Storage};
+use twin_storage::{Family, GroupStores, LogStore, RowChange, SnapshotReceiver, StateMachine, Storage, StorageOptions};
 
 use super::witness::{Rows, Witness};
 use crate::faulty_disk::FaultyDisk;
@@ -21,13 +21,13 @@ use crate::world::{CELL, OTHER, apply, barrier, batch, fresh, log_id};
 /// The group that gets its state by a snapshot.
 const JOINED: CellId = CellId::new(7);
 
-pub(crate) fn options(disk: &FaultyDisk) -> Options {
+pub(crate) fn options(disk: &FaultyDisk) -> StorageOptions {
     // A small cache: more of it goes over the disk. Small slots: the log goes round them.
-    Options {
+    StorageOptions {
         checkpoint_interval: Duration::from_secs(3600),
         log_slot_bytes: 32 * 1024,
         state_cache_bytes: 256 * 1024,
-        ..Options::on_disk(Arc::new(disk.clone()))
+        ..StorageOptions::on_disk(Arc::new(disk.clone()))
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn rows(n: u64) -> Vec<RowChange> {
 /// Makes the snapshot that the script installs.
 pub(crate) async fn sent() -> Sent {
     let (_directory, source) = fresh();
-    let Group { state_machine: mut from, .. } = source.group(JOINED);
+    let GroupStores { state_machine: mut from, .. } = source.group(JOINED);
     let changes = rows(40);
     apply(&mut from, vec![barrier(4, 0, 0), batch(4, 1, 1, changes.clone())]).await;
     let snapshot = from.try_create_snapshot_builder(true).await.expect("forced").build_snapshot().await.expect("read");
@@ -89,7 +89,7 @@ pub(super) struct Replica {
 
 impl Replica {
     pub(super) fn of(storage: &Storage, cell: CellId) -> Self {
-        let Group { log, state_machine, .. } = storage.group(cell);
+        let GroupStores { log, state_machine, .. } = storage.group(cell);
         Self { log, state_machine, witness: Witness::new(cell) }
     }
 

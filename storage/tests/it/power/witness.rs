@@ -7,7 +7,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_core::numbers::CellId;
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{Entry, LogId, Vote};
-use twin_storage::{Family, Group, Storage};
+use twin_storage::{Family, GroupStores, Storage};
 
 use crate::world::apply;
 
@@ -103,7 +103,7 @@ impl Witness {
     /// checkpoint and log together bring the group to every state it was in. So nothing of it went back.
     pub(crate) async fn verify(&self, storage: &Storage, when: &str) {
         let cell = self.cell;
-        let Group { mut log, mut state_machine, .. } = storage.group(cell);
+        let GroupStores { mut log, mut state_machine, .. } = storage.group(cell);
         let vote = log.get_log_reader().await.read_vote().await.expect("readable");
         if self.drop_tried && vote.is_none() {
             let left = log.get_log_state().await.expect("readable").last_log_id;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use twin_core::ids::TwinId;
 use twin_core::limits::ALARM_RESERVE_PART;
 
-use crate::core::append::Drafts;
-use crate::core::twin::Twin;
-use crate::core::{Core, TwinIndex, lane_of};
+use crate::core::append::MessageDrafts;
+use crate::core::twin::DeviceState;
+use crate::core::{GatewayCore, TwinIndex, lane_of};
 use crate::limits::{COALESCE_FROM_PERCENT, GARBAGE_PART, REWRITES_MAX, SOURCES_MAX, TWINS_MAX};
 use crate::outbox::row;
 
@@ -101,9 +101,9 @@ impl AppendError {
     }
 }
 
-impl Core {
+impl GatewayCore {
     /// May these be appended? By the gateway's life, the disk, the cap, the flash budget, and the bounds of what is kept in mind.
-    pub(crate) fn admit(&mut self, drafts: &Drafts, now: Duration) -> Result<(), AppendError> {
+    pub(crate) fn admit(&mut self, drafts: &MessageDrafts, now: Duration) -> Result<(), AppendError> {
         if self.closing {
             return Err(AppendError::ShutDown);
         }
@@ -163,7 +163,7 @@ impl Core {
         if self.twins.len() >= TWINS_MAX {
             return Err(AppendError::TooManyTwins { max: TWINS_MAX });
         }
-        Ok(self.add_twin(Twin::new(id.clone())))
+        Ok(self.add_twin(DeviceState::new(id.clone())))
     }
 
     /// Is the outbox so full that unsent reports are merged?

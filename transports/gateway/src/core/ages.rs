@@ -10,9 +10,9 @@ use crate::limits::{AGE_NOTE_EVERY, AGE_NOTES_MAX};
 /// What was appended between two of them is taken for as old as the earlier one. When there are too many, the one goes whose
 /// neighbours are closest: of a backlog of an hour minutes are known, of one of a minute seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Ages(VecDeque<(u64, Duration)>);
+pub(crate) struct MessageAges(VecDeque<(u64, Duration)>);
 
-impl Ages {
+impl MessageAges {
     /// A message was appended. Its key is above those before it.
     pub(crate) fn appended(&mut self, key: u64, now: Duration) {
         if self.0.back().is_some_and(|(_, at)| now < *at + AGE_NOTE_EVERY) {
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn the_oldest_message_is_as_old_as_the_note_before_it() {
-        let mut ages = Ages::default();
+        let mut ages = MessageAges::default();
         let appended = |key| s(100) + Duration::from_millis(100 * key);
         for key in 10..600 {
             ages.appended(key, appended(key));
@@ -66,15 +66,15 @@ mod tests {
         ages.none_left();
         ages.appended(700, s(299));
         assert_eq!(ages.of_oldest(700, s(300)), s(1));
-        assert_eq!(Ages::default().of_oldest(7, s(30)), s(30), "from before this run");
-        let mut later = Ages::default();
+        assert_eq!(MessageAges::default().of_oldest(7, s(30)), s(30), "from before this run");
+        let mut later = MessageAges::default();
         later.appended(5, s(20));
         assert_eq!(later.of_oldest(3, s(30)), s(30), "likewise, with others after it");
     }
 
     #[test]
     fn notes_have_a_bound_and_old_ages_stay_about_right() {
-        let mut ages = Ages::default();
+        let mut ages = MessageAges::default();
         for key in 0..100_000 {
             ages.appended(key, s(key));
         }

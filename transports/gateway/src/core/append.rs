@@ -10,34 +10,34 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
 
 use crate::core::admission::AppendError;
-use crate::core::twin::Twin;
-use crate::core::{Core, TwinIndex, lane_of};
+use crate::core::twin::DeviceState;
+use crate::core::{GatewayCore, TwinIndex, lane_of};
 use crate::limits::{COALESCE_NEIGHBOURS_MAX, FLASH_GATHER_MAX, MESSAGE_OVERHEAD_BYTES, NEAR_ACK_MAX, PATIENCE_MIN};
 use crate::outbox::body::{Body, decode_body, encode_body};
-use crate::outbox::chunks::{ChunkIndex, Left};
+use crate::outbox::chunks::{ChunkIndex, RemovalReason};
 use crate::outbox::coalesce::coalesce;
-use crate::outbox::dictionary::{Dictionary, PathsNeeded};
+use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
 use crate::outbox::format::Class;
-use crate::outbox::lane::Pending;
-use crate::outbox::queue::{Promise, Write};
+use crate::outbox::lane::PendingMessage;
+use crate::outbox::queue::{DurabilityPromise, OutboxWrite};
 use crate::outbox::row;
 
 /// Messages, validated and encoded, that have no numbers yet.
 #[derive(Debug, Default)]
-pub(crate) struct Drafts {
+pub(crate) struct MessageDrafts {
     /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
-    pub(crate) items: Vec<Draft>,
+    pub(crate) items: Vec<MessageDraft>,
     /// The device did not say it now: it was not heard.
     pub(crate) replayed: bool,
 }
 
 /// A message that is encoded but not yet stamped.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub(crate) struct MessageDraft {
     pub(crate) twin: TwinId,
     pub(crate) class: Class,
-    /// End offset of the body in `Drafts::bodies`.
+    /// End offset of the body in `MessageDrafts::bodies`.
     pub(crate) end: usize,
     /// How much of the dictionary of paths the body needs.
     pub(crate) paths: PathsNeeded,
@@ -46,35 +46,35 @@ pub(crate) struct Draft {
     index: Option<TwinIndex>,
 }
 
-impl Draft {
+impl MessageDraft {
     /// The index of the draft's device, if admission found the device.
     pub(crate) fn index(&self) -> Option<TwinIndex> {
         self.index
     }
 }
 
-impl Drafts {
+impl MessageDrafts {
     /// With room for so many small ones.
     pub(crate) fn with_capacity(drafts: usize) -> Self {
         Self { bodies: Vec::with_capacity(drafts * 384), items: Vec::with_capacity(drafts), replayed: false }
     }
 
     /// Builds drafts that hold a single message.
-    pub(crate) fn one(twin: TwinId, body: &Body, dictionary: &RwLock<Dictionary>) -> Self {
+    pub(crate) fn one(twin: TwinId, body: &Body, dictionary: &RwLock<PathDictionary>) -> Self {
         let mut drafts = Self::with_capacity(1);
         drafts.add(twin, body, dictionary);
         drafts
     }
 
     /// Encodes and appends a message.
-    pub(crate) fn add(&mut self, twin: TwinId, body: &Body, dictionary: &RwLock<Dictionary>) {
+    pub(crate) fn add(&mut self, twin: TwinId, body: &Body, dictionary: &RwLock<PathDictionary>) {
         let paths = encode_body(body, &mut dictionary.write(), &mut self.bodies);
         self.push(twin, body.class(), paths, None);
     }
 
     /// The message whose body was just appended.
     pub(crate) fn push(&mut self, twin: TwinId, class: Class, paths: PathsNeeded, source: Option<(Arc<str>, u64)>) {
-        self.items.push(Draft { twin, class, end: self.bodies.len(), paths, source, index: None });
+        self.items.push(MessageDraft { twin, class, end: self.bodies.len(), paths, source, index: None });
     }
 
     /// Are they alarms, for which a share of the cap is kept?
@@ -91,7 +91,7 @@ impl Drafts {
 
 /// The twin, class, stay and number assigned to a message.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamped {
+pub(crate) struct MessageStamp {
     pub(crate) twin: TwinIndex,
     pub(crate) class: Class,
     pub(crate) stay: Stay,
@@ -100,21 +100,21 @@ pub(crate) struct Stamped {
 
 /// Messages that the outbox took.
 #[derive(Debug, Default)]
-pub(crate) struct Appended {
-    pub(crate) stamped: Vec<Stamped>,
+pub(crate) struct AppendedMessages {
+    pub(crate) stamped: Vec<MessageStamp>,
     /// That they are durable.
-    pub(crate) promises: Promises,
+    pub(crate) promises: DurabilityPromises,
 }
 
 /// Promises of the rows that messages lie in: of one, mostly.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
-    last: Option<Arc<Promise>>,
-    others: Vec<Arc<Promise>>,
+pub(crate) struct DurabilityPromises {
+    last: Option<Arc<DurabilityPromise>>,
+    others: Vec<Arc<DurabilityPromise>>,
 }
 
-impl Promises {
-    fn push(&mut self, promise: Arc<Promise>) {
+impl DurabilityPromises {
+    fn push(&mut self, promise: Arc<DurabilityPromise>) {
         self.others.extend(self.last.replace(promise));
     }
 
@@ -132,9 +132,13 @@ impl Promises {
     }
 }
 
-impl Core {
+impl GatewayCore {
     /// Takes all messages, or none: then it gives them back.
-    pub(crate) fn append(&mut self, mut drafts: Drafts, now: Duration) -> Result<Appended, (AppendError, Drafts)> {
+    pub(crate) fn append(
+        &mut self,
+        mut drafts: MessageDrafts,
+        now: Duration,
+    ) -> Result<AppendedMessages, (AppendError, MessageDrafts)> {
         for draft in &mut drafts.items {
             draft.index = self.by_id.get(&draft.twin).copied();
         }
@@ -145,14 +149,15 @@ impl Core {
         self.file_paths();
         let patience = self.patience();
         self.chunks.expect(drafts.bodies.len() + drafts.items.len() * 64, now + patience);
-        let mut appended = Appended { stamped: Vec::with_capacity(drafts.items.len()), ..Appended::default() };
+        let mut appended =
+            AppendedMessages { stamped: Vec::with_capacity(drafts.items.len()), ..AppendedMessages::default() };
         let mut last_chunk = None;
         let mut all_sent = true;
         let mut begin = 0;
         for draft in drafts.items {
             let index = match draft.index.or_else(|| self.by_id.get(&draft.twin).copied()) {
                 Some(index) => index,
-                None => self.add_twin(Twin::new(draft.twin)),
+                None => self.add_twin(DeviceState::new(draft.twin)),
             };
             if !drafts.replayed {
                 self.twins[index as usize].stays.heard(now);
@@ -198,7 +203,7 @@ impl Core {
 
     /// A device whose message is refused was heard all the same. At the cap this matters: its older messages, which take the
     /// room, may be waiting for just that.
-    fn heard(&mut self, drafts: &Drafts, now: Duration) {
+    fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
         if drafts.replayed {
             return;
         }
@@ -216,7 +221,7 @@ impl Core {
         paths: PathsNeeded,
         source: Option<(Arc<str>, u64)>,
         now: Duration,
-    ) -> (Stamped, ChunkIndex) {
+    ) -> (MessageStamp, ChunkIndex) {
         let boot = self.boot;
         let twin = &mut self.twins[index as usize];
         let (stay, number) = match class {
@@ -242,7 +247,7 @@ impl Core {
         let key = self.next_key;
         self.next_key += 1;
         self.ages.appended(key, now);
-        let stamp = row::Stamp { twin: &self.twins[index as usize].id, stay, first, last: number, class, paths };
+        let stamp = row::StoredStamp { twin: &self.twins[index as usize].id, stay, first, last: number, class, paths };
         let laid = self.chunks.push(key, &stamp, body, &mut self.writes);
         // A merged message is never sent before it is durable: a crash would bring back what it replaced, and numbers that went
         // out with one content would go out with another.
@@ -252,9 +257,9 @@ impl Core {
             // In the same commit as the message. And the message is not sent before: after a crash that forgets both, the
             // source says it again, which would then be a second effect.
             self.positions.insert(Arc::clone(&source), position);
-            hold = self.writes.push(Write::Position { source, position });
+            hold = self.writes.push(OutboxWrite::Position { source, position });
         }
-        let pending = Pending {
+        let pending = PendingMessage {
             key,
             chunk: laid.chunk,
             at: laid.at,
@@ -277,14 +282,15 @@ impl Core {
         if class == Class::Alarm {
             self.expedite(index);
         }
-        (Stamped { twin: index, class, stay, number }, laid.chunk)
+        (MessageStamp { twin: index, class, stay, number }, laid.chunk)
     }
 
     /// Near the cap, merges a report with the unsent ones right before it. The merged message covers all their numbers, which
     /// is how a start after a crash knows that they are in it.
-    fn coalesced(&mut self, index: TwinIndex, stay: Stay, number: Seq, body: &[u8]) -> Option<Merged> {
+    fn coalesced(&mut self, index: TwinIndex, stay: Stay, number: Seq, body: &[u8]) -> Option<CoalescedReport> {
         let lane = lane_of(Class::State);
-        let joins = |before: &&Pending, first: Seq| !before.sent && before.stay == stay && before.last.next() == first;
+        let joins =
+            |before: &&PendingMessage, first: Seq| !before.sent && before.stay == stay && before.last.next() == first;
         self.twins[index as usize].lanes[lane].last_unsent().filter(|before| joins(before, number))?;
         let decoded = decode_body(Class::State, body, &self.dictionary.read()).ok()?;
         let Body::State(StateBody::Report(mut ops)) = decoded else { return None };
@@ -302,7 +308,7 @@ impl Core {
             ops = merged;
             first = before.first;
             let Some(gone) = self.twins[index as usize].lanes[lane].pop_unsent_back() else { break };
-            self.forget(&gone, Left::Merged);
+            self.forget(&gone, RemovalReason::Merged);
             self.counters.coalesced += 1;
             replaced += 1;
         }
@@ -311,12 +317,12 @@ impl Core {
         }
         let mut body = Vec::new();
         let paths = encode_body(&Body::State(StateBody::Report(ops)), &mut self.dictionary.write(), &mut body);
-        Some(Merged { first, body, paths })
+        Some(CoalescedReport { first, body, paths })
     }
 }
 
 /// A report with those before it in it.
-struct Merged {
+struct CoalescedReport {
     first: Seq,
     body: Vec<u8>,
     paths: PathsNeeded,

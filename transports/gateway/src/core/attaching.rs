@@ -9,11 +9,11 @@ use twin_transports::frames::device::{Attach, AttachItem, Detach};
 use twin_transports::limits::ATTACH_ITEMS_MAX;
 
 use crate::core::admission::AppendError;
-use crate::core::{Asked, Core, TwinIndex};
+use crate::core::{GatewayCore, PendingAttach, TwinIndex};
 use crate::limits::ATTACHES_IN_FLIGHT_MAX;
 use crate::outbox::format::encode_record;
-use crate::outbox::queue::Write;
-use crate::stay::Link;
+use crate::outbox::queue::OutboxWrite;
+use crate::stay::AttachState;
 
 /// How a device stands with the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub enum TwinLink {
     NotRegistered,
 }
 
-impl Core {
+impl GatewayCore {
     /// The application serves the device.
     pub(crate) fn attach(&mut self, id: &TwinId, now: Duration) -> Result<(), AppendError> {
         if self.closing {
@@ -66,9 +66,9 @@ impl Core {
         let Some(twin) = self.twin(id) else { return TwinLink::NotServed };
         match twin.stays.link() {
             _ if twin.wanted_stay().is_none() => TwinLink::NotServed,
-            Link::Attached(stay) if twin.wanted_stay() == Some(stay) => TwinLink::Attached(twin.stays.saw()),
-            Link::Conflict { .. } => TwinLink::Conflict { last: twin.stays.latest() },
-            Link::Waiting { unregistered: true, .. } => TwinLink::NotRegistered,
+            AttachState::Attached(stay) if twin.wanted_stay() == Some(stay) => TwinLink::Attached(twin.stays.saw()),
+            AttachState::Conflict { .. } => TwinLink::Conflict { last: twin.stays.latest() },
+            AttachState::Waiting { unregistered: true, .. } => TwinLink::NotRegistered,
             _ => TwinLink::Pending,
         }
     }
@@ -105,7 +105,7 @@ impl Core {
             return None;
         }
         let request = self.next_request();
-        self.attaches.insert(request, Asked { since: now, stays: asked });
+        self.attaches.insert(request, PendingAttach { since: now, stays: asked });
         Some(Attach { request, items, urgent })
     }
 
@@ -150,7 +150,7 @@ impl Core {
         let twin = &mut self.twins[index as usize];
         let row = twin.row();
         if row != *before {
-            twin.remembered = self.writes.push(Write::Twin { id: twin.id.clone(), row: encode_record(&row) });
+            twin.remembered = self.writes.push(OutboxWrite::Twin { id: twin.id.clone(), row: encode_record(&row) });
             self.wakes.writer = true;
         }
     }
@@ -171,9 +171,9 @@ impl Core {
         let (mut attached, mut conflicts, mut unregistered) = (0, 0, 0);
         for twin in &self.twins {
             match twin.stays.link() {
-                Link::Attached(_) => attached += 1,
-                Link::Conflict { .. } => conflicts += 1,
-                Link::Waiting { unregistered: true, .. } => unregistered += 1,
+                AttachState::Attached(_) => attached += 1,
+                AttachState::Conflict { .. } => conflicts += 1,
+                AttachState::Waiting { unregistered: true, .. } => unregistered += 1,
                 _ => {}
             }
         }

@@ -5,7 +5,7 @@ use twin_core::numbers::CallNo;
 use twin_transports::codec::Frame;
 use twin_transports::frames::device::{Call, CallOutcome, CallResult};
 
-use crate::core::Core;
+use crate::core::GatewayCore;
 use crate::limits::CALL_RESULTS_MAX;
 
 /// The next step for an incoming method call.
@@ -17,7 +17,7 @@ pub(crate) enum CallStep {
     Done,
 }
 
-impl Core {
+impl GatewayCore {
     /// A call came. **Invariant:** a call is carried out at most once: the highest number per device is kept, and what is not
     /// above it was seen before, or comes from an owner that is none any more.
     pub(crate) fn call(&mut self, call: Call) -> CallStep {

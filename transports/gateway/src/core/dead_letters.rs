@@ -11,14 +11,14 @@ use twin_core::command::StateBody;
 use twin_core::refusal::Refusal;
 
 use crate::core::admission::AppendError;
-use crate::core::append::{Appended, Drafts};
+use crate::core::append::{AppendedMessages, MessageDrafts};
 use crate::core::refusals::LOST_EVENT;
-use crate::core::{Core, lane_of};
+use crate::core::{GatewayCore, lane_of};
 use crate::outbox::body::Body;
 use crate::outbox::dead_letters::{DeadLetter, DeadLetterId};
 use crate::outbox::format::{Class, encode_record};
-use crate::outbox::queue::Write;
-use crate::stay::Link;
+use crate::outbox::queue::OutboxWrite;
+use crate::stay::AttachState;
 
 /// Why what an earlier boot stamped is set aside when the outbox gets a new identity.
 pub(crate) const ROLLED_BACK: &str = "the outbox was rolled back or copied, or a second process speaks with this gateway's credentials: this was \
@@ -125,7 +125,7 @@ fn breaks_a_rule(letter: &DeadLetter) -> Option<&'static str> {
         .then_some("its content breaks a rule of documents; if the node has a later release since, replay it by its id")
 }
 
-impl Core {
+impl GatewayCore {
     fn outlook(&self, letter: &DeadLetter) -> Outlook {
         if let Some(why) = [nothing_to_send, refused_for_good, breaks_a_rule].iter().find_map(|why| why(letter)) {
             return Outlook::None(why);
@@ -153,7 +153,7 @@ impl Core {
     }
 
     /// Appends what the letter says anew, and removes the letter, in one commit.
-    pub(crate) fn replay(&mut self, id: DeadLetterId, now: Duration) -> Result<Appended, NotReplayed> {
+    pub(crate) fn replay(&mut self, id: DeadLetterId, now: Duration) -> Result<AppendedMessages, NotReplayed> {
         let letter = Arc::clone(self.dead.get(id).ok_or(NotReplayed::NotFound { id })?);
         let twin_name = || letter.twin.to_string();
         let body = match (nothing_to_send(&letter).or_else(|| refused_for_good(&letter)), &letter.body) {
@@ -166,14 +166,14 @@ impl Core {
         let state = letter.class == Class::State;
         let of_stay = letter.class != Class::Event;
         let twin = self.twin(&letter.twin);
-        if of_stay && twin.is_some_and(|twin| matches!(twin.stays.link(), Link::Conflict { .. })) {
+        if of_stay && twin.is_some_and(|twin| matches!(twin.stays.link(), AttachState::Conflict { .. })) {
             // It would wait for as long as the other gateway has the device, and then stand for what it says.
             return Err(NotReplayed::Elsewhere { id, twin: twin_name() });
         }
         let serving = twin.is_some_and(|twin| twin.serving);
         // It is not sent before it is durable, so no ack can spare its write.
         self.no_write(!state).map_or(Ok(()), Err)?;
-        let mut drafts = Drafts::one(letter.twin.clone(), body, &self.dictionary);
+        let mut drafts = MessageDrafts::one(letter.twin.clone(), body, &self.dictionary);
         drafts.replayed = true;
         let appended = self.append(drafts, now).map_err(|(error, _)| error)?;
         self.dead.remove(id);
@@ -203,7 +203,7 @@ impl Core {
     fn unbury(&mut self, keys: Vec<u64>) -> u64 {
         self.wakes.writer = true;
         // Their keys are not given out again, also if these were the last.
-        self.writes.push(Write::DeadLetters { row: encode_record(&self.dead.count()) });
-        self.writes.push(Write::Unbury { keys })
+        self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
+        self.writes.push(OutboxWrite::Unbury { keys })
     }
 }

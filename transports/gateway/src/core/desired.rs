@@ -11,7 +11,7 @@ use twin_core::value::Value;
 use twin_transports::frames::device::{Desired, DesiredReceived};
 use twin_transports::limits::ATTACH_ITEMS_MAX;
 
-use crate::core::{Core, TwinIndex};
+use crate::core::{GatewayCore, TwinIndex};
 use crate::limits::DESIRED_OPS_MAX;
 
 /// A change of `desired`, for the application. Changes that came faster than they were taken are one.
@@ -44,7 +44,7 @@ pub(crate) struct DesiredCopy {
 
 /// The result of applying a delta to the gateway's copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Taken {
+pub(crate) enum DeltaOutcome {
     /// The copy is at its version now.
     Applied,
     /// Known already.
@@ -59,9 +59,9 @@ impl DesiredCopy {
     }
 
     /// Applies a delta, or a snapshot.
-    pub(crate) fn take(&mut self, from: Version, to: Version, snapshot: bool, ops: Vec<Op>) -> Taken {
+    pub(crate) fn take(&mut self, from: Version, to: Version, snapshot: bool, ops: Vec<Op>) -> DeltaOutcome {
         if to <= self.version {
-            return Taken::Stale;
+            return DeltaOutcome::Stale;
         }
         if snapshot {
             self.document = Value::empty_object();
@@ -73,13 +73,13 @@ impl DesiredCopy {
             // A snapshot says it all, and in bounded room.
             self.snapshot |= self.ops.len() > DESIRED_OPS_MAX;
         } else {
-            return Taken::Mismatch;
+            return DeltaOutcome::Mismatch;
         }
         if self.snapshot {
             self.ops.clear();
         }
         self.version = to;
-        Taken::Applied
+        DeltaOutcome::Applied
     }
 
     fn hand_over(&mut self, twin: TwinId) -> DesiredChange {
@@ -94,7 +94,7 @@ impl DesiredCopy {
     }
 }
 
-impl Core {
+impl GatewayCore {
     /// A desired frame. An owner lower than one seen before can say nothing that counts.
     pub(crate) fn desired(&mut self, frame: Desired, now: Duration) {
         if frame.owner < self.owner {
@@ -105,14 +105,14 @@ impl Core {
         let Some(index) = self.by_id.get(&frame.twin).copied() else { return };
         let twin = self.twin_mut(index);
         match twin.desired.take(frame.from, frame.to, frame.snapshot, frame.ops) {
-            Taken::Applied => {
+            DeltaOutcome::Applied => {
                 if !std::mem::replace(&mut twin.desired.queued, true) {
                     self.changed.push_back(index);
                 }
                 self.wakes.desired = true;
             }
-            Taken::Stale => {}
-            Taken::Mismatch => {
+            DeltaOutcome::Stale => {}
+            DeltaOutcome::Mismatch => {
                 // Attaching a known stay again changes nothing and says what we know: the answer is what we lack.
                 twin.stays.renew();
                 self.refresh(index, now);

@@ -34,37 +34,37 @@ use parking_lot::RwLock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, OutboxId, OwnerOrder, Seq, Stay};
 use twin_core::refusal::Refusal;
-use twin_transports::credit::Allowance;
+use twin_transports::credit::CreditAllowance;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::FirstCredit;
 
-use crate::core::ages::Ages;
+use crate::core::ages::MessageAges;
 use crate::core::counters::Counters;
 use crate::core::dead_letters::ROLLED_BACK;
 use crate::core::refusals::stand_in;
-use crate::core::sending::{Acks, UnderWay};
-use crate::core::twin::Twin;
-use crate::core::window::Window;
+use crate::core::sending::{AckLatency, InFlightBatch};
+use crate::core::twin::DeviceState;
+use crate::core::window::SendWindow;
 use crate::health::GatewayHealth;
-use crate::outbox::chunks::{Chunks, Left, lost_code};
+use crate::outbox::chunks::{OutboxChunks, RemovalReason, lost_code};
 use crate::outbox::database::OutboxDatabase;
 use crate::outbox::dead_letters::DeadLetters;
-use crate::outbox::dictionary::Dictionary;
-use crate::outbox::file::Opened;
-use crate::outbox::flash::Flash;
+use crate::outbox::dictionary::PathDictionary;
+use crate::outbox::file::OpenedOutbox;
+use crate::outbox::flash::FlashWriteBudget;
 use crate::outbox::format::{Class, FlashRow, OutboxMeta, encode_record};
-use crate::outbox::lane::Pending;
+use crate::outbox::lane::PendingMessage;
 use crate::outbox::load::OpenedChunk;
-use crate::outbox::queue::{Extent, Taken, Write, WriteQueue};
-use crate::outbox::space::Space;
-use crate::shared::Wakes;
+use crate::outbox::queue::{CommitBatch, CommitExtent, OutboxWrite, WriteQueue};
+use crate::outbox::space::OutboxDiskSpace;
+use crate::shared::PendingWakeups;
 
 /// Index of a device in this run.
 pub(crate) type TwinIndex = u32;
 
 /// The settings that the core takes from the options.
 #[derive(Clone, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct CoreSettings {
     pub(crate) cap_bytes: u64,
     pub(crate) coalesce: bool,
     pub(crate) send_before_durable: bool,
@@ -74,7 +74,7 @@ pub(crate) struct Rules {
 
 /// An open session.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Session {
+pub(crate) struct SessionState {
     pub(crate) number: u64,
     pub(crate) owner: OwnerOrder,
     /// The node takes alarms.
@@ -86,35 +86,35 @@ pub(crate) struct Session {
 }
 
 /// An attach request under way.
-struct Asked {
+struct PendingAttach {
     since: Duration,
     stays: Vec<(TwinIndex, Stay)>,
 }
 
 /// The state.
-pub(crate) struct Core {
-    pub(crate) rules: Rules,
+pub(crate) struct GatewayCore {
+    pub(crate) rules: CoreSettings,
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
-    pub(crate) twins: Vec<Twin>,
+    pub(crate) twins: Vec<DeviceState>,
     /// With a quick hash: the ids come from the application in this process, and there are at most
     /// [`TWINS_MAX`](crate::limits::TWINS_MAX) of them, so nobody gains by making them collide.
     pub(crate) by_id: HashMap<TwinId, TwinIndex, RandomState>,
     /// The outbox's paths by number. Taken after this state's own lock, never the other way round.
-    pub(crate) dictionary: Arc<RwLock<Dictionary>>,
+    pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     /// So many of them are in the file, or on their way there.
     paths_filed: usize,
-    pub(crate) chunks: Chunks,
+    pub(crate) chunks: OutboxChunks,
     pub(crate) writes: WriteQueue,
-    pub(crate) space: Arc<Space>,
-    pub(crate) flash: Flash,
+    pub(crate) space: Arc<OutboxDiskSpace>,
+    pub(crate) flash: FlashWriteBudget,
     /// Nothing can, or should, be written: see [`unwritten`].
     unwritten: bool,
-    pub(crate) wakes: Wakes,
+    pub(crate) wakes: PendingWakeups,
     pub(crate) counters: Counters,
     pub(crate) dead: DeadLetters,
     pub(crate) positions: HashMap<Arc<str>, u64>,
-    pub(crate) session: Option<Session>,
+    pub(crate) session: Option<SessionState>,
     /// When the last one ended.
     pub(crate) left_at: Option<Duration>,
     /// The highest owner heard of: lower ones are refused.
@@ -138,24 +138,24 @@ pub(crate) struct Core {
     timers: BinaryHeap<Reverse<(Duration, TwinIndex)>>,
     attach_queue: VecDeque<TwinIndex>,
     detach_queue: VecDeque<(TwinId, Stay)>,
-    attaches: HashMap<u64, Asked>,
+    attaches: HashMap<u64, PendingAttach>,
     next_request: u64,
-    batches: [HashMap<u64, UnderWay>; LANES],
+    batches: [HashMap<u64, InFlightBatch>; LANES],
     next_batch: [u64; LANES],
-    credit: [Allowance; LANES],
+    credit: [CreditAllowance; LANES],
     /// Since when the node has given no credit worth a batch.
     uncredited_since: [Option<Duration>; LANES],
     /// Of a session that goes through another gateway.
-    window: Window,
+    window: SendWindow,
     /// `None`: no batch of this session was acked yet.
-    acks: Option<Acks>,
+    acks: Option<AckLatency>,
     /// The shortest of the session's link.
     round_trip: Duration,
     changed: VecDeque<TwinIndex>,
     received: VecDeque<TwinIndex>,
     pub(crate) call_results: VecDeque<CallResult>,
     heartbeats: u64,
-    ages: Ages,
+    ages: MessageAges,
     /// How many devices waited when the log last said so.
     waits_told: usize,
     /// Health data about the machine, supplied by the application.
@@ -180,11 +180,11 @@ pub(crate) const fn lane_of(class: Class) -> usize {
     }
 }
 
-impl Core {
+impl GatewayCore {
     /// As the file says.
-    pub(crate) fn new(opened: Opened, rules: Rules, random: u64) -> Self {
+    pub(crate) fn new(opened: OpenedOutbox, rules: CoreSettings, random: u64) -> Self {
         let mut core = Self {
-            flash: Flash::load(rules.flash_bytes_per_day, opened.content.flash_left_bytes),
+            flash: FlashWriteBudget::load(rules.flash_bytes_per_day, opened.content.flash_left_bytes),
             unwritten: false,
             rules,
             outbox: opened.outbox,
@@ -193,10 +193,10 @@ impl Core {
             by_id: HashMap::default(),
             paths_filed: opened.content.dictionary.paths().len(),
             dictionary: Arc::new(RwLock::new(opened.content.dictionary)),
-            chunks: Chunks::default(),
+            chunks: OutboxChunks::default(),
             writes: WriteQueue::default(),
             space: opened.space,
-            wakes: Wakes::default(),
+            wakes: PendingWakeups::default(),
             counters: Counters::default(),
             dead: opened.content.dead,
             positions: opened
@@ -226,21 +226,21 @@ impl Core {
             next_batch: [1; LANES],
             credit: Default::default(),
             uncredited_since: [None; LANES],
-            window: Window::default(),
+            window: SendWindow::default(),
             acks: None,
             round_trip: Duration::MAX,
             changed: VecDeque::new(),
             received: VecDeque::new(),
             call_results: VecDeque::new(),
             heartbeats: 0,
-            ages: Ages::default(),
+            ages: MessageAges::default(),
             waits_told: 0,
             health: GatewayHealth::default(),
             random,
             db: Some(Arc::new(opened.db)),
         };
         for (id, row) in opened.content.twins {
-            core.add_twin(Twin::load(id, &row));
+            core.add_twin(DeviceState::load(id, &row));
         }
         for chunk in opened.content.chunks {
             core.load(chunk);
@@ -259,13 +259,13 @@ impl Core {
             self.next_key = self.next_key.max(key + 1);
             let index = match self.by_id.get(&header.twin) {
                 Some(index) => *index,
-                None => self.add_twin(Twin::new(header.twin)),
+                None => self.add_twin(DeviceState::new(header.twin)),
             };
             let gone = note.as_ref().is_some_and(|note| note.gone.contains(&laid.place));
             if gone || self.twins[index as usize].is_done(header.class, header.stay) {
                 continue;
             }
-            let message = Pending {
+            let message = PendingMessage {
                 key,
                 chunk,
                 at: laid.body.start as u32,
@@ -286,25 +286,25 @@ impl Core {
             self.messages += 1;
             let lane = lane_of(header.class);
             while let Some(covered) = self.twins[index as usize].lanes[lane].pop_covered(header.stay, header.first) {
-                self.forget(&covered, Left::Merged);
+                self.forget(&covered, RemovalReason::Merged);
             }
             self.twins[index as usize].lanes[lane].push(message);
         }
         self.chunks.loaded(chunk, &mut self.writes);
     }
 
-    fn add_twin(&mut self, twin: Twin) -> TwinIndex {
+    fn add_twin(&mut self, twin: DeviceState) -> TwinIndex {
         let index = self.twins.len() as TwinIndex;
         self.by_id.insert(twin.id.clone(), index);
         self.twins.push(twin);
         index
     }
 
-    pub(crate) fn twin(&self, id: &TwinId) -> Option<&Twin> {
+    pub(crate) fn twin(&self, id: &TwinId) -> Option<&DeviceState> {
         self.by_id.get(id).map(|index| &self.twins[*index as usize])
     }
 
-    pub(crate) fn twin_mut(&mut self, index: TwinIndex) -> &mut Twin {
+    pub(crate) fn twin_mut(&mut self, index: TwinIndex) -> &mut DeviceState {
         &mut self.twins[index as usize]
     }
 
@@ -319,7 +319,7 @@ impl Core {
     }
 
     /// A message left the outbox: its room is free, its row goes once nothing in it is left.
-    fn forget(&mut self, gone: &Pending, left: Left) {
+    fn forget(&mut self, gone: &PendingMessage, left: RemovalReason) {
         if gone.key == 0 {
             return;
         }
@@ -336,7 +336,7 @@ impl Core {
     }
 
     /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
-    pub(crate) fn take_writes(&mut self, extent: Extent, notes: bool) -> Taken {
+    pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> CommitBatch {
         let upto = self.writes.upto(extent);
         // Of what grows in the queue only what is taken must be whole.
         if self.chunks.open_write().is_some_and(|write| write <= upto) {
@@ -347,16 +347,16 @@ impl Core {
         if !writes.is_empty()
             && let Some(left_bytes) = self.flash.next_filed()
         {
-            writes.push(Write::Flash { row: encode_record(&FlashRow { left_bytes }) });
+            writes.push(OutboxWrite::Flash { row: encode_record(&FlashRow { left_bytes }) });
         }
-        Taken { writes, upto, file_bytes: self.chunks.file_bytes() }
+        CommitBatch { writes, upto, file_bytes: self.chunks.file_bytes() }
     }
 
     /// Queues the paths that got numbers since, so that they are durable with the first message that uses them.
     fn file_paths(&mut self) {
         let dictionary = self.dictionary.read();
         for (index, path) in dictionary.paths().iter().enumerate().skip(self.paths_filed) {
-            self.writes.push_lazy(Write::Path { index: index as u32, row: encode_record(path) });
+            self.writes.push_lazy(OutboxWrite::Path { index: index as u32, row: encode_record(path) });
         }
         self.paths_filed = dictionary.paths().len();
     }
@@ -398,7 +398,7 @@ impl Core {
             boot: self.boot.get(),
             dead_letters_dropped: self.dead.dropped(),
         };
-        self.writes.push(Write::Meta { row: encode_record(&meta) });
+        self.writes.push(OutboxWrite::Meta { row: encode_record(&meta) });
         self.wakes.writer = true;
     }
 

@@ -4,12 +4,12 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::core::{CLASSES, Core, TwinIndex, lane_of};
+use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
 use crate::outbox::format::Class;
-use crate::stay::Link;
+use crate::stay::AttachState;
 
 /// May the next message of a class be sent?
-enum Sendable {
+enum SendReadiness {
     /// The message with this key can be sent now.
     Now(u64),
     /// At this time.
@@ -20,7 +20,7 @@ enum Sendable {
     No,
 }
 
-impl Core {
+impl GatewayCore {
     /// Puts the device where it will be found: among the ready, those to attach, those that wait for disk or time.
     pub(crate) fn refresh(&mut self, index: TwinIndex, now: Duration) {
         if self.session.is_none() {
@@ -38,15 +38,15 @@ impl Core {
             return;
         }
         match self.sendable(index, class, now) {
-            Sendable::Now(key) => {
+            SendReadiness::Now(key) => {
                 self.twin_mut(index).queued[lane_of(class)] = true;
                 let rank = self.rank(index, class, key);
                 self.ready[lane_of(class)].push(Reverse((rank, index)));
                 self.wakes.of(class);
             }
-            Sendable::At(time) => self.look_again_at(index, time),
-            Sendable::Held => self.hold(index),
-            Sendable::No => {}
+            SendReadiness::At(time) => self.look_again_at(index, time),
+            SendReadiness::Held => self.hold(index),
+            SendReadiness::No => {}
         }
     }
 
@@ -73,33 +73,33 @@ impl Core {
         }
     }
 
-    fn sendable(&self, index: TwinIndex, class: Class, now: Duration) -> Sendable {
+    fn sendable(&self, index: TwinIndex, class: Class, now: Duration) -> SendReadiness {
         let twin = &self.twins[index as usize];
-        let Some(next) = twin.lanes[lane_of(class)].next_unsent() else { return Sendable::No };
+        let Some(next) = twin.lanes[lane_of(class)].next_unsent() else { return SendReadiness::No };
         if twin.oldest_boot() != Some(next.stay.boot) {
-            return Sendable::No;
+            return SendReadiness::No;
         }
-        if class == Class::State && twin.stays.link() != Link::Attached(next.stay) {
-            return Sendable::No;
+        if class == Class::State && twin.stays.link() != AttachState::Attached(next.stay) {
+            return SendReadiness::No;
         }
         let takes_alarms = self.session.is_some_and(|session| session.alarms);
         if class == Class::Alarm && !(takes_alarms && twin.stays.is_marked(next.stay)) {
-            return Sendable::No;
+            return SendReadiness::No;
         }
         let durable = self.writes.durable();
         if next.hold > durable || (class == Class::Event && twin.fence > durable) {
-            return Sendable::Held;
+            return SendReadiness::Held;
         }
         match twin.not_before[lane_of(class)] {
-            time if time > now => Sendable::At(time),
-            _ => Sendable::Now(next.key),
+            time if time > now => SendReadiness::At(time),
+            _ => SendReadiness::Now(next.key),
         }
     }
 
     /// Can the next message of the class go out? Its key then.
     pub(crate) fn next_key_to_send(&self, index: TwinIndex, class: Class, now: Duration) -> Option<u64> {
         match self.sendable(index, class, now) {
-            Sendable::Now(key) => Some(key),
+            SendReadiness::Now(key) => Some(key),
             _ => None,
         }
     }
@@ -131,7 +131,7 @@ impl Core {
 
     fn refresh_detach(&mut self, index: TwinIndex) {
         let twin = self.twin_mut(index);
-        let drained = twin.lanes.iter().all(crate::outbox::lane::Lane::is_empty);
+        let drained = twin.lanes.iter().all(crate::outbox::lane::SendQueue::is_empty);
         if drained && let Some(stay) = twin.detaching.take() {
             let id = twin.id.clone();
             self.detach_queue.push_back((id, stay));

@@ -9,24 +9,31 @@ use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::refusal::Refusal;
 
 use crate::backoff::jittered;
-use crate::core::sending::Sent;
-use crate::core::{CLASSES, Core, TwinIndex, lane_of};
+use crate::core::sending::InFlightMessage;
+use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
 use crate::limits::{REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY};
 use crate::outbox::body::{Body, decode_body, encode_body};
-use crate::outbox::chunks::Left;
+use crate::outbox::chunks::RemovalReason;
 use crate::outbox::dead_letters::{DeadLetter, DeadLetterId};
-use crate::outbox::dictionary::Dictionary;
+use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{Class, encode_record};
-use crate::outbox::lane::{Pending, StandIn};
-use crate::outbox::queue::Write;
+use crate::outbox::lane::{LostPlaceholder, PendingMessage};
+use crate::outbox::queue::OutboxWrite;
 use crate::stay::StayOutcome;
 
 /// Name of the event that stands for one that was lost, so that those after it are not held up by the missing number.
 pub const LOST_EVENT: &str = "twinmesh.lost";
 
-impl Core {
+impl GatewayCore {
     /// Handles the refusal of one message of a batch.
-    pub(crate) fn refused(&mut self, message: Sent, class: Class, batch: u64, refusal: Refusal, now: Duration) {
+    pub(crate) fn refused(
+        &mut self,
+        message: InFlightMessage,
+        class: Class,
+        batch: u64,
+        refusal: Refusal,
+        now: Duration,
+    ) {
         let lane = &mut self.twins[message.twin as usize].lanes[lane_of(class)];
         let Some(index) = lane.position_refused(message.key, batch) else { return };
         // It and what follows it of this device goes again: in order, hence not before it.
@@ -48,7 +55,7 @@ impl Core {
         }
     }
 
-    fn state_refused(&mut self, message: Sent, stay: Stay, refusal: Refusal, now: Duration) {
+    fn state_refused(&mut self, message: InFlightMessage, stay: Stay, refusal: Refusal, now: Duration) {
         match refusal {
             Refusal::NotAttached
             | Refusal::NotFound { .. }
@@ -72,7 +79,7 @@ impl Core {
     }
 
     /// An alarm is taken from every stay that the node knows, so only what it does not know, and what can never be, is refused.
-    fn alarm_refused(&mut self, message: Sent, stay: Stay, refusal: Refusal, now: Duration) {
+    fn alarm_refused(&mut self, message: InFlightMessage, stay: Stay, refusal: Refusal, now: Duration) {
         match refusal {
             Refusal::NotAttached | Refusal::NotFound { .. } => {
                 let outcome = self.twin_mut(message.twin).stays.alarm_refused(stay, &refusal, now);
@@ -93,7 +100,7 @@ impl Core {
         }
     }
 
-    fn event_refused(&mut self, message: Sent, refusal: Refusal, now: Duration) {
+    fn event_refused(&mut self, message: InFlightMessage, refusal: Refusal, now: Duration) {
         match refusal {
             // It may be registered at any time; the cap bounds what waits.
             Refusal::NotFound { .. } => {
@@ -180,7 +187,7 @@ impl Core {
 
     /// The message is a dead letter; in its place goes word that its numbers are lost. Both in one commit, and the word is not
     /// sent before: else a crash in between would leave a lost message with no dead letter.
-    fn lose(&mut self, message: Sent, refusal: &Refusal) {
+    fn lose(&mut self, message: InFlightMessage, refusal: &Refusal) {
         let class = self.class_of(message);
         let twin = &mut self.twins[message.twin as usize];
         let lane = &mut twin.lanes[lane_of(class)];
@@ -201,7 +208,7 @@ impl Core {
         }
     }
 
-    fn class_of(&self, message: Sent) -> Class {
+    fn class_of(&self, message: InFlightMessage) -> Class {
         let lanes = &self.twins[message.twin as usize].lanes;
         let holds = |class: &Class| lanes[lane_of(*class)].position(message.key).is_some();
         CLASSES.into_iter().find(holds).unwrap_or(Class::Event)
@@ -213,7 +220,7 @@ impl Core {
         index: TwinIndex,
         class: Class,
         refusal: &Refusal,
-        meant: impl Fn(Boot, &Pending) -> bool,
+        meant: impl Fn(Boot, &PendingMessage) -> bool,
     ) {
         let boot = self.boot;
         let gone = self.twin_mut(index).lanes[lane_of(class)].drain_where(|pending| meant(boot, pending));
@@ -221,12 +228,12 @@ impl Core {
             if pending.key != 0 {
                 self.bury(index, class, &pending, refusal);
             }
-            self.forget(&pending, Left::Buried);
+            self.forget(&pending, RemovalReason::Buried);
             self.raise_fence(index, pending.stay);
         }
     }
 
-    fn bury(&mut self, index: TwinIndex, class: Class, pending: &Pending, refusal: &Refusal) {
+    fn bury(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
         let letter = DeadLetter {
             twin: self.twins[index as usize].id.clone(),
             class,
@@ -240,9 +247,9 @@ impl Core {
         let row = encode_record(&letter);
         let buried = self.dead.bury(letter, row.len());
         let dropped = !buried.dropped_keys.is_empty();
-        self.writes.push(Write::Bury { key: buried.key, row, dropped_keys: buried.dropped_keys });
+        self.writes.push(OutboxWrite::Bury { key: buried.key, row, dropped_keys: buried.dropped_keys });
         if dropped {
-            self.writes.push(Write::DeadLetters { row: encode_record(&self.dead.count()) });
+            self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
         }
         self.wakes.writer = true;
         self.counters.dead_lettered += 1;
@@ -250,7 +257,7 @@ impl Core {
     }
 
     /// Returns a message's body, reading it from disk if necessary.
-    pub(crate) fn body_of(&mut self, class: Class, pending: &Pending) -> Option<Body> {
+    pub(crate) fn body_of(&mut self, class: Class, pending: &PendingMessage) -> Option<Body> {
         if let Some(stand_in) = &pending.stand_in {
             return Some(stand_in.body.clone());
         }
@@ -269,7 +276,7 @@ impl Core {
 }
 
 /// Builds the placeholder sent for numbers whose content is lost.
-pub(crate) fn stand_in(class: Class, code: &str) -> Arc<StandIn> {
+pub(crate) fn stand_in(class: Class, code: &str) -> Arc<LostPlaceholder> {
     let body = match class {
         Class::State => Body::State(StateBody::Lost),
         Class::Alarm => Body::Alarm(None),
@@ -277,6 +284,6 @@ pub(crate) fn stand_in(class: Class, code: &str) -> Arc<StandIn> {
     };
     let mut encoded = Vec::new();
     // It has no paths, so it needs no dictionary.
-    encode_body(&body, &mut Dictionary::load([]), &mut encoded);
-    Arc::new(StandIn { body, encoded: encoded.into() })
+    encode_body(&body, &mut PathDictionary::load([]), &mut encoded);
+    Arc::new(LostPlaceholder { body, encoded: encoded.into() })
 }

@@ -7,12 +7,12 @@ use twin_transports::frames::health::Health;
 use twin_transports::frames::session::Heartbeat;
 
 use crate::core::admission::AppendError;
-use crate::core::{Core, lane_of};
+use crate::core::{GatewayCore, lane_of};
 use crate::error::ReportError;
 use crate::outbox::format::Class;
 use crate::status::{CreditLeft, Status};
 
-impl Core {
+impl GatewayCore {
     /// How the gateway is.
     pub(crate) fn status(&self, now: Duration) -> Status {
         let (attached, conflicts, unregistered) = self.count_attached();

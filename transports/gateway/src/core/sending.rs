@@ -7,31 +7,31 @@ use bytes::Bytes;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::refusal::Refusal;
-use twin_transports::credit::Allowance;
+use twin_transports::credit::CreditAllowance;
 use twin_transports::limits::{
     BATCH_MESSAGES_MAX, BATCHES_IN_FLIGHT_MAX, CREDIT_WINDOW_BYTES_MIN, MESSAGE_CREDIT_BYTES,
 };
 
-use crate::core::window::Window;
-use crate::core::{CLASSES, Core, LANES, Session, TwinIndex, lane_of};
+use crate::core::window::SendWindow;
+use crate::core::{CLASSES, GatewayCore, LANES, SessionState, TwinIndex, lane_of};
 use crate::limits::{ACK_TIME_STEP, BATCH_BYTES_MAX, EAGER_BATCHES, GATHER_MAX, WORTHWHILE_MESSAGES};
-use crate::outbox::chunks::Left;
+use crate::outbox::chunks::RemovalReason;
 use crate::outbox::dictionary::PathsNeeded;
-use crate::outbox::file::Filed;
+use crate::outbox::file::StoredMessageKey;
 use crate::outbox::format::{Class, encode_record};
-use crate::outbox::queue::Write;
+use crate::outbox::queue::OutboxWrite;
 
 /// A message under way.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sent {
+pub(crate) struct InFlightMessage {
     pub(crate) twin: TwinIndex,
     pub(crate) key: u64,
 }
 
 /// A batch under way.
 #[derive(Debug)]
-pub(crate) struct UnderWay {
-    pub(super) sent: Vec<Sent>,
+pub(crate) struct InFlightBatch {
+    pub(super) sent: Vec<InFlightMessage>,
     pub(super) since: Duration,
     /// Of the stream's credit.
     cost: u64,
@@ -39,7 +39,7 @@ pub(crate) struct UnderWay {
 
 /// How long batches of this session take from being sent to their ack.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Acks {
+pub(crate) struct AckLatency {
     /// Smoothed.
     pub(crate) usual: Duration,
     /// The shortest ack time: the latency of the link and an idle node.
@@ -48,14 +48,14 @@ pub(crate) struct Acks {
 
 /// A message to be sent.
 #[derive(Clone, Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingMessage {
     pub(crate) twin: TwinId,
     pub(crate) key: u64,
     pub(crate) stay: Stay,
     pub(crate) first: Seq,
     pub(crate) last: Seq,
     /// The row that it lies in.
-    pub(crate) filed: Filed,
+    pub(crate) filed: StoredMessageKey,
     /// The twin's place here.
     pub(crate) slot: TwinIndex,
     /// How much of the dictionary of paths the body needs.
@@ -66,9 +66,9 @@ pub(crate) struct Outgoing {
 
 /// Messages that go out together.
 #[derive(Debug)]
-pub(crate) struct Outgoings {
+pub(crate) struct OutgoingBatch {
     pub(crate) batch: u64,
-    pub(crate) messages: Vec<Outgoing>,
+    pub(crate) messages: Vec<OutgoingMessage>,
 }
 
 /// The bytes of a batch of so many messages that cost so much credit.
@@ -76,10 +76,10 @@ fn bulk_bytes(cost: u64, messages: usize) -> u64 {
     cost.saturating_sub(messages as u64 * MESSAGE_CREDIT_BYTES)
 }
 
-impl Core {
+impl GatewayCore {
     /// The next batch, if it is time for one: at once when nothing is under way, else when it is worth while. Oldest first
     /// across devices, in order within each.
-    pub(crate) fn take_batch(&mut self, class: Class, now: Duration) -> Option<Outgoings> {
+    pub(crate) fn take_batch(&mut self, class: Class, now: Duration) -> Option<OutgoingBatch> {
         self.session?;
         let lane = lane_of(class);
         let bytes_max = if self.is_windowed(class) { self.window.batch_bytes()? } else { BATCH_BYTES_MAX };
@@ -129,7 +129,7 @@ impl Core {
                 left = left.saturating_sub(next_cost);
                 let Some(pending) = twin.lanes[lane].send_next(batch) else { break };
                 size_bytes += next_bytes + 64;
-                sent.push(Sent { twin: index, key });
+                sent.push(InFlightMessage { twin: index, key });
                 let body = if let Some(stand_in) = &pending.stand_in {
                     Some(stand_in.encoded.clone())
                 } else {
@@ -138,7 +138,7 @@ impl Core {
                     }
                     self.chunks.slice(pending.chunk, pending.at, pending.body_bytes)
                 };
-                messages.push(Outgoing {
+                messages.push(OutgoingMessage {
                     twin: twin.id.clone(),
                     key,
                     stay: pending.stay,
@@ -159,10 +159,10 @@ impl Core {
             return None;
         }
         self.next_batch[lane] += 1;
-        self.batches[lane].insert(batch, UnderWay { sent, since: now, cost: 0 });
+        self.batches[lane].insert(batch, InFlightBatch { sent, since: now, cost: 0 });
         self.counters.sent += messages.len() as u64;
         self.counters.batches += 1;
-        Some(Outgoings { batch, messages })
+        Some(OutgoingBatch { batch, messages })
     }
 
     /// May alarms have to wait for this class?
@@ -208,7 +208,7 @@ impl Core {
 
     /// The answer to a batch: what is not refused is committed and leaves the outbox; nothing else makes it leave.
     pub(crate) fn batch_acked(&mut self, class: Class, batch: u64, refused: Vec<(u32, Refusal)>, now: Duration) {
-        let Some(UnderWay { sent, since, cost }) = self.batches[lane_of(class)].remove(&batch) else { return };
+        let Some(InFlightBatch { sent, since, cost }) = self.batches[lane_of(class)].remove(&batch) else { return };
         self.credit[lane_of(class)].answered(cost);
         let took = now.saturating_sub(since);
         self.ack_took(took);
@@ -274,14 +274,15 @@ impl Core {
     /// checkpoint answers a few batches late.
     fn ack_took(&mut self, took: Duration) {
         self.acks = Some(match self.acks {
-            Some(Acks { usual, quickest }) => {
-                Acks { usual: (3 * usual + took.min(2 * usual + ACK_TIME_STEP)) / 4, quickest: quickest.min(took) }
-            }
-            None => Acks { usual: took, quickest: took },
+            Some(AckLatency { usual, quickest }) => AckLatency {
+                usual: (3 * usual + took.min(2 * usual + ACK_TIME_STEP)) / 4,
+                quickest: quickest.min(took),
+            },
+            None => AckLatency { usual: took, quickest: took },
         });
     }
 
-    fn accepted(&mut self, message: Sent, class: Class) {
+    fn accepted(&mut self, message: InFlightMessage, class: Class) {
         let twin = &mut self.twins[message.twin as usize];
         twin.stays.taken();
         twin.was_taken();
@@ -289,12 +290,12 @@ impl Core {
         let Some(gone) = lane.position(message.key).and_then(|index| lane.remove(index)) else { return };
         let known = twin.remembered <= self.writes.durable();
         self.counters.acked += u64::from(gone.key != 0);
-        self.forget(&gone, if known { Left::Acked } else { Left::AckedUnknown });
+        self.forget(&gone, if known { RemovalReason::Acked } else { RemovalReason::AckedUnknown });
         self.raise_fence(message.twin, gone.stay);
     }
 
     /// If that was the last of an older stay, what is newer waits until it is durable that it is done (see
-    /// [`crate::core::twin::Twin::fence`]). The device's row says so: the messages' own rows may stay for others'.
+    /// [`crate::core::twin::DeviceState::fence`]). The device's row says so: the messages' own rows may stay for others'.
     pub(crate) fn raise_fence(&mut self, index: TwinIndex, gone: Stay) {
         let boot = self.boot;
         let twin = self.twin_mut(index);
@@ -306,7 +307,7 @@ impl Core {
             (false, false) => return,
         };
         if news {
-            let write = Write::Twin { id: twin.id.clone(), row: encode_record(&twin.row()) };
+            let write = OutboxWrite::Twin { id: twin.id.clone(), row: encode_record(&twin.row()) };
             let number = self.writes.push_lazy(write);
             self.twin_mut(index).fence = number;
             self.wakes.writer = true;
@@ -314,7 +315,7 @@ impl Core {
     }
 
     /// A session is open; `false`: its owner is lower than one seen before, and nothing it says counts.
-    pub(crate) fn connected(&mut self, session: Session, now: Duration) -> bool {
+    pub(crate) fn connected(&mut self, session: SessionState, now: Duration) -> bool {
         if session.owner < self.owner {
             self.counters.stale_owner_frames += 1;
             return false;
@@ -322,7 +323,7 @@ impl Core {
         self.session = Some(session);
         self.acks = None;
         self.round_trip = Duration::MAX;
-        self.window = Window::default();
+        self.window = SendWindow::default();
         self.uncredited_since = [None; LANES];
         // New streams count their batches anew; nothing is under way in old ones.
         self.next_batch = [1; LANES];
@@ -332,7 +333,7 @@ impl Core {
             Class::Alarm => session.credit.map(|credit| credit.alarms),
         };
         for class in CLASSES {
-            self.credit[lane_of(class)] = Allowance::new(first(class));
+            self.credit[lane_of(class)] = CreditAllowance::new(first(class));
         }
         self.session_refusal = None;
         self.session_failure = None;
@@ -388,7 +389,7 @@ impl Core {
         else {
             return;
         };
-        self.refused(Sent { twin, key }, class, batch, refusal, now);
+        self.refused(InFlightMessage { twin, key }, class, batch, refusal, now);
         self.take_back(class, batch, place, now);
         self.refresh(twin, now);
     }

@@ -10,21 +10,21 @@ use twin_core::numbers::{Boot, CallNo, Seq, Stay};
 use twin_core::refusal::Refusal;
 
 use crate::core::desired::DesiredCopy;
-use crate::core::waits::Wait;
+use crate::core::waits::DeviceWait;
 use crate::core::{LANES, lane_of};
 use crate::limits::REFUSALS_REMEMBERED_MAX;
 use crate::outbox::format::{Class, TwinRow};
-use crate::outbox::lane::Lane;
+use crate::outbox::lane::SendQueue;
 use crate::receipt::NotAcked;
-use crate::stay::Stays;
+use crate::stay::DeviceStays;
 
 /// A device as this gateway knows it.
 #[derive(Debug)]
-pub(crate) struct Twin {
+pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
-    pub(crate) stays: Stays,
+    pub(crate) stays: DeviceStays,
     /// By [`lane_of`] their class.
-    pub(crate) lanes: [Lane; LANES],
+    pub(crate) lanes: [SendQueue; LANES],
     /// Does the application serve it?
     pub(crate) serving: bool,
     /// The last event number of this boot.
@@ -52,21 +52,21 @@ pub(crate) struct Twin {
     /// When it is looked at again, at the earliest.
     pub(crate) timer: Option<Duration>,
     /// Why the node does not take it, if so.
-    pub(crate) wait: Option<Box<Wait>>,
+    pub(crate) wait: Option<Box<DeviceWait>>,
     /// A detach to send once everything is drained.
     pub(crate) detaching: Option<Stay>,
     /// Codes of the refusals of whole stays that were logged.
     told: Vec<&'static str>,
-    waiters: Vec<Waiter>,
-    refusals: VecDeque<Refused>,
+    waiters: Vec<AckWaiter>,
+    refusals: VecDeque<RefusedRange>,
     forgotten: [(Stay, Seq); LANES],
 }
 
 /// Receives the outcome of a message.
-pub(crate) type Told = oneshot::Receiver<Result<(), NotAcked>>;
+pub(crate) type AckReceiver = oneshot::Receiver<Result<(), NotAcked>>;
 
 #[derive(Debug)]
-struct Waiter {
+struct AckWaiter {
     class: Class,
     stay: Stay,
     number: Seq,
@@ -74,7 +74,7 @@ struct Waiter {
 }
 
 #[derive(Debug)]
-struct Refused {
+struct RefusedRange {
     class: Class,
     stay: Stay,
     first: Seq,
@@ -82,7 +82,7 @@ struct Refused {
     refusal: Arc<Refusal>,
 }
 
-impl Twin {
+impl DeviceState {
     pub(crate) fn new(id: TwinId) -> Self {
         Self::load(id, &TwinRow::default())
     }
@@ -90,7 +90,7 @@ impl Twin {
     pub(crate) fn load(id: TwinId, row: &TwinRow) -> Self {
         Self {
             id,
-            stays: Stays::load(row.saw, row.attached),
+            stays: DeviceStays::load(row.saw, row.attached),
             lanes: Default::default(),
             serving: false,
             last_event: Seq::new(0),
@@ -204,9 +204,9 @@ impl Twin {
     }
 
     /// Resolves with what becomes of the message.
-    pub(crate) fn promise(&mut self, class: Class, stay: Stay, number: Seq) -> Told {
+    pub(crate) fn promise(&mut self, class: Class, stay: Stay, number: Seq) -> AckReceiver {
         let (reply, told) = oneshot::channel();
-        self.waiters.push(Waiter { class, stay, number, reply });
+        self.waiters.push(AckWaiter { class, stay, number, reply });
         told
     }
 
@@ -227,7 +227,7 @@ impl Twin {
 
     /// Remembers a refusal for receipts that are asked later.
     pub(crate) fn remember_refusal(&mut self, class: Class, stay: Stay, first: Seq, last: Seq, refusal: Refusal) {
-        self.refusals.push_back(Refused { class, stay, first, last, refusal: Arc::new(refusal) });
+        self.refusals.push_back(RefusedRange { class, stay, first, last, refusal: Arc::new(refusal) });
         if self.refusals.len() > REFUSALS_REMEMBERED_MAX
             && let Some(oldest) = self.refusals.pop_front()
         {

@@ -8,18 +8,23 @@
 use std::time::Duration;
 
 use crate::core::admission::AppendError;
-use crate::core::append::Drafts;
-use crate::core::{Core, TwinIndex, lane_of};
+use crate::core::append::MessageDrafts;
+use crate::core::{GatewayCore, TwinIndex, lane_of};
 use crate::limits::{
     DISK_FULL_RETRY_AFTER, FLASH_GATHER_MAX, FLASH_IDLE_FLUSH_MAX, FLASH_PATIENCE_MAX, HELD_LOOK_MAX, IDLE_FLUSH_AFTER,
     UNWRITTEN_BYTES_MAX,
 };
 use crate::outbox::format::Class;
-use crate::stay::Link;
+use crate::stay::AttachState;
 
-impl Core {
+impl GatewayCore {
     /// Refuses what would need a write when there is no room for one, or no budget.
-    pub(crate) fn admit_write(&mut self, drafts: &Drafts, size_bytes: u64, now: Duration) -> Result<(), AppendError> {
+    pub(crate) fn admit_write(
+        &mut self,
+        drafts: &MessageDrafts,
+        size_bytes: u64,
+        now: Duration,
+    ) -> Result<(), AppendError> {
         self.flash.advance(now, self.space.written_bytes());
         let reserve = drafts.items.iter().all(|draft| draft.class != Class::State);
         let (full, allowed) = (self.space.is_full(), self.flash.allows(reserve));
@@ -50,7 +55,7 @@ impl Core {
     }
 
     /// Is an ack all that these need?
-    fn is_spared(&self, drafts: &Drafts, size_bytes: u64) -> bool {
+    fn is_spared(&self, drafts: &MessageDrafts, size_bytes: u64) -> bool {
         self.session.is_some()
             && self.rules.send_before_durable
             && self.writes.queued_bytes() + size_bytes <= UNWRITTEN_BYTES_MAX
@@ -64,7 +69,7 @@ impl Core {
     fn goes_at_once(&self, index: TwinIndex, class: Class) -> bool {
         let twin = &self.twins[index as usize];
         let durable = self.writes.durable();
-        let attached = || twin.stays.current().is_some_and(|stay| twin.stays.link() == Link::Attached(stay));
+        let attached = || twin.stays.current().is_some_and(|stay| twin.stays.link() == AttachState::Attached(stay));
         let lane = &twin.lanes[lane_of(class)];
         (class != Class::State || attached())
             && twin.remembered <= durable

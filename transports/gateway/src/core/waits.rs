@@ -7,23 +7,23 @@ use twin_core::ids::GatewayName;
 use twin_core::refusal::Refusal;
 use twin_transports::frames::device::RoamedTwin;
 
-use crate::core::twin::Twin;
-use crate::core::{Core, LANES, TwinIndex};
+use crate::core::twin::DeviceState;
+use crate::core::{GatewayCore, LANES, TwinIndex};
 use crate::limits::{WAIT_TOLD_AFTER, WAITS_NAMED_MAX};
 use crate::outbox::format::Class;
-use crate::outbox::lane::Lane;
+use crate::outbox::lane::SendQueue;
 use crate::status::WaitingDevice;
 
 /// The node does not take the device, or what it says, for now.
 #[derive(Clone, Debug)]
-pub(crate) struct Wait {
+pub(crate) struct DeviceWait {
     since: Duration,
     why: Refusal,
     /// The gateway that serves the device, if that is the reason and the node said which.
     holder: Option<GatewayName>,
 }
 
-impl Wait {
+impl DeviceWait {
     /// `yields`: the device was lost a moment ago.
     fn text(&self, yields: bool) -> String {
         match (&self.why, &self.holder) {
@@ -43,21 +43,21 @@ impl Wait {
 }
 
 /// Why a device waits.
-enum Why<'a> {
+enum WaitReason<'a> {
     /// The node refused it for now.
-    Refused(&'a Wait),
+    Refused(&'a DeviceWait),
     /// The node has not answered.
     Unanswered,
     /// The node gives no credit.
     NoCredit,
 }
 
-impl Why<'_> {
+impl WaitReason<'_> {
     fn is(&self, is: fn(&Refusal) -> bool) -> bool {
         matches!(self, Self::Refused(wait) if is(&wait.why))
     }
 
-    /// `yields`: see [`Wait::text`].
+    /// `yields`: see [`DeviceWait::text`].
     fn text(&self, yields: bool) -> String {
         match self {
             Self::Refused(wait) => wait.text(yields),
@@ -68,18 +68,18 @@ impl Why<'_> {
 }
 
 /// A device that has waited for long.
-struct Waiting<'a> {
+struct LongWait<'a> {
     index: TwinIndex,
     since: Duration,
-    why: Why<'a>,
+    why: WaitReason<'a>,
 }
 
-impl Twin {
+impl DeviceState {
     /// The node refused something of the device for a reason that may pass.
     pub(crate) fn waits_for(&mut self, why: &Refusal, now: Duration) {
         match &mut self.wait {
             Some(wait) => wait.why = why.clone(),
-            None => self.wait = Some(Box::new(Wait { since: now, why: why.clone(), holder: None })),
+            None => self.wait = Some(Box::new(DeviceWait { since: now, why: why.clone(), holder: None })),
         }
     }
 
@@ -88,15 +88,15 @@ impl Twin {
         &self,
         unanswered: Option<Duration>,
         uncredited: [Option<Duration>; LANES],
-    ) -> Option<(Duration, Why<'_>)> {
+    ) -> Option<(Duration, WaitReason<'_>)> {
         if let Some(wait) = &self.wait {
-            return Some((wait.since, Why::Refused(wait)));
+            return Some((wait.since, WaitReason::Refused(wait)));
         }
         if let Some(since) = unanswered {
-            return Some((since, Why::Unanswered));
+            return Some((since, WaitReason::Unanswered));
         }
         let stopped = self.lanes.iter().zip(uncredited).filter(|(lane, _)| lane.unsent() > 0);
-        Some((stopped.filter_map(|(_, since)| since).min()?, Why::NoCredit))
+        Some((stopped.filter_map(|(_, since)| since).min()?, WaitReason::NoCredit))
     }
 
     /// Something of the device was taken. Whose the device is is another matter.
@@ -107,7 +107,7 @@ impl Twin {
     }
 }
 
-impl Core {
+impl GatewayCore {
     /// Other gateways have these devices: they were taken over, or are not to be had for now.
     pub(crate) fn roamed(&mut self, items: Vec<RoamedTwin>, now: Duration) {
         let boot = self.boot;
@@ -132,7 +132,7 @@ impl Core {
     }
 
     /// Devices that have waited for long, longest first.
-    fn waits(&self, now: Duration) -> Vec<Waiting<'_>> {
+    fn waits(&self, now: Duration) -> Vec<LongWait<'_>> {
         // Without a session all wait, and the status says why there is none.
         if self.session.is_none() {
             return Vec::new();
@@ -140,14 +140,14 @@ impl Core {
         let is_long = |since: Duration| now.saturating_sub(since) >= WAIT_TOLD_AFTER;
         let unanswered = self.unanswered(is_long);
         let uncredited = self.uncredited_since.map(|since| since.filter(|since| is_long(*since)));
-        let mut waits: Vec<Waiting<'_>> = self
+        let mut waits: Vec<LongWait<'_>> = self
             .twins
             .iter()
             .zip(0..)
-            .filter(|(twin, _)| twin.wanted_stay().is_some() || !twin.lanes.iter().all(Lane::is_empty))
+            .filter(|(twin, _)| twin.wanted_stay().is_some() || !twin.lanes.iter().all(SendQueue::is_empty))
             .filter_map(|(twin, index)| {
                 let (since, why) = twin.why_waiting(unanswered.get(&index).copied(), uncredited)?;
-                Some(Waiting { index, since, why })
+                Some(LongWait { index, since, why })
             })
             .filter(|waiting| is_long(waiting.since))
             .collect();
@@ -167,7 +167,7 @@ impl Core {
     /// Lists waiting devices with human-readable reasons.
     pub(crate) fn waiting(&self, now: Duration) -> Vec<WaitingDevice> {
         let named = self.waits(now).into_iter().take(WAITS_NAMED_MAX);
-        let told = named.map(|Waiting { index, since, why }| WaitingDevice {
+        let told = named.map(|LongWait { index, since, why }| WaitingDevice {
             twin: self.twins[index as usize].id.clone(),
             waited: now.saturating_sub(since),
             why: why.text(self.twins[index as usize].stays.yields(now)),
@@ -185,7 +185,7 @@ impl Core {
         // In the gateway's own site.
         let unregistered = count(|why| matches!(why, Refusal::NotFound { .. } | Refusal::OtherSite { .. }));
         match waits.first() {
-            Some(Waiting { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
+            Some(LongWait { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
                 let first = &self.twins[*index as usize];
                 let why = why.text(first.stays.yields(now));
                 tracing::warn!(devices, first = %first.id, why, "devices wait for the node");

@@ -14,20 +14,20 @@ const PARTS: u64 = 4;
 
 /// The send window: bytes allowed in flight and bytes in flight.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Window {
+pub(crate) struct SendWindow {
     limit_bytes: u64,
     under_way_bytes: u64,
     /// Acks of what was sent before are late for a reason that was dealt with.
     narrowed_at: Duration,
 }
 
-impl Default for Window {
+impl Default for SendWindow {
     fn default() -> Self {
         Self { limit_bytes: CARRIED_BYTES_MIN, under_way_bytes: 0, narrowed_at: Duration::ZERO }
     }
 }
 
-impl Window {
+impl SendWindow {
     /// How large the next batch may be; `None`: acks are to come first.
     pub(crate) fn batch_bytes(&self) -> Option<u64> {
         let part = self.limit_bytes / PARTS;
@@ -67,7 +67,7 @@ mod tests {
     /// have waited in the second half.
     fn backlog(bytes_per_second: f64, round_trip: Duration) -> (f64, Duration) {
         const TIME: Duration = Duration::from_secs(20);
-        let (mut window, mut under_way) = (Window::default(), VecDeque::new());
+        let (mut window, mut under_way) = (SendWindow::default(), VecDeque::new());
         let (mut now, mut free_at, mut quickest) = (Duration::ZERO, Duration::ZERO, Duration::MAX);
         let (mut carried, mut longest) = (0, Duration::ZERO);
         while now < TIME {
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_gateway_without_a_backlog_has_the_smallest_window() {
-        let mut window = Window::default();
+        let mut window = SendWindow::default();
         for second in 0..100 {
             let now = Duration::from_secs(second);
             window.sent(1000);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Gateway;
 use crate::core::desired::DesiredChange;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 impl Gateway {
     /// Desired changes of the devices attached here. Several receivers share them: each change goes to one.
@@ -16,7 +16,7 @@ impl Gateway {
 /// Desired changes, as they come.
 #[derive(Clone)]
 pub struct DesiredChanges {
-    shared: Arc<Shared>,
+    shared: Arc<GatewayShared>,
 }
 
 impl DesiredChanges {

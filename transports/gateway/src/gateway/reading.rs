@@ -7,7 +7,7 @@ use twin_core::view::TwinView;
 use super::Gateway;
 use crate::error::GetError;
 use crate::limits::{GET_TIMEOUT, READ_CALL_MAX};
-use crate::readings::Viewed;
+use crate::readings::ReadResults;
 
 impl Gateway {
     /// A linearizable reading of a twin of the site. Readings that are asked for at the same time share frames; if the session
@@ -33,7 +33,7 @@ impl Gateway {
         Ok(all)
     }
 
-    async fn viewed(&self, twins: Vec<TwinId>) -> Result<Viewed, GetError> {
+    async fn viewed(&self, twins: Vec<TwinId>) -> Result<ReadResults, GetError> {
         let deadline = self.shared.clock.monotonic() + GET_TIMEOUT;
         let receiver = self.shared.readings.lock().ask(twins, deadline)?;
         self.shared.readings_wake.notify_one();

@@ -11,7 +11,7 @@ use twin_core::value::Value;
 
 use super::Gateway;
 use crate::core::admission::AppendError;
-use crate::core::append::{Appended, Drafts};
+use crate::core::append::{AppendedMessages, MessageDrafts};
 use crate::draft::{self, Report};
 use crate::error::ReportError;
 use crate::limits::{RETRY_AFTER_MAX, UNCOMMITTED_BYTES_MAX};
@@ -118,7 +118,7 @@ impl Gateway {
         &self,
         applied: impl IntoIterator<Item = (TwinId, Version)>,
     ) -> Result<Receipts, ReportError> {
-        let mut drafts = Drafts::default();
+        let mut drafts = MessageDrafts::default();
         for (twin, version) in applied {
             drafts.add(twin, &draft::applied(version), &self.shared.dictionary);
         }
@@ -139,9 +139,9 @@ impl Gateway {
     fn drafted(
         &self,
         reports: impl IntoIterator<Item = Report, IntoIter: ExactSizeIterator>,
-    ) -> Result<Drafts, ReportError> {
+    ) -> Result<MessageDrafts, ReportError> {
         let reports = reports.into_iter();
-        let mut drafts = Drafts::with_capacity(reports.len());
+        let mut drafts = MessageDrafts::with_capacity(reports.len());
         for report in reports {
             report.draft(&self.shared.dictionary, &mut drafts)?;
         }
@@ -151,9 +151,9 @@ impl Gateway {
     fn updated(
         &self,
         updates: impl IntoIterator<Item = Update, IntoIter: ExactSizeIterator>,
-    ) -> Result<Drafts, ReportError> {
+    ) -> Result<MessageDrafts, ReportError> {
         let updates = updates.into_iter();
-        let mut drafts = Drafts::with_capacity(updates.len());
+        let mut drafts = MessageDrafts::with_capacity(updates.len());
         let identity = self.shared.dictionary.read().identity();
         for update in updates {
             update.draft(identity, &mut drafts)?;
@@ -162,23 +162,23 @@ impl Gateway {
     }
 
     async fn append_body(&self, twin: &TwinId, body: &Body) -> Result<Receipt, ReportError> {
-        let drafts = Drafts::one(twin.clone(), body, &self.shared.dictionary);
+        let drafts = MessageDrafts::one(twin.clone(), body, &self.shared.dictionary);
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
-    async fn append_one(&self, drafts: Drafts, wait_at_cap: bool) -> Result<Receipt, ReportError> {
+    async fn append_one(&self, drafts: MessageDrafts, wait_at_cap: bool) -> Result<Receipt, ReportError> {
         // One draft gives one receipt.
         let receipts = self.append(drafts, wait_at_cap).await?;
         receipts.into_iter().next().ok_or(ReportError::Append(AppendError::ShutDown))
     }
 
-    async fn append(&self, drafts: Drafts, wait_at_cap: bool) -> Result<Receipts, ReportError> {
+    async fn append(&self, drafts: MessageDrafts, wait_at_cap: bool) -> Result<Receipts, ReportError> {
         if drafts.items.is_empty() {
             // Nothing is queued, so no commit would come to wait for.
             return Ok(Receipts { shared: Arc::clone(&self.shared), stamped: Vec::new() });
         }
         let mut drafts = Some(drafts);
-        let Appended { stamped, promises } = loop {
+        let AppendedMessages { stamped, promises } = loop {
             let taken = self.shared.until(|core, now| {
                 if core.writes.queued_bytes() > UNCOMMITTED_BYTES_MAX && core.failure().is_none() {
                     return None;

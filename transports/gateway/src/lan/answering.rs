@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use twin_core::ids::GatewayName;
 use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked, Uplink};
-use twin_transports::link::Carrier;
+use twin_transports::link::RelayLink;
 use twin_transports::uplink::claiming::HOLDER_AWAY_MAX;
 
 use super::neighbourhood::Neighbourhood;
-use super::state::{Session, Through};
+use super::state::{SessionKind, Through};
 use crate::limits::ASKED_LATELY;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// The connection over which this gateway relays a neighbour's session.
-pub(super) enum Road {
+pub(super) enum RelayPath {
     /// This gateway's own link.
-    Own(Carrier),
+    Own(RelayLink),
     /// The gateway that this one goes through itself.
     Next(Through),
 }
@@ -45,16 +45,16 @@ impl Neighbourhood {
     /// The answer to a neighbour, and what can carry it, if anything does.
     pub(super) fn answer(
         &self,
-        shared: &Shared,
+        shared: &GatewayShared,
         now: Duration,
         asked: &NeighbourAsked,
-    ) -> (NeighbourAnswer, Option<Road>) {
+    ) -> (NeighbourAnswer, Option<RelayPath>) {
         let silent_for = self.own_link.lock().as_mut().and_then(|link| link.silent_for(shared, now));
         self.look(|state| {
             let away = match state.carrier() {
                 _ if state.sends_others_away() => Some(HOLDER_AWAY_MAX),
                 Some(_) => silent_for,
-                None if matches!(state.session, Some(Session::Own(_))) => Some(Duration::ZERO),
+                None if matches!(state.session, Some(SessionKind::Own(_))) => Some(Duration::ZERO),
                 None if state.is_refused => Some(HOLDER_AWAY_MAX),
                 None => Some(now.saturating_sub(state.unlinked_at)),
             };
@@ -64,8 +64,8 @@ impl Neighbourhood {
                 state.passes_on_to().filter(|through| through.name != *asker).cloned()
             };
             let road = match away {
-                None => state.carrier().cloned().map(Road::Own),
-                Some(_) => next().map(Road::Next),
+                None => state.carrier().cloned().map(RelayPath::Own),
+                Some(_) => next().map(RelayPath::Next),
             };
             let Uplink { one, epoch, holder, .. } = &state.uplink;
             let brief = || Uplink { one: *one, epoch: *epoch, holder: holder.clone(), ..Uplink::default() };
@@ -77,7 +77,7 @@ impl Neighbourhood {
                 reaches_asker: None,
                 beats_in_ms: state.carrier().map(|_| self.beats_in_ms()),
                 is_full: false,
-                passes_on: matches!(road, Some(Road::Next(_))),
+                passes_on: matches!(road, Some(RelayPath::Next(_))),
             };
             (answer, road)
         })

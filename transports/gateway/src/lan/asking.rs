@@ -13,15 +13,15 @@ use twin_transports::link::set_tcp_options;
 
 use super::neighbourhood::Neighbourhood;
 use crate::limits::{NEIGHBOUR_TIMEOUT, REACH_TIMEOUT};
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// A connection to a neighbour.
-pub(super) struct Neighbour {
+pub(super) struct NeighbourConnection {
     reader: FrameReader<tokio::net::tcp::OwnedReadHalf>,
     writer: FrameWriter<tokio::net::tcp::OwnedWriteHalf>,
 }
 
-impl Neighbour {
+impl NeighbourConnection {
     /// Connects to it.
     pub(super) async fn connect(address: &str) -> Result<Self, FrameError> {
         let stream = within(TcpStream::connect(address)).await?;
@@ -63,19 +63,19 @@ where
 /// Does the gateway of this name answer at the address that the node gives for it?
 pub(super) async fn reaches(lan: &Neighbourhood, gateway: &GatewayName) -> bool {
     let Some(address) = lan.look(|state| state.address_of(gateway).map(ToOwned::to_owned)) else { return false };
-    let asked = async { Neighbour::connect(&address).await?.ask(lan.question()).await };
+    let asked = async { NeighbourConnection::connect(&address).await?.ask(lan.question()).await };
     asked.await.is_ok_and(|answer| answer.name == *gateway)
 }
 
 /// How many other gateways reach this one. They are asked to ask back; one of an earlier release does not, and counts if it answers.
-pub(super) async fn reached_by(shared: &Shared, lan: &Neighbourhood) -> u32 {
+pub(super) async fn reached_by(shared: &GatewayShared, lan: &Neighbourhood) -> u32 {
     let question = NeighbourAsked { ask_back: true, ..lan.question() };
     let asked: FuturesUnordered<_> = lan
         .others()
         .into_iter()
         .map(|address| {
             let question = question.clone();
-            async move { Neighbour::connect(&address).await?.ask(question).await }
+            async move { NeighbourConnection::connect(&address).await?.ask(question).await }
         })
         .collect();
     let mut by = HashSet::new();

@@ -14,7 +14,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::neighbourhood::Neighbourhood;
-use super::state::State;
+use super::state::LanState;
 use crate::limits::{CARRIED_READ_BYTES, HEARTBEAT_INTERVALS, HEARTBEATS_GATHER, HEARTBEATS_LEAD, WAITING_BYTES_MAX};
 
 /// When a heartbeat is due after one `at` this time. `holders`: when the holder sends one of its own.
@@ -31,7 +31,7 @@ fn next_beat(at: Instant, every: Duration, holders: Option<Instant>) -> Instant 
 impl Neighbourhood {
     /// Does the holder say that the way through it is open? Then the node need not say so, too.
     pub(crate) fn way_is_open(&self) -> bool {
-        self.look(State::way_is_open)
+        self.look(LanState::way_is_open)
     }
 
     /// Waits for the time of the heartbeat after one that was due `at` this time, and gives it. Where the way was open, and may not be any more, it is

@@ -10,14 +10,14 @@ use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::NeighbourAsked;
 use twin_transports::link::Link;
 
-use super::asking::Neighbour;
+use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
-use super::state::{State, Through};
+use super::state::{LanState, Through};
 use crate::limits::{CARRIED_CONNECT_TIMEOUT, NEIGHBOURS_ASKED_AFTER, NEIGHBOURS_AT_ONCE};
-use crate::session::reached::Reached;
+use crate::session::reached::FreshLink;
 
 /// Why there is no link through a gateway.
-pub(super) enum NotCarried {
+pub(super) enum RelayFailure {
     /// The neighbour answers, but has had no link of its own for this long.
     Away(Duration),
     /// The neighbour has a link, which already relays as many sessions as it can.
@@ -29,7 +29,7 @@ pub(super) enum NotCarried {
 }
 
 /// Ends with a link through another gateway, as soon as one of them carries this one. `shown` gives the credentials.
-pub(crate) async fn carried_by_any(lan: &Neighbourhood, shown: impl Fn() -> Arc<Credentials>) -> Reached {
+pub(crate) async fn carried_by_any(lan: &Neighbourhood, shown: impl Fn() -> Arc<Credentials>) -> FreshLink {
     let mut changes = lan.watch();
     loop {
         let addresses = lan.next_round(&mut changes).await;
@@ -45,7 +45,7 @@ fn carried_by_some<'a>(
     lan: &'a Neighbourhood,
     addresses: Vec<String>,
     shown: &'a Arc<Credentials>,
-) -> impl Stream<Item = Reached> + Unpin + 'a {
+) -> impl Stream<Item = FreshLink> + Unpin + 'a {
     let attempts =
         stream::iter(addresses).map(move |address| async move { carried_by(lan, &address, shown).await.ok() });
     Box::pin(attempts.buffer_unordered(NEIGHBOURS_AT_ONCE).filter_map(std::future::ready))
@@ -68,7 +68,7 @@ impl Neighbourhood {
     }
 
     /// Waits until it is time to ask neighbours to be carried, and says which ones.
-    async fn next_round(&self, changes: &mut watch::Receiver<State>) -> Vec<String> {
+    async fn next_round(&self, changes: &mut watch::Receiver<LanState>) -> Vec<String> {
         let (next_at, openings) = {
             let rounds = self.rounds.lock();
             (rounds.next_at, rounds.openings)
@@ -94,22 +94,22 @@ pub(super) async fn carried_by(
     lan: &Neighbourhood,
     address: &str,
     shown: &Arc<Credentials>,
-) -> Result<Reached, NotCarried> {
+) -> Result<FreshLink, RelayFailure> {
     let begun = Instant::now();
-    let mut neighbour = Neighbour::connect(address).await.map_err(|_| NotCarried::Silent)?;
+    let mut neighbour = NeighbourConnection::connect(address).await.map_err(|_| RelayFailure::Silent)?;
     let beats_along = lan.look(|state| state.uplink.held_by().is_some_and(|holder| holder.address == address));
     let question = NeighbourAsked { carry: true, beats_along, is_brief: false, ..lan.question() };
-    let answer = neighbour.ask(question).await.map_err(|_| NotCarried::Silent)?;
+    let answer = neighbour.ask(question).await.map_err(|_| RelayFailure::Silent)?;
     if answer.name == lan.me {
         // Boxes that all have the same options name themselves as neighbours, too.
-        return Err(NotCarried::Silent);
+        return Err(RelayFailure::Silent);
     }
     lan.heard_of(&answer.uplink);
     if let Some(away_ms) = answer.away_ms {
-        return Err(NotCarried::Away(Duration::from_millis(away_ms)));
+        return Err(RelayFailure::Away(Duration::from_millis(away_ms)));
     }
     if answer.is_full {
-        return Err(NotCarried::Full);
+        return Err(RelayFailure::Full);
     }
     let linking = async {
         let stream = neighbour.into_stream()?;
@@ -121,13 +121,13 @@ pub(super) async fn carried_by(
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {
         Ok(Ok((link, through))) => {
             tracing::info!(through = %through.name, address = %through.address, "the node is reached through another gateway");
-            Ok(Reached::carried(link, through, Arc::clone(shown), begun))
+            Ok(FreshLink::carried(link, through, Arc::clone(shown), begun))
         }
         Ok(Err(error)) => {
             tracing::debug!(through = %answer.name, %error, "the node is not reached through it");
-            Err(NotCarried::NodeSilent)
+            Err(RelayFailure::NodeSilent)
         }
-        Err(_) => Err(NotCarried::NodeSilent),
+        Err(_) => Err(RelayFailure::NodeSilent),
     }
 }
 
@@ -135,7 +135,7 @@ pub(super) async fn carried_by(
 mod tests {
     use twin_core::ids::GatewayName;
     use twin_transports::frames::uplink::{Neighbour, Uplink};
-    use twin_transports::uplink::claiming::Heard;
+    use twin_transports::uplink::claiming::HolderStatus;
 
     use super::*;
     use crate::lan::Lan;
@@ -154,11 +154,11 @@ mod tests {
             begun.elapsed()
         };
         while waited().await < crate::limits::NEIGHBOURS_AGAIN_MAX {}
-        lan.heard(&name("g1"), Heard::Linked);
+        lan.heard(&name("g1"), HolderStatus::Linked);
         assert_eq!(waited().await, Duration::ZERO);
         assert!(waited().await > Duration::ZERO, "once");
-        lan.heard(&name("g1"), Heard::Silent(Duration::ZERO));
-        lan.heard(&name("g1"), Heard::Linked);
+        lan.heard(&name("g1"), HolderStatus::Silent(Duration::ZERO));
+        lan.heard(&name("g1"), HolderStatus::Linked);
         assert_eq!(waited().await, Duration::ZERO);
     }
 }

@@ -8,38 +8,38 @@ use tokio::time::timeout;
 use twin_transports::codec::FrameError;
 use twin_transports::frames::session::StreamClass;
 use twin_transports::frames::uplink::NeighbourAsked;
-use twin_transports::link::Passenger;
+use twin_transports::link::RelayPermit;
 
-use super::answering::Road;
-use super::asking::Neighbour;
+use super::answering::RelayPath;
+use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
 use super::state::Through;
 use crate::limits::{FAREWELL_TIMEOUT, PASSED_ON_WITHIN};
 
 /// A neighbour's place on its way to the node.
-pub(super) enum Place {
+pub(super) enum RelaySlot {
     /// On this gateway's own link.
-    Own(Passenger),
+    Own(RelayPermit),
     /// On the link of the gateway that this one goes through itself, by this connection.
     Next(TcpStream),
 }
 
 /// Why there is none.
-pub(super) enum NoPlace {
+pub(super) enum RelayRefusal {
     /// As many go through this gateway as can.
     Full,
     /// The next gateway does not take it.
     NotPassedOn,
 }
 
-impl Road {
+impl RelayPath {
     /// Finds a place for a neighbour.
-    pub(super) async fn place(self, lan: &Neighbourhood) -> Result<Place, NoPlace> {
+    pub(super) async fn place(self, lan: &Neighbourhood) -> Result<RelaySlot, RelayRefusal> {
         match self {
-            Self::Own(carrier) => carrier.board().map(Place::Own).ok_or(NoPlace::Full),
+            Self::Own(carrier) => carrier.board().map(RelaySlot::Own).ok_or(RelayRefusal::Full),
             Self::Next(through) => {
                 let passed_on = timeout(PASSED_ON_WITHIN, pass_on(lan, &through)).await;
-                passed_on.ok().and_then(Result::ok).flatten().map(Place::Next).ok_or(NoPlace::NotPassedOn)
+                passed_on.ok().and_then(Result::ok).flatten().map(RelaySlot::Next).ok_or(RelayRefusal::NotPassedOn)
             }
         }
     }
@@ -47,7 +47,7 @@ impl Road {
 
 /// Asks the next gateway to carry a neighbour; `None`: it does not.
 async fn pass_on(lan: &Neighbourhood, through: &Through) -> Result<Option<TcpStream>, FrameError> {
-    let mut next = Neighbour::connect(&through.address.to_string()).await?;
+    let mut next = NeighbourConnection::connect(&through.address.to_string()).await?;
     let question = NeighbourAsked { carry: true, is_passed_on: true, ..lan.question() };
     let answer = next.ask(question).await?;
     if answer.away_ms.is_some() || answer.is_full {
@@ -59,20 +59,20 @@ async fn pass_on(lan: &Neighbourhood, through: &Through) -> Result<Option<TcpStr
 /// Moves bytes between a neighbour and the node until one of them is done.
 pub(super) async fn carry(
     lan: &Neighbourhood,
-    place: Place,
+    place: RelaySlot,
     neighbour: &mut TcpStream,
     beats_along: bool,
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let (mut from_neighbour, mut to_neighbour) = neighbour.split();
     match place {
-        Place::Own(place) => {
+        RelaySlot::Own(place) => {
             let (mut writer, reader) = place.link().open(StreamClass::Relayed).await?;
             writer.flush().await?;
             let (mut from_node, mut to_node) = (reader.into_inner(), writer.into_inner());
             let up = lan.carry_up(&mut from_neighbour, &mut to_node, beats_along);
             both(up, moved(&mut from_node, &mut to_neighbour)).await?;
         }
-        Place::Next(mut next) => {
+        RelaySlot::Next(mut next) => {
             let (mut from_next, mut to_next) = next.split();
             both(moved(&mut from_neighbour, &mut to_next), moved(&mut from_next, &mut to_neighbour)).await?;
         }
@@ -100,17 +100,17 @@ async fn both(
 }
 
 /// Counts a neighbour that goes through this gateway, until dropped.
-pub(super) struct Counted<'a>(&'a Neighbourhood);
+pub(super) struct RelayedNeighbourGuard<'a>(&'a Neighbourhood);
 
 impl Neighbourhood {
     /// Counts one more session relayed by this gateway, until the guard is dropped.
-    pub(super) fn count_passenger(&self) -> Counted<'_> {
+    pub(super) fn count_passenger(&self) -> RelayedNeighbourGuard<'_> {
         self.passengers.send_modify(|passengers| *passengers += 1);
-        Counted(self)
+        RelayedNeighbourGuard(self)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for RelayedNeighbourGuard<'_> {
     fn drop(&mut self) {
         self.0.passengers.send_modify(|passengers| *passengers -= 1);
     }

@@ -9,24 +9,24 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, HolderAsked};
-use twin_transports::uplink::claiming::Heard;
+use twin_transports::uplink::claiming::HolderStatus;
 
 use super::asking::reached_by;
-use super::kept::{KeptFile, KeptSite};
+use super::kept::{NeighboursFile, StoredSite};
 use super::listener::listen;
 use super::neighbourhood::Neighbourhood;
 use super::watching::{watch_carrier, watch_holder};
 use crate::limits::{LISTEN_AGAIN, NEIGHBOURS_KEPT_AGAIN_MAX, NEIGHBOURS_KEPT_AGAIN_MIN};
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// Runs until the gateway stops. `state_dir` keeps the neighbours of the credentials' site.
 pub(crate) async fn keep(
-    shared: Arc<Shared>,
+    shared: Arc<GatewayShared>,
     lan: Arc<Neighbourhood>,
     state_dir: Option<PathBuf>,
     credentials: Credentials,
 ) {
-    let file = KeptFile::load(state_dir.as_deref(), KeptSite::of(&credentials));
+    let file = NeighboursFile::load(state_dir.as_deref(), StoredSite::of(&credentials));
     lan.begin(file.kept(), shared.clock.monotonic());
     let serve = async {
         // It ends with this one.
@@ -60,7 +60,7 @@ async fn listener(lan: &Arc<Neighbourhood>) -> TcpListener {
 }
 
 /// Claims the uplink when it is free, or wanted here, and this gateway's turn.
-async fn claim_in_turn(shared: &Shared, lan: &Neighbourhood) {
+async fn claim_in_turn(shared: &GatewayShared, lan: &Neighbourhood) {
     let mut changes = lan.watch();
     loop {
         let due = {
@@ -70,7 +70,9 @@ async fn claim_in_turn(shared: &Shared, lan: &Neighbourhood) {
         match due {
             Some(Duration::ZERO) => {
                 let situation = || {
-                    lan.look(|state| (state.uplink.epoch, matches!(state.holder, Heard::Silent(_) | Heard::Away(_))))
+                    lan.look(|state| {
+                        (state.uplink.epoch, matches!(state.holder, HolderStatus::Silent(_) | HolderStatus::Away(_)))
+                    })
                 };
                 let (epoch, silent) = situation();
                 let reached_by = reached_by(shared, lan).await;
@@ -97,7 +99,7 @@ async fn claim_in_turn(shared: &Shared, lan: &Neighbourhood) {
 }
 
 /// The node asks whether this gateway still holds the uplink.
-pub(crate) fn answer_node(shared: &Arc<Shared>, lan: &Arc<Neighbourhood>, asked: HolderAsked) {
+pub(crate) fn answer_node(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>, asked: HolderAsked) {
     let (shared, lan) = (Arc::clone(shared), Arc::clone(lan));
     tokio::spawn(async move {
         let reached_by = reached_by(&shared, &lan).await;
@@ -107,7 +109,7 @@ pub(crate) fn answer_node(shared: &Arc<Shared>, lan: &Arc<Neighbourhood>, asked:
 }
 
 /// Writes down what is known of the neighbours when it changes: ever less often, as flash wears out.
-async fn remember(lan: &Neighbourhood, mut file: KeptFile) {
+async fn remember(lan: &Neighbourhood, mut file: NeighboursFile) {
     let (mut changes, mut again) = (lan.watch(), NEIGHBOURS_KEPT_AGAIN_MIN);
     loop {
         let kept = changes.borrow_and_update().kept.clone();

@@ -23,12 +23,12 @@ const NEIGHBOURS_FILE: &str = "neighbours.json";
 const VERSION: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct File {
+struct NeighboursFileContent {
     version: u32,
     /// Files of earlier releases do not say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    site: Option<KeptSite>,
-    neighbours: Vec<Entry>,
+    site: Option<StoredSite>,
+    neighbours: Vec<StoredNeighbour>,
     /// Files of earlier releases do not say who held the uplink.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     holder: Option<String>,
@@ -38,12 +38,12 @@ struct File {
 
 /// The site that the recorded gateways belong to. The cluster of the site is known by the product key of the credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeptSite {
+pub(super) struct StoredSite {
     id: SiteId,
     product_key: String,
 }
 
-impl KeptSite {
+impl StoredSite {
     /// That of a gateway with these credentials.
     pub(super) fn of(credentials: &Credentials) -> Self {
         Self { id: credentials.site.clone(), product_key: credentials.product_key.clone() }
@@ -51,21 +51,21 @@ impl KeptSite {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Entry {
+struct StoredNeighbour {
     name: String,
     address: String,
 }
 
 /// The neighbours, those first that were named last, and who held the uplink.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct StoredNeighbours {
     pub(super) neighbours: Vec<Neighbour>,
     pub(super) holder: Option<GatewayName>,
     /// In which epoch.
     epoch: u64,
 }
 
-impl Kept {
+impl StoredNeighbours {
     /// The node says how the uplink is: it knows best. What it does not hear at the moment, as after a failover, is kept.
     pub(super) fn told(&mut self, uplink: &Uplink) {
         self.name(&uplink.neighbours);
@@ -114,44 +114,46 @@ impl Kept {
 }
 
 /// The file.
-pub(super) struct KeptFile {
+pub(super) struct NeighboursFile {
     /// `None`: there is no folder to keep it in.
     path: Option<PathBuf>,
-    site: KeptSite,
+    site: StoredSite,
     /// Whether the file names its site. A file from an earlier release does not until it is rewritten.
     names_site: bool,
-    kept: Kept,
+    kept: StoredNeighbours,
 }
 
-impl KeptFile {
+impl NeighboursFile {
     /// Of earlier runs at this site.
-    pub(super) fn load(state_dir: Option<&Path>, site: KeptSite) -> Self {
+    pub(super) fn load(state_dir: Option<&Path>, site: StoredSite) -> Self {
         let path = state_dir.map(|dir| dir.join(NEIGHBOURS_FILE));
         let file = path.as_deref().and_then(read);
         let names_site = file.as_ref().is_none_or(|file| file.site.is_some());
         let of_site = file.filter(|file| file.site.as_ref().is_none_or(|named| *named == site));
-        Self { path, site, names_site, kept: of_site.map(Kept::from).unwrap_or_default() }
+        Self { path, site, names_site, kept: of_site.map(StoredNeighbours::from).unwrap_or_default() }
     }
 
-    pub(super) fn kept(&self) -> Kept {
+    pub(super) fn kept(&self) -> StoredNeighbours {
         self.kept.clone()
     }
 
     /// Is this worth writing down?
-    pub(super) fn is_news(&self, kept: &Kept) -> bool {
+    pub(super) fn is_news(&self, kept: &StoredNeighbours) -> bool {
         !kept.neighbours.is_empty() && (!self.names_site || !self.kept.says_the_same(kept))
     }
 
     /// Writes it down.
-    pub(super) fn save(self, kept: Kept) -> Self {
+    pub(super) fn save(self, kept: StoredNeighbours) -> Self {
         let saved = Self { kept, names_site: true, ..self };
         let Some(path) = &saved.path else { return saved };
-        let entry =
-            |neighbour: &Neighbour| Entry { name: neighbour.name.to_string(), address: neighbour.address.clone() };
-        let Kept { neighbours, holder, epoch } = &saved.kept;
+        let entry = |neighbour: &Neighbour| StoredNeighbour {
+            name: neighbour.name.to_string(),
+            address: neighbour.address.clone(),
+        };
+        let StoredNeighbours { neighbours, holder, epoch } = &saved.kept;
         let neighbours = neighbours.iter().map(entry).collect();
         let (site, holder) = (Some(saved.site.clone()), holder.as_ref().map(ToString::to_string));
-        let file = File { version: VERSION, site, neighbours, holder, epoch: *epoch };
+        let file = NeighboursFileContent { version: VERSION, site, neighbours, holder, epoch: *epoch };
         let written = serde_json::to_vec(&file).map_err(Into::into).and_then(|json| private_file::write(path, &json));
         if let Err(error) = written {
             tracing::info!(path = %path.display(), %error, "the neighbours are known in this run only");
@@ -161,8 +163,8 @@ impl KeptFile {
 }
 
 /// Reads the file; `None` if it is missing or unusable.
-fn read(path: &Path) -> Option<File> {
-    let file: Result<File, String> = match read_small_file(path, NEIGHBOURS_FILE_BYTES_MAX) {
+fn read(path: &Path) -> Option<NeighboursFileContent> {
+    let file: Result<NeighboursFileContent, String> = match read_small_file(path, NEIGHBOURS_FILE_BYTES_MAX) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
         Err(SmallFileError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return None,
         Err(error) => Err(error.to_string()),
@@ -176,8 +178,8 @@ fn read(path: &Path) -> Option<File> {
     }
 }
 
-impl From<File> for Kept {
-    fn from(file: File) -> Self {
+impl From<NeighboursFileContent> for StoredNeighbours {
+    fn from(file: NeighboursFileContent) -> Self {
         let usable = file.neighbours.into_iter().filter(|entry| is_node(&entry.address));
         let named = usable
             .filter_map(|entry| Some(Neighbour { name: GatewayName::new(&entry.name).ok()?, address: entry.address }));
@@ -190,8 +192,8 @@ impl From<File> for Kept {
 mod tests {
     use super::*;
 
-    fn site(id: &str, product_key: &str) -> KeptSite {
-        KeptSite { id: SiteId::new(id).unwrap(), product_key: product_key.into() }
+    fn site(id: &str, product_key: &str) -> StoredSite {
+        StoredSite { id: SiteId::new(id).unwrap(), product_key: product_key.into() }
     }
 
     fn neighbour(name: &str) -> Neighbour {
@@ -207,28 +209,28 @@ mod tests {
     #[test]
     fn neighbours_and_the_holder_are_there_after_a_restart_and_a_damaged_file_is_none() {
         let dir = tempfile::tempdir().unwrap();
-        let file = KeptFile::load(Some(dir.path()), site("s", "pk"));
+        let file = NeighboursFile::load(Some(dir.path()), site("s", "pk"));
         let mut kept = file.kept();
         assert!(!file.is_news(&kept));
         kept.told(&uplink(7, &["g1", "g2"]));
         assert!(file.is_news(&kept));
         assert!(!file.save(kept.clone()).is_news(&kept));
-        let loaded = KeptFile::load(Some(dir.path()), site("s", "pk")).kept();
+        let loaded = NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept();
         assert_eq!((&loaded, loaded.held_by()), (&kept, Some(&neighbour("g1"))));
         let path = dir.path().join(NEIGHBOURS_FILE);
         for damaged in ["", "[]", r#"{"version":1,"neighbours":[{"name":"a/b","address":"x"}]}"#] {
             std::fs::write(&path, damaged).unwrap();
-            assert_eq!(KeptFile::load(Some(dir.path()), site("s", "pk")).kept(), Kept::default());
+            assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept(), StoredNeighbours::default());
         }
         // Of the first release that had it.
         std::fs::write(&path, r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}]}"#).unwrap();
-        assert_eq!(KeptFile::load(Some(dir.path()), site("s", "pk")).kept().neighbours, [neighbour("g1")]);
+        assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept().neighbours, [neighbour("g1")]);
     }
 
     #[test]
     fn what_is_kept_counts_for_its_site_in_its_cluster_and_a_file_of_an_earlier_release_is_soon_of_one() {
         let dir = tempfile::tempdir().unwrap();
-        let load = |id, product_key| KeptFile::load(Some(dir.path()), site(id, product_key));
+        let load = |id, product_key| NeighboursFile::load(Some(dir.path()), site(id, product_key));
         let earlier = r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}],"holder":"g1","epoch":7}"#;
         std::fs::write(dir.path().join(NEIGHBOURS_FILE), earlier).unwrap();
         let file = load("s", "pk");
@@ -238,15 +240,15 @@ mod tests {
         assert!(!file.save(kept.clone()).is_news(&kept));
         assert_eq!(load("s", "pk").kept(), kept);
         for moved in [load("t", "pk"), load("s", "of another cluster")] {
-            assert_eq!(moved.kept(), Kept::default());
+            assert_eq!(moved.kept(), StoredNeighbours::default());
         }
     }
 
     #[test]
     fn another_order_is_no_news_and_who_is_not_heard_for_a_while_is_kept() {
-        let mut kept = Kept::default();
+        let mut kept = StoredNeighbours::default();
         kept.told(&uplink(7, &["g1", "g2", "g3"]));
-        let file = KeptFile { path: None, site: site("s", "pk"), names_site: true, kept: kept.clone() };
+        let file = NeighboursFile { path: None, site: site("s", "pk"), names_site: true, kept: kept.clone() };
         kept.neighbours.reverse();
         assert!(!file.is_news(&kept));
         kept.told(&uplink(7, &["g1"]));
@@ -260,7 +262,7 @@ mod tests {
 
     #[test]
     fn another_gateway_is_believed_where_it_knows_of_a_later_holder() {
-        let mut kept = Kept::default();
+        let mut kept = StoredNeighbours::default();
         kept.told(&uplink(7, &["g1", "g2"]));
         assert!(!kept.heard(&uplink(6, &["g2"])) && kept.held_by() == Some(&neighbour("g1")));
         assert!(kept.heard(&uplink(8, &["g2"])) && kept.held_by() == Some(&neighbour("g2")));

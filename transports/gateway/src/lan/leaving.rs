@@ -5,11 +5,11 @@ use twin_transports::frames::uplink::{Release, Uplink};
 
 use super::neighbourhood::Neighbourhood;
 use crate::limits::{LEAVE_TIMEOUT, PASSENGERS_LEAVE_WITHIN};
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 impl Neighbourhood {
     /// Returns when nobody goes through this gateway any more, or when it was long enough. Nothing depends on it: who is left finds another way.
-    pub(crate) async fn leave(&self, shared: &Shared) {
+    pub(crate) async fn leave(&self, shared: &GatewayShared) {
         let mut released = None;
         self.change(|state| {
             let Uplink { one, takes_release, holder, epoch, .. } = &state.uplink;

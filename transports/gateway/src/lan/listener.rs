@@ -15,16 +15,16 @@ use twin_transports::limits::{ACCEPT_PAUSE, LAN_FRAME_BYTES_MAX};
 use twin_transports::link::set_tcp_options;
 
 use super::asking::reaches;
-use super::carrying::{NoPlace, carry};
+use super::carrying::{RelayRefusal, carry};
 use super::neighbourhood::Neighbourhood;
 use crate::limits::{LAN_CONNECTIONS_MAX, NEIGHBOUR_SILENCE_MAX};
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// How a neighbour's connection ended.
-type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+type ServeResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// Serves the others. Ends only with the gateway.
-pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<Shared>, lan: Arc<Neighbourhood>) {
+pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayShared>, lan: Arc<Neighbourhood>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => {
@@ -47,7 +47,7 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<Shared>,
 }
 
 /// Runs a neighbour's connection to its end. If it panics, the others go on.
-async fn alone(peer: SocketAddr, connection: impl Future<Output = Served>) {
+async fn alone(peer: SocketAddr, connection: impl Future<Output = ServeResult>) {
     match AssertUnwindSafe(connection).catch_unwind().await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%peer, %error, "a neighbour's connection ended"),
@@ -67,7 +67,12 @@ async fn accept(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-async fn serve(mut stream: TcpStream, _place: OwnedSemaphorePermit, shared: &Shared, lan: &Neighbourhood) -> Served {
+async fn serve(
+    mut stream: TcpStream,
+    _place: OwnedSemaphorePermit,
+    shared: &GatewayShared,
+    lan: &Neighbourhood,
+) -> ServeResult {
     set_tcp_options(&stream)?;
     let (place, _counted, beats_along) = {
         let (recv, send) = stream.split();
@@ -96,12 +101,12 @@ async fn serve(mut stream: TcpStream, _place: OwnedSemaphorePermit, shared: &Sha
                     writer.send(NeighbourAnswer { away_ms: None, ..answer }).await?;
                     break (place, counted, asked.beats_along);
                 }
-                Err(NoPlace::Full) => {
+                Err(RelayRefusal::Full) => {
                     // An earlier release does not understand that there is no place.
                     writer.send(NeighbourAnswer { is_full: true, ..answer }).await?;
                     return Ok(());
                 }
-                Err(NoPlace::NotPassedOn) => writer.send(NeighbourAnswer { passes_on: false, ..answer }).await?,
+                Err(RelayRefusal::NotPassedOn) => writer.send(NeighbourAnswer { passes_on: false, ..answer }).await?,
             }
         }
     };

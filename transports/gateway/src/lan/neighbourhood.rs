@@ -10,16 +10,16 @@ use tokio::time::Instant;
 use twin_core::ids::GatewayName;
 use twin_transports::codec::Frame;
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
-use twin_transports::link::{Carrier, Link};
-use twin_transports::uplink::claiming::{Heard, Wanted};
+use twin_transports::link::{Link, RelayLink};
+use twin_transports::uplink::claiming::{HolderStatus, WantedRoute};
 
 use super::beats::heard_beat;
-use super::carried::NotCarried;
-use super::kept::Kept;
+use super::carried::RelayFailure;
+use super::kept::StoredNeighbours;
 use super::options::Lan;
-use super::own_link::OwnLink;
-use super::rounds::Rounds;
-use super::state::{Says, Session, State, Through};
+use super::own_link::DirectLink;
+use super::rounds::NeighbourPolling;
+use super::state::{LanState, RelayStatus, SessionKind, Through};
 use crate::error::OpenError;
 
 /// A gateway's knowledge of its LAN, and its role there for other gateways.
@@ -28,15 +28,15 @@ pub(crate) struct Neighbourhood {
     pub(crate) me: GatewayName,
     options: Lan,
     listener: Mutex<Option<TcpListener>>,
-    state: watch::Sender<State>,
+    state: watch::Sender<LanState>,
     /// The link of its own, if there is one.
-    pub(super) own_link: Mutex<Option<OwnLink>>,
-    /// Neighbours that asked this gateway, and when they did last. Only those whose [address is known](State::address_of) count, so there is a bound.
+    pub(super) own_link: Mutex<Option<DirectLink>>,
+    /// Neighbours that asked this gateway, and when they did last. Only those whose [address is known](LanState::address_of) count, so there is a bound.
     pub(super) askers: Mutex<HashMap<GatewayName, Duration>>,
     /// Neighbours that go through this gateway.
     pub(super) passengers: watch::Sender<usize>,
     /// Whom it asks to be carried.
-    pub(super) rounds: Mutex<Rounds>,
+    pub(super) rounds: Mutex<NeighbourPolling>,
     /// When it sends its next heartbeat, if it has a link of its own.
     pub(super) beats_at: Mutex<Instant>,
     /// Frames for the node.
@@ -111,7 +111,7 @@ impl Neighbourhood {
     }
 
     /// Begins with what was kept of earlier runs.
-    pub(super) fn begin(&self, kept: Kept, now: Duration) {
+    pub(super) fn begin(&self, kept: StoredNeighbours, now: Duration) {
         self.state.send_modify(|state| {
             state.kept = kept;
             if state.is_told {
@@ -123,16 +123,16 @@ impl Neighbourhood {
     }
 
     /// Sees every change from now on.
-    pub(super) fn watch(&self) -> watch::Receiver<State> {
+    pub(super) fn watch(&self) -> watch::Receiver<LanState> {
         self.state.subscribe()
     }
 
-    pub(super) fn look<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub(super) fn look<T>(&self, read: impl FnOnce(&LanState) -> T) -> T {
         read(&self.state.borrow())
     }
 
     /// Changes what is known. `change` says whether it is news.
-    pub(super) fn change(&self, change: impl FnOnce(&mut State) -> bool) {
+    pub(super) fn change(&self, change: impl FnOnce(&mut LanState) -> bool) {
         self.state.send_if_modified(change);
     }
 
@@ -153,17 +153,17 @@ impl Neighbourhood {
                 (state.uplink_at, state.claimed) = (now, None);
             }
             if uplink.holder != state.uplink.holder {
-                (state.holder, state.not_carried_since) = (Heard::Unasked, None);
+                (state.holder, state.not_carried_since) = (HolderStatus::Unasked, None);
             }
             state.uplink = uplink;
         });
     }
 
     /// The holder was asked.
-    pub(super) fn heard(&self, holder: &GatewayName, heard: Heard) {
+    pub(super) fn heard(&self, holder: &GatewayName, heard: HolderStatus) {
         self.note_of(holder, |state| {
             let before = std::mem::replace(&mut state.holder, heard);
-            state.openings += u64::from(heard == Heard::Linked && before != Heard::Linked);
+            state.openings += u64::from(heard == HolderStatus::Linked && before != HolderStatus::Linked);
             before != heard
         });
     }
@@ -178,7 +178,7 @@ impl Neighbourhood {
     }
 
     /// Notes something of a gateway while it is the holder. `note` says whether it is news.
-    fn note_of(&self, holder: &GatewayName, note: impl FnOnce(&mut State) -> bool) {
+    fn note_of(&self, holder: &GatewayName, note: impl FnOnce(&mut LanState) -> bool) {
         self.change(|state| state.uplink.holder.as_ref() == Some(holder) && note(state));
     }
 
@@ -194,16 +194,16 @@ impl Neighbourhood {
     }
 
     /// The link of its own session, on which others may go.
-    pub(crate) fn carrier(&self) -> Option<Carrier> {
+    pub(crate) fn carrier(&self) -> Option<RelayLink> {
         self.look(|state| match &state.session {
-            Some(Session::Own(carrier)) => Some(carrier.clone()),
-            Some(Session::Carried) | None => None,
+            Some(SessionKind::Own(carrier)) => Some(carrier.clone()),
+            Some(SessionKind::Carried) | None => None,
         })
     }
 
     /// There is no link through the holder.
-    pub(super) fn not_carried(&self, holder: &GatewayName, why: &NotCarried, now: Duration) {
-        if matches!(why, NotCarried::NodeSilent) {
+    pub(super) fn not_carried(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
+        if matches!(why, RelayFailure::NodeSilent) {
             self.change(|state| {
                 let is_news = state.uplink.holder.as_ref() == Some(holder) && state.not_carried_since.is_none();
                 if is_news {
@@ -226,13 +226,13 @@ impl Neighbourhood {
 
     /// A session is open on this link, `through` another gateway or not.
     pub(crate) fn opened(&self, link: &Link, through: Option<&Through>, now: Duration) {
-        *self.own_link.lock() = through.is_none().then(|| OwnLink::new(link.clone(), now));
-        *self.rounds.lock() = Rounds::default();
+        *self.own_link.lock() = through.is_none().then(|| DirectLink::new(link.clone(), now));
+        *self.rounds.lock() = NeighbourPolling::default();
         self.state.send_modify(|state| {
             let is_holder = |through: &Through| state.uplink.holder.as_ref() == Some(&through.name);
             if through.is_some_and(is_holder) {
                 state.not_carried_since = None;
-            } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != Wanted::Own {
+            } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
                 // The node went silent on the way through the holder, and answers on another.
                 state.not_carried_since.get_or_insert(now);
             }
@@ -242,10 +242,10 @@ impl Neighbourhood {
             state.leave_link(now);
             state.links += 1;
             state.session = Some(match through {
-                Some(_) => Session::Carried,
-                None => Session::Own(Carrier::of_gateway(link.clone())),
+                Some(_) => SessionKind::Carried,
+                None => SessionKind::Own(RelayLink::of_gateway(link.clone())),
             });
-            (state.last_through, state.last_through_says) = (through.cloned(), Says::default());
+            (state.last_through, state.last_through_says) = (through.cloned(), RelayStatus::default());
         });
     }
 
@@ -307,7 +307,7 @@ mod tests {
         };
         let lan = Neighbourhood::open(&Lan::new("localhost:1"), name("g1")).unwrap();
         lan.told(uplink(7, "g2"), Duration::ZERO);
-        let mut kept = Kept::default();
+        let mut kept = StoredNeighbours::default();
         kept.told(&uplink(6, "g3"));
         lan.begin(kept, Duration::ZERO);
         let holder = lan.look(|state| state.kept.held_by().map(|holder| holder.name.clone()));

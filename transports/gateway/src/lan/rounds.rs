@@ -8,17 +8,17 @@ use crate::limits::{NEIGHBOURS_AGAIN_MAX, NEIGHBOURS_AGAIN_MIN, NEIGHBOURS_ASKED
 
 /// Neighbours are asked a few at a time: while no gateway of a large store finds a node, not everybody asks everybody.
 #[derive(Debug, Default)]
-pub(super) struct Rounds {
+pub(super) struct NeighbourPolling {
     /// When the next ones are asked; `None`: at once.
     pub(super) next_at: Option<Instant>,
     pause: Duration,
     /// So many of the others were asked since all were.
     asked: usize,
-    /// Of [`State::openings`](super::state::State::openings), those that were before this round.
+    /// Of [`LanState::openings`](super::state::LanState::openings), those that were before this round.
     pub(super) openings: u64,
 }
 
-impl Rounds {
+impl NeighbourPolling {
     /// Whom to ask now: always those who most likely carry this gateway, and of the others as many as are asked at a time, in turn.
     pub(super) fn next(
         &mut self,
@@ -52,7 +52,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn who_carried_it_last_is_always_asked_the_first_ones_before_the_others_and_soon_all() {
-        let (mut rounds, others, likely) = (Rounds::default(), names(0..63), names(7..8));
+        let (mut rounds, others, likely) = (NeighbourPolling::default(), names(0..63), names(7..8));
         let mut asked = Vec::new();
         while asked.len() < others.len() - 1 {
             let round = rounds.next(likely.clone(), others.clone(), 0, Instant::now());
@@ -67,7 +67,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn where_nobody_has_a_link_they_are_asked_ever_less_often() {
-        let (mut rounds, now, mut pauses) = (Rounds::default(), Instant::now(), Vec::new());
+        let (mut rounds, now, mut pauses) = (NeighbourPolling::default(), Instant::now(), Vec::new());
         for _ in 0..10 {
             assert_eq!(rounds.next(Vec::new(), names(0..2), 0, now).len(), 2);
             pauses.push(rounds.next_at.unwrap() - now);

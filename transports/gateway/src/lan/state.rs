@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use twin_core::ids::GatewayName;
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
-use twin_transports::link::Carrier;
-use twin_transports::uplink::claiming::{Heard, Known, Open};
+use twin_transports::link::RelayLink;
+use twin_transports::uplink::claiming::{HolderStatus, OpenSessionInfo, UplinkKnowledge};
 
-use super::kept::Kept;
+use super::kept::StoredNeighbours;
 
 /// All that changes. Times are of the gateway's monotonic clock.
 #[derive(Clone, Debug, Default)]
-pub(super) struct State {
+pub(super) struct LanState {
     /// The address at which other gateways reach this one; `None` until it listens.
     pub(super) address: Option<String>,
     /// Why not.
@@ -23,7 +23,7 @@ pub(super) struct State {
     pub(super) uplink: Uplink,
     /// When its epoch was new.
     pub(super) uplink_at: Duration,
-    pub(super) holder: Heard,
+    pub(super) holder: HolderStatus,
     /// The number of its own link.
     pub(super) holder_link: u64,
     /// When it sends a heartbeat on it, if it tells.
@@ -32,11 +32,11 @@ pub(super) struct State {
     pub(super) links: u64,
     /// Since when the node has not been reached through the holder, though that answers on the LAN.
     pub(super) not_carried_since: Option<Duration>,
-    pub(super) session: Option<Session>,
+    pub(super) session: Option<SessionKind>,
     /// The gateway that the session goes through. After its end the one that it went through, until there is a link of its own.
     pub(super) last_through: Option<Through>,
     /// The status reported by the gateway in `last_through`.
-    pub(super) last_through_says: Says,
+    pub(super) last_through_says: RelayStatus,
     /// Number of times that this gateway's current or last relay was found to relay again after it had not.
     pub(super) openings: u64,
     /// The node has sent the uplink's state on this session: it takes the links of others on it.
@@ -55,14 +55,14 @@ pub(super) struct State {
     /// Number of claims made to end this epoch, and the time of the last one.
     pub(super) claimed: Option<(u32, Duration)>,
     /// Of earlier runs, and of what other gateways say.
-    pub(super) kept: Kept,
+    pub(super) kept: StoredNeighbours,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Session {
+pub(super) enum SessionKind {
     /// On a link that others can go on, too.
-    Own(Carrier),
-    /// Through [`State::last_through`].
+    Own(RelayLink),
+    /// Through [`LanState::last_through`].
     Carried,
 }
 
@@ -80,14 +80,14 @@ pub(crate) struct Through {
 
 /// The status reported by the gateway that relays this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Says {
+pub(super) struct RelayStatus {
     /// The gateway relays sessions of others.
     pub(super) carries: bool,
     /// The link that the session runs on is about to end.
     pub(super) is_ending: bool,
 }
 
-impl Default for Says {
+impl Default for RelayStatus {
     fn default() -> Self {
         Self { carries: true, is_ending: false }
     }
@@ -95,28 +95,28 @@ impl Default for Says {
 
 impl Through {
     /// Interprets the relay's answer for the session that goes through it; `answer` is `None` if it gave none.
-    pub(super) fn says(&self, answer: Option<&NeighbourAnswer>) -> Says {
+    pub(super) fn says(&self, answer: Option<&NeighbourAnswer>) -> RelayStatus {
         let carries = answer.is_some_and(|answer| answer.away_ms.is_none() || answer.passes_on);
         let is_ending = answer.is_some_and(|answer| {
             let is_lost = if self.is_passed_on { !carries } else { answer.away_ms.is_some() };
             is_lost || answer.link > self.on_link
         });
-        Says { carries, is_ending }
+        RelayStatus { carries, is_ending }
     }
 }
 
-impl State {
+impl LanState {
     /// Collects the input of the uplink rules.
-    pub(super) fn known<'a>(&'a self, me: &'a GatewayName, now: Duration) -> Known<'a> {
+    pub(super) fn known<'a>(&'a self, me: &'a GatewayName, now: Duration) -> UplinkKnowledge<'a> {
         let since = |at: Duration| now.saturating_sub(at);
-        Known {
+        UplinkKnowledge {
             me,
             uplink: &self.uplink,
             known_for: since(self.uplink_at),
             holder: self.holder,
             not_carried_for: self.not_carried_since.map(since),
-            session: self.session.as_ref().map(|session| Open {
-                is_carried: matches!(session, Session::Carried),
+            session: self.session.as_ref().map(|session| OpenSessionInfo {
+                is_carried: matches!(session, SessionKind::Carried),
                 open_for: since(self.turned_at),
             }),
             up_for: since(self.begun_at),
@@ -126,7 +126,7 @@ impl State {
 
     /// Notes that the session is about to change: the gateway's own link, if it has one, counts as gone from now on.
     pub(super) fn leave_link(&mut self, now: Duration) {
-        if matches!(self.session, Some(Session::Own(_))) {
+        if matches!(self.session, Some(SessionKind::Own(_))) {
             self.unlinked_at = now;
         }
         self.is_told = false;
@@ -140,7 +140,7 @@ impl State {
 
     /// The gateway that the session goes through, if it does.
     pub(super) fn through(&self) -> Option<&Through> {
-        self.last_through.as_ref().filter(|_| matches!(self.session, Some(Session::Carried)))
+        self.last_through.as_ref().filter(|_| matches!(self.session, Some(SessionKind::Carried)))
     }
 
     /// Is it known that another gateway may carry this one? One holds the store's uplink, or carried it before.
@@ -151,7 +151,7 @@ impl State {
     /// Does the session go through the holder, and does that say that its own link is well?
     pub(super) fn way_is_open(&self) -> bool {
         let holder = self.uplink.holder.as_ref();
-        self.through().is_some_and(|through| Some(&through.name) == holder) && self.holder == Heard::Linked
+        self.through().is_some_and(|through| Some(&through.name) == holder) && self.holder == HolderStatus::Linked
     }
 
     /// Does the node not know the present LAN address?
@@ -160,10 +160,10 @@ impl State {
     }
 
     /// The link on which others can go.
-    pub(super) fn carrier(&self) -> Option<&Carrier> {
+    pub(super) fn carrier(&self) -> Option<&RelayLink> {
         match self.session.as_ref()? {
-            Session::Own(carrier) => Some(carrier).filter(|_| self.is_told),
-            Session::Carried => None,
+            SessionKind::Own(carrier) => Some(carrier).filter(|_| self.is_told),
+            SessionKind::Carried => None,
         }
     }
 
@@ -176,7 +176,7 @@ impl State {
     pub(super) fn passes_on_to(&self) -> Option<&Through> {
         let through = self.through().filter(|through| !through.is_passed_on)?;
         let is_holder = self.uplink.holder.as_ref() == Some(&through.name);
-        let is_well = !is_holder || matches!(self.holder, Heard::Linked | Heard::Unasked);
+        let is_well = !is_holder || matches!(self.holder, HolderStatus::Linked | HolderStatus::Unasked);
         (is_well && !self.sends_others_away()).then_some(through)
     }
 }
@@ -214,6 +214,6 @@ mod tests {
         assert!(is_ending(true, answer(Some(5_000), 2, false)), "it stops");
         assert!(is_ending(true, answer(Some(9_000), 3, true)), "it goes another way itself");
         assert!(is_ending(true, answer(None, 3, false)), "it has a link of its own now");
-        assert_eq!(through(true).says(None), Says { carries: false, is_ending: false });
+        assert_eq!(through(true).says(None), RelayStatus { carries: false, is_ending: false });
     }
 }

@@ -4,27 +4,29 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 use twin_transports::frames::uplink::{Neighbour as Known, NeighbourAnswer};
-use twin_transports::uplink::claiming::Heard;
+use twin_transports::uplink::claiming::HolderStatus;
 
-use super::asking::Neighbour;
+use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
-use super::state::State;
+use super::state::LanState;
 use crate::limits::HOLDER_ASK_EVERY;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// Asks the holder of the uplink, while it is another gateway.
-pub(super) async fn watch_holder(shared: &Shared, lan: &Neighbourhood) {
-    let holder = |state: &State| {
+pub(super) async fn watch_holder(shared: &GatewayShared, lan: &Neighbourhood) {
+    let holder = |state: &LanState| {
         let holder = state.uplink.held_by().filter(|holder| state.uplink.one && holder.name != lan.me);
         holder.cloned()
     };
-    let hear = |holder: &Known, answer: Answer<'_>| {
+    let hear = |holder: &Known, answer: AnswerOrSilence<'_>| {
         let heard = match answer {
             Ok(answer) => {
                 lan.holder_answered(answer);
-                answer.away_ms.map_or(Heard::Linked, |away_ms| Heard::Away(Duration::from_millis(away_ms)))
+                answer
+                    .away_ms
+                    .map_or(HolderStatus::Linked, |away_ms| HolderStatus::Away(Duration::from_millis(away_ms)))
             }
-            Err(silent_for) => Heard::Silent(silent_for),
+            Err(silent_for) => HolderStatus::Silent(silent_for),
         };
         lan.heard(&holder.name, heard);
         lan.carrier_heard(&holder.name, answer.ok());
@@ -33,8 +35,8 @@ pub(super) async fn watch_holder(shared: &Shared, lan: &Neighbourhood) {
 }
 
 /// Asks the gateway that carries this one, or did last, where that is not the holder.
-pub(super) async fn watch_carrier(shared: &Shared, lan: &Neighbourhood) {
-    let carrier = |state: &State| {
+pub(super) async fn watch_carrier(shared: &GatewayShared, lan: &Neighbourhood) {
+    let carrier = |state: &LanState| {
         let through = state.last_through.as_ref()?;
         let is_watched = state.uplink.one && state.uplink.held_by().is_some_and(|holder| holder.name == through.name);
         (!is_watched).then(|| Known { name: through.name.clone(), address: through.address.to_string() })
@@ -43,14 +45,14 @@ pub(super) async fn watch_carrier(shared: &Shared, lan: &Neighbourhood) {
 }
 
 /// A gateway's answer, or for how long it has given none.
-type Answer<'a> = Result<&'a NeighbourAnswer, Duration>;
+type AnswerOrSilence<'a> = Result<&'a NeighbourAnswer, Duration>;
 
 /// Asks the gateway that `whom` names, and gives `hear` what it answers.
 async fn watch(
-    shared: &Shared,
+    shared: &GatewayShared,
     lan: &Neighbourhood,
-    whom: impl Fn(&State) -> Option<Known>,
-    hear: impl Fn(&Known, Answer<'_>),
+    whom: impl Fn(&LanState) -> Option<Known>,
+    hear: impl Fn(&Known, AnswerOrSilence<'_>),
 ) {
     let mut changes = lan.watch();
     loop {
@@ -67,7 +69,7 @@ async fn watch(
             let asking = async {
                 let neighbour = match &mut connection {
                     Some(neighbour) => neighbour,
-                    None => connection.insert(Neighbour::connect(&asked.address).await?),
+                    None => connection.insert(NeighbourConnection::connect(&asked.address).await?),
                 };
                 neighbour.ask(lan.question()).await
             };

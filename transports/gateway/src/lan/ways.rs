@@ -7,34 +7,34 @@ use futures_util::future::{Either, select};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use twin_transports::auth::Credentials;
 use twin_transports::frames::uplink::Neighbour as Known;
-use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, Wanted};
+use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, WantedRoute};
 
-use super::carried::{NotCarried, carried_by, carried_by_any};
+use super::carried::{RelayFailure, carried_by, carried_by_any};
 use super::neighbourhood::Neighbourhood;
-use super::state::State;
+use super::state::LanState;
 use crate::limits::{
     HOLDER_BACK_LOOK, NEIGHBOURS_ASKED_AFTER, OTHER_WAY_AGAIN_MAX, OTHER_WAY_AGAIN_MIN, OTHER_WAY_LOOK, QUIC_HEAD_START,
 };
-use crate::session::reached::Reached;
-use crate::shared::Shared;
+use crate::session::reached::FreshLink;
+use crate::shared::GatewayShared;
 
 /// A link through the holder of the uplink, if there is one that this gateway is to go through. A holder that has just lost the node is
 /// given its time to find it again.
 pub(crate) async fn carried_by_holder(
-    shared: &Shared,
+    shared: &GatewayShared,
     lan: &Neighbourhood,
     shown: &Arc<Credentials>,
-) -> Option<Reached> {
+) -> Option<FreshLink> {
     let since = Instant::now();
     loop {
         let holder = lan.look(|state| match state.known(&lan.me, shared.clock.monotonic()).way() {
-            Wanted::Own => None,
-            Wanted::Through(holder) => Some(holder.clone()),
-            Wanted::Same => state.uplink.held_by().cloned(),
+            WantedRoute::Own => None,
+            WantedRoute::Through(holder) => Some(holder.clone()),
+            WantedRoute::Same => state.uplink.held_by().cloned(),
         })?;
         match carried_by(lan, &holder.address, shown).await {
             Ok(reached) => return Some(reached),
-            Err(NotCarried::Away(away)) if away.max(since.elapsed()) < HOLDER_AWAY_MAX => {
+            Err(RelayFailure::Away(away)) if away.max(since.elapsed()) < HOLDER_AWAY_MAX => {
                 sleep_until(Instant::now() + HOLDER_BACK_LOOK).await;
             }
             Err(why) => {
@@ -46,12 +46,12 @@ pub(crate) async fn carried_by_holder(
 }
 
 /// Resolves when the session shall take another way than it does, with a link on that. `own` makes one of the gateway's own.
-pub(crate) async fn better<F: Future<Output = Option<Reached>>>(
-    shared: &Shared,
+pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
+    shared: &GatewayShared,
     lan: &Neighbourhood,
-    present: &Reached,
+    present: &FreshLink,
     own: impl Fn() -> F,
-) -> Reached {
+) -> FreshLink {
     let mut changes = lan.watch();
     let mut again = OTHER_WAY_AGAIN_MIN;
     loop {
@@ -64,8 +64,8 @@ pub(crate) async fn better<F: Future<Output = Option<Reached>>>(
                 drop(timeout(look, changes.changed()).await);
                 continue;
             }
-            Some(OtherWay::Own) => own().await,
-            Some(OtherWay::Through(holder)) => {
+            Some(AlternativeRoute::Own) => own().await,
+            Some(AlternativeRoute::Through(holder)) => {
                 // Those that it passes on do not use its link.
                 if present.through.is_none() {
                     lan.until_empty().await;
@@ -76,7 +76,7 @@ pub(crate) async fn better<F: Future<Output = Option<Reached>>>(
                 }
                 carried.ok()
             }
-            Some(OtherWay::Any) => {
+            Some(AlternativeRoute::Any) => {
                 let carried = async {
                     sleep_until(Instant::now() + QUIC_HEAD_START).await;
                     timeout(NEIGHBOURS_ASKED_AFTER, carried_by_any(lan, || Arc::clone(&present.shown))).await.ok()
@@ -104,7 +104,7 @@ pub(crate) async fn better<F: Future<Output = Option<Reached>>>(
 }
 
 #[derive(PartialEq)]
-enum OtherWay {
+enum AlternativeRoute {
     /// The present one is about to end, or the node does not know this gateway's LAN address, which a new session gives it.
     Any,
     Own,
@@ -112,24 +112,24 @@ enum OtherWay {
 }
 
 /// The way that a session should take, if it is not the present one.
-fn other_way(shared: &Shared, lan: &Neighbourhood, present: &Reached) -> Option<OtherWay> {
+fn other_way(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -> Option<AlternativeRoute> {
     if lan.look(|state| state.is_leaving) {
         return None;
     }
-    if lan.look(State::has_news_for_node) {
-        return Some(OtherWay::Any);
+    if lan.look(LanState::has_news_for_node) {
+        return Some(AlternativeRoute::Any);
     }
     lan.look(|state| match state.known(&lan.me, shared.clock.monotonic()).way() {
-        Wanted::Own if present.through.is_some() => {
-            Some(if state.last_through_says.is_ending { OtherWay::Any } else { OtherWay::Own })
+        WantedRoute::Own if present.through.is_some() => {
+            Some(if state.last_through_says.is_ending { AlternativeRoute::Any } else { AlternativeRoute::Own })
         }
-        Wanted::Through(holder) => {
+        WantedRoute::Through(holder) => {
             let through = present.through.as_ref().filter(|through| through.name == holder.name);
             // Its own session has moved to another link, and the present one is about to end. (A link that this gateway has not heard of yet is newer.)
             let is_on_link =
                 through.is_some_and(|through| !through.is_passed_on && through.on_link >= state.holder_link);
-            (!is_on_link).then(|| OtherWay::Through(holder.clone()))
+            (!is_on_link).then(|| AlternativeRoute::Through(holder.clone()))
         }
-        Wanted::Own | Wanted::Same => None,
+        WantedRoute::Own | WantedRoute::Same => None,
     })
 }

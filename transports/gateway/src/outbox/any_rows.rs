@@ -8,9 +8,9 @@ use twin_core::path::Path;
 
 use crate::outbox::body::{decode_body, encode_body};
 use crate::outbox::dead_letters::DeadLetter;
-use crate::outbox::dictionary::Dictionary;
+use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{DeadLettersRow, FlashRow, Note, OutboxMeta, TwinRow, encode_record};
-use crate::outbox::row::{Stamp, decode_header, messages, push};
+use crate::outbox::row::{StoredStamp, decode_header, messages, push};
 
 /// The kinds of rows, in the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ const HEAD_BYTES: usize = 5;
 pub fn outbox_rows_again(bytes: &[u8]) -> Option<Vec<u8>> {
     let rows = split(bytes);
     let paths = rows.iter().filter(|(kind, _)| *kind == RowKind::Path).map(|(_, row)| rmp_serde::from_slice(row).ok());
-    let mut dictionary = Dictionary::load(paths.collect::<Option<Vec<Path>>>()?);
+    let mut dictionary = PathDictionary::load(paths.collect::<Option<Vec<Path>>>()?);
     let mut others = Vec::new();
     for (kind, row) in rows {
         let again = match kind {
@@ -84,7 +84,7 @@ fn record_again<T: Serialize + DeserializeOwned>(row: &[u8]) -> Option<Vec<u8>> 
 }
 
 /// The messages of a chunk, and what they say.
-fn chunk_again(row: &[u8], dictionary: &mut Dictionary) -> Option<Vec<u8>> {
+fn chunk_again(row: &[u8], dictionary: &mut PathDictionary) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     for laid in messages(1, row) {
         let laid = laid.ok()?;
@@ -92,7 +92,7 @@ fn chunk_again(row: &[u8], dictionary: &mut Dictionary) -> Option<Vec<u8>> {
         let said = decode_body(header.class, &row[laid.body], dictionary).ok()?;
         let mut body = Vec::new();
         let paths = encode_body(&said, dictionary, &mut body);
-        let stamp = Stamp {
+        let stamp = StoredStamp {
             twin: &header.twin,
             stay: header.stay,
             first: header.first,
@@ -113,7 +113,7 @@ mod tests {
     fn a_message_whose_numbers_have_no_end_is_refused() {
         let mut row = Vec::new();
         let twin = twin_core::ids::TwinId::new("label").unwrap();
-        let stamp = Stamp {
+        let stamp = StoredStamp {
             twin: &twin,
             stay: twin_core::numbers::Stay::default(),
             first: Seq::new(2),

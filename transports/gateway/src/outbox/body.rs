@@ -17,7 +17,7 @@ use twin_core::value::Value;
 use twin_transports::codec::pack;
 use twin_transports::frames::batch::WireOp;
 
-use crate::outbox::dictionary::{Dictionary, INLINE, PathsNeeded};
+use crate::outbox::dictionary::{INLINE, PathDictionary, PathsNeeded};
 use crate::outbox::format::Class;
 
 /// The content of a message.
@@ -43,8 +43,8 @@ impl Body {
 }
 
 /// Appends the body in the form in which it is kept; new paths get their numbers.
-pub(crate) fn encode_body(body: &Body, dictionary: &mut Dictionary, out: &mut Vec<u8>) -> PathsNeeded {
-    let mut paths = Paths { dictionary, needed: 0 };
+pub(crate) fn encode_body(body: &Body, dictionary: &mut PathDictionary, out: &mut Vec<u8>) -> PathsNeeded {
+    let mut paths = PathInterner { dictionary, needed: 0 };
     match body {
         Body::State(StateBody::Report(ops)) => {
             report_head(out, ops.len());
@@ -111,12 +111,12 @@ pub(crate) fn remove(out: &mut Vec<u8>) {
     pack::text(out, "d");
 }
 
-struct Paths<'a> {
-    dictionary: &'a mut Dictionary,
+struct PathInterner<'a> {
+    dictionary: &'a mut PathDictionary,
     needed: PathsNeeded,
 }
 
-impl Paths<'_> {
+impl PathInterner<'_> {
     fn put(&mut self, path: &Path, out: &mut Vec<u8>) {
         if let Some(index) = self.dictionary.intern(path) {
             pack::uint(out, u64::from(index));
@@ -142,7 +142,7 @@ pub(crate) fn inline_path(out: &mut Vec<u8>, path: &Path) {
 pub(crate) struct BodyError(String);
 
 /// Reads a body.
-pub(crate) fn decode_body(class: Class, bytes: &[u8], dictionary: &Dictionary) -> Result<Body, BodyError> {
+pub(crate) fn decode_body(class: Class, bytes: &[u8], dictionary: &PathDictionary) -> Result<Body, BodyError> {
     let wrong = |error: rmp_serde::decode::Error| BodyError(error.to_string());
     let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
     match class {
@@ -150,12 +150,12 @@ pub(crate) fn decode_body(class: Class, bytes: &[u8], dictionary: &Dictionary) -
             let name = String::deserialize(&mut reader).map_err(wrong)?;
             Ok(Body::Event(name, Value::deserialize(&mut reader).map_err(wrong)?))
         }
-        Class::Alarm => match KeptAlarm::deserialize(&mut reader).map_err(wrong)? {
-            KeptAlarm::Alarm(alarm) => Ok(Body::Alarm(Some(alarm))),
-            KeptAlarm::Lost => Ok(Body::Alarm(None)),
+        Class::Alarm => match EncodedAlarmBody::deserialize(&mut reader).map_err(wrong)? {
+            EncodedAlarmBody::Alarm(alarm) => Ok(Body::Alarm(Some(alarm))),
+            EncodedAlarmBody::Lost => Ok(Body::Alarm(None)),
         },
         Class::State => {
-            let kept = Kept::deserialize(&mut reader).map_err(wrong)?;
+            let kept = EncodedStateBody::deserialize(&mut reader).map_err(wrong)?;
             Ok(Body::State(kept.resolve(dictionary)?))
         }
     }
@@ -168,7 +168,7 @@ enum PathRef {
 }
 
 impl PathRef {
-    fn resolve(self, dictionary: &Dictionary) -> Result<Path, BodyError> {
+    fn resolve(self, dictionary: &PathDictionary) -> Result<Path, BodyError> {
         match self {
             Self::Inline(path) => Ok(path),
             Self::Index(index) => dictionary.paths().get(index as usize).cloned().ok_or_else(|| {
@@ -180,8 +180,8 @@ impl PathRef {
 
 impl<'de> Deserialize<'de> for PathRef {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct RefVisitor;
-        impl<'de> Visitor<'de> for RefVisitor {
+        struct PathRefVisitor;
+        impl<'de> Visitor<'de> for PathRefVisitor {
             type Value = PathRef;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("the number of a path, or its keys")
@@ -197,12 +197,12 @@ impl<'de> Deserialize<'de> for PathRef {
                 Ok(PathRef::Inline(Path::from_keys(keys)))
             }
         }
-        deserializer.deserialize_any(RefVisitor)
+        deserializer.deserialize_any(PathRefVisitor)
     }
 }
 
 #[derive(Deserialize)]
-enum Kept {
+enum EncodedStateBody {
     #[serde(rename = "r")]
     Report(Vec<(PathRef, WireOp)>),
     #[serde(rename = "a")]
@@ -214,15 +214,15 @@ enum Kept {
 }
 
 #[derive(Deserialize)]
-enum KeptAlarm {
+enum EncodedAlarmBody {
     #[serde(rename = "m")]
     Alarm(Box<Alarm>),
     #[serde(rename = "l")]
     Lost,
 }
 
-impl Kept {
-    fn resolve(self, dictionary: &Dictionary) -> Result<StateBody, BodyError> {
+impl EncodedStateBody {
+    fn resolve(self, dictionary: &PathDictionary) -> Result<StateBody, BodyError> {
         Ok(match self {
             Self::Report(ops) => StateBody::Report(
                 ops.into_iter()
@@ -247,7 +247,7 @@ impl Kept {
 
 /// A body as dead letters keep it: by itself, without the dictionary.
 #[derive(Serialize)]
-enum StoredRef<'a> {
+enum DeadLetterBodyRef<'a> {
     #[serde(rename = "r")]
     Report(&'a [Op]),
     #[serde(rename = "a")]
@@ -266,7 +266,7 @@ enum StoredRef<'a> {
 
 /// As it is read.
 #[derive(Deserialize)]
-enum Stored {
+enum DeadLetterBody {
     #[serde(rename = "r")]
     Report(Vec<Op>),
     #[serde(rename = "a")]
@@ -286,15 +286,15 @@ enum Stored {
 impl Serialize for Body {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let stored = match self {
-            Self::State(StateBody::Report(ops)) => StoredRef::Report(ops),
-            Self::State(StateBody::DesiredApplied(version)) => StoredRef::DesiredApplied(*version),
+            Self::State(StateBody::Report(ops)) => DeadLetterBodyRef::Report(ops),
+            Self::State(StateBody::DesiredApplied(version)) => DeadLetterBodyRef::DesiredApplied(*version),
             Self::State(StateBody::DesiredRejected { path, version, reason }) => {
-                StoredRef::DesiredRejected(path, *version, reason)
+                DeadLetterBodyRef::DesiredRejected(path, *version, reason)
             }
-            Self::State(StateBody::Lost) => StoredRef::Lost,
-            Self::Event(name, payload) => StoredRef::Event(name, payload),
-            Self::Alarm(Some(alarm)) => StoredRef::Alarm(alarm),
-            Self::Alarm(None) => StoredRef::AlarmLost,
+            Self::State(StateBody::Lost) => DeadLetterBodyRef::Lost,
+            Self::Event(name, payload) => DeadLetterBodyRef::Event(name, payload),
+            Self::Alarm(Some(alarm)) => DeadLetterBodyRef::Alarm(alarm),
+            Self::Alarm(None) => DeadLetterBodyRef::AlarmLost,
         };
         stored.serialize(serializer)
     }
@@ -302,16 +302,16 @@ impl Serialize for Body {
 
 impl<'de> Deserialize<'de> for Body {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(match Stored::deserialize(deserializer)? {
-            Stored::Report(ops) => Self::State(StateBody::Report(ops)),
-            Stored::DesiredApplied(version) => Self::State(StateBody::DesiredApplied(version)),
-            Stored::DesiredRejected(path, version, reason) => {
+        Ok(match DeadLetterBody::deserialize(deserializer)? {
+            DeadLetterBody::Report(ops) => Self::State(StateBody::Report(ops)),
+            DeadLetterBody::DesiredApplied(version) => Self::State(StateBody::DesiredApplied(version)),
+            DeadLetterBody::DesiredRejected(path, version, reason) => {
                 Self::State(StateBody::DesiredRejected { path, version, reason })
             }
-            Stored::Lost => Self::State(StateBody::Lost),
-            Stored::Event(name, payload) => Self::Event(name, payload),
-            Stored::Alarm(alarm) => Self::Alarm(Some(alarm)),
-            Stored::AlarmLost => Self::Alarm(None),
+            DeadLetterBody::Lost => Self::State(StateBody::Lost),
+            DeadLetterBody::Event(name, payload) => Self::Event(name, payload),
+            DeadLetterBody::Alarm(alarm) => Self::Alarm(Some(alarm)),
+            DeadLetterBody::AlarmLost => Self::Alarm(None),
         })
     }
 }
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn a_kept_body_is_what_goes_on_the_wire() {
-        let mut dictionary = Dictionary::load([]);
+        let mut dictionary = PathDictionary::load([]);
         let mut out = Vec::new();
         encode_body(&bodies()[0], &mut dictionary, &mut out);
         let wire: WireBody = rmp_serde::from_slice(&out).unwrap();
@@ -350,9 +350,9 @@ mod tests {
 
     #[test]
     fn every_body_is_read_as_it_was_encoded_with_room_in_the_dictionary_and_without() {
-        let mut full = Dictionary::load([]);
+        let mut full = PathDictionary::load([]);
         while full.intern(&Path::from_keys([full.paths().len().to_string()])).is_some() {}
-        for mut dictionary in [Dictionary::load([]), full] {
+        for mut dictionary in [PathDictionary::load([]), full] {
             for body in bodies() {
                 let mut out = Vec::new();
                 let needed = encode_body(&body, &mut dictionary, &mut out);

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::limits::{CHUNK_BYTES_MAX, CHUNK_MESSAGES_MAX, LINGER_CHUNKS, WINDOW_BYTES_MAX};
 use crate::outbox::format::{Note, encode_record};
-use crate::outbox::queue::{Promise, Write, WriteQueue};
+use crate::outbox::queue::{DurabilityPromise, OutboxWrite, WriteQueue};
 use crate::outbox::row;
 
 /// Place of a chunk in memory.
@@ -24,7 +24,7 @@ pub(crate) type ChunkIndex = u32;
 
 /// A row of the outbox file, holding messages that were appended together.
 #[derive(Debug)]
-pub(crate) struct Chunk {
+pub(crate) struct OutboxChunk {
     /// Of its first message: the row's key.
     key: u64,
     count: u32,
@@ -38,18 +38,18 @@ pub(crate) struct Chunk {
     /// The first write of it; 0: the file had it at the start.
     first_write: u64,
     /// That it is durable.
-    promise: Arc<Promise>,
+    promise: Arc<DurabilityPromise>,
     /// A message left the chunk other than by the ack of its own content, or for a reason that is not durable yet. So only the chunk's
     /// commit keeps its promise: the outcome of that message is written in that commit or before it.
     unsettled: bool,
     /// Counts chunks.
     born: u64,
-    fates: Option<Box<Fates>>,
+    fates: Option<Box<MessageOutcomes>>,
 }
 
 /// The outcomes of individual messages of a chunk.
 #[derive(Debug, Default)]
-struct Fates {
+struct MessageOutcomes {
     note: Note,
     /// The note on disk is not this one.
     stale: bool,
@@ -60,14 +60,14 @@ struct Fates {
 
 /// The chunk that new messages go into.
 #[derive(Debug)]
-struct Open {
+struct OpenChunk {
     index: ChunkIndex,
     row: Vec<u8>,
 }
 
 /// Why a message left the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Left {
+pub(crate) enum RemovalReason {
     /// The node has committed it, and all that a start after a crash must know of that is durable.
     Acked,
     /// The node has committed it; the device's row, which says under which attachment, is still on its way to the disk.
@@ -80,7 +80,7 @@ pub(crate) enum Left {
 
 /// The location of a message in its chunk.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Laid {
+pub(crate) struct MessageLocation {
     pub(crate) chunk: ChunkIndex,
     /// Offset of the message's body in the row.
     pub(crate) at: u32,
@@ -92,12 +92,12 @@ pub(crate) struct Laid {
 
 /// All rows.
 #[derive(Debug, Default)]
-pub(crate) struct Chunks {
-    slab: Vec<Option<Chunk>>,
+pub(crate) struct OutboxChunks {
+    slab: Vec<Option<OutboxChunk>>,
     free: Vec<ChunkIndex>,
     count: usize,
     born: u64,
-    open: Option<Open>,
+    open: Option<OpenChunk>,
     /// The chunks held in memory, oldest first; some may have been removed since.
     memory: VecDeque<(ChunkIndex, u64)>,
     memory_bytes: u64,
@@ -115,10 +115,10 @@ pub(crate) struct Chunks {
     /// Bytes of all rows.
     file_bytes: u64,
     /// Promises that are kept, whose callers do not know it yet.
-    kept: Vec<Arc<Promise>>,
+    kept: Vec<Arc<DurabilityPromise>>,
 }
 
-impl Chunks {
+impl OutboxChunks {
     /// Bytes of rows that are of messages which are done.
     pub(crate) fn garbage_bytes(&self) -> u64 {
         self.garbage_bytes
@@ -135,25 +135,25 @@ impl Chunks {
     }
 
     /// That what is in the chunk is durable.
-    pub(crate) fn promise(&self, index: ChunkIndex) -> Option<Arc<Promise>> {
+    pub(crate) fn promise(&self, index: ChunkIndex) -> Option<Arc<DurabilityPromise>> {
         self.get(index).map(|chunk| Arc::clone(&chunk.promise))
     }
 
     /// Promises that were kept since the last call, for the caller to finish.
-    pub(crate) fn take_kept(&mut self) -> Vec<Arc<Promise>> {
+    pub(crate) fn take_kept(&mut self) -> Vec<Arc<DurabilityPromise>> {
         std::mem::take(&mut self.kept)
     }
 
-    fn get(&self, index: ChunkIndex) -> Option<&Chunk> {
+    fn get(&self, index: ChunkIndex) -> Option<&OutboxChunk> {
         self.slab.get(index as usize)?.as_ref()
     }
 
-    fn get_mut(&mut self, index: ChunkIndex) -> Option<&mut Chunk> {
+    fn get_mut(&mut self, index: ChunkIndex) -> Option<&mut OutboxChunk> {
         self.slab.get_mut(index as usize)?.as_mut()
     }
 
     /// The chunk, if it is still the one that was meant: places are used again, keys are not.
-    fn same(&mut self, index: ChunkIndex, key: u64) -> Option<&mut Chunk> {
+    fn same(&mut self, index: ChunkIndex, key: u64) -> Option<&mut OutboxChunk> {
         self.get_mut(index).filter(|chunk| chunk.key == key)
     }
 
@@ -162,7 +162,7 @@ impl Chunks {
         self.get(index).map(|chunk| chunk.key)
     }
 
-    fn insert(&mut self, chunk: Chunk) -> ChunkIndex {
+    fn insert(&mut self, chunk: OutboxChunk) -> ChunkIndex {
         let key = chunk.key;
         let index = if let Some(index) = self.free.pop() {
             self.slab[index as usize] = Some(chunk);
@@ -180,13 +180,13 @@ impl Chunks {
         index
     }
 
-    /// A row found in the file; its messages follow by [`Chunks::load_message`].
+    /// A row found in the file; its messages follow by [`OutboxChunks::load_message`].
     pub(crate) fn load(&mut self, key: u64, row_bytes: usize, note: Option<Note>) -> ChunkIndex {
-        let fates = note.map(|note| Box::new(Fates { note, on_disk: true, ..Fates::default() }));
+        let fates = note.map(|note| Box::new(MessageOutcomes { note, on_disk: true, ..MessageOutcomes::default() }));
         self.garbage_bytes += row_bytes as u64;
         self.file_bytes += row_bytes as u64;
         self.born += 1;
-        let chunk = Chunk {
+        let chunk = OutboxChunk {
             key,
             count: 0,
             live: 0,
@@ -221,7 +221,13 @@ impl Chunks {
     }
 
     /// Appends a message to the open chunk.
-    pub(crate) fn push(&mut self, key: u64, stamp: &row::Stamp<'_>, body: &[u8], writes: &mut WriteQueue) -> Laid {
+    pub(crate) fn push(
+        &mut self,
+        key: u64,
+        stamp: &row::StoredStamp<'_>,
+        body: &[u8],
+        writes: &mut WriteQueue,
+    ) -> MessageLocation {
         let full = self.open.as_ref().is_some_and(|open| {
             let count = self.get(open.index).map_or(0, |chunk| chunk.count);
             count as usize >= CHUNK_MESSAGES_MAX || open.row.len() + body.len() > CHUNK_BYTES_MAX
@@ -247,14 +253,14 @@ impl Chunks {
             write = chunk.write;
         }
         self.open = Some(open);
-        Laid { chunk: index, at, row_bytes, write }
+        MessageLocation { chunk: index, at, row_bytes, write }
     }
 
-    fn begin(&mut self, key: u64, writes: &mut WriteQueue) -> Open {
-        let promise = Arc::<Promise>::default();
+    fn begin(&mut self, key: u64, writes: &mut WriteQueue) -> OpenChunk {
+        let promise = Arc::<DurabilityPromise>::default();
         let write = writes.reserve(key, Arc::clone(&promise), self.due);
         self.born += 1;
-        let chunk = Chunk {
+        let chunk = OutboxChunk {
             key,
             count: 0,
             live: 0,
@@ -268,7 +274,7 @@ impl Chunks {
             born: self.born,
             fates: None,
         };
-        Open { index: self.insert(chunk), row: Vec::with_capacity(self.expected_bytes) }
+        OpenChunk { index: self.insert(chunk), row: Vec::with_capacity(self.expected_bytes) }
     }
 
     /// So many bytes come now: what takes them need not grow by doubling. A new row of them is written at `due` at the latest.
@@ -282,7 +288,7 @@ impl Chunks {
 
     /// Closes the open chunk: what comes goes into another. Its row is final.
     pub(crate) fn seal(&mut self, writes: &mut WriteQueue) {
-        let Some(Open { index, mut row }) = self.open.take() else { return };
+        let Some(OpenChunk { index, mut row }) = self.open.take() else { return };
         // What the last doubling left over would stay as long as the row.
         if row.capacity() > row.len() + row.len() / 4 {
             row.shrink_to_fit();
@@ -347,19 +353,19 @@ impl Chunks {
         index: ChunkIndex,
         message: u64,
         row_bytes: u32,
-        left: Left,
+        left: RemovalReason,
         writes: &mut WriteQueue,
     ) {
         let open = self.is_open(index);
         let Some(chunk) = self.get_mut(index) else { return };
-        chunk.unsettled |= left != Left::Acked;
+        chunk.unsettled |= left != RemovalReason::Acked;
         chunk.live -= 1;
         chunk.live_bytes -= row_bytes;
         let (key, live) = (chunk.key, chunk.live);
         self.garbage_bytes += u64::from(row_bytes);
         if live > 0 || open {
             let durable = writes.durable();
-            self.fate(index, left == Left::Buried, durable, |note| note.gone.push((message - key) as u32));
+            self.fate(index, left == RemovalReason::Buried, durable, |note| note.gone.push((message - key) as u32));
         } else {
             self.remove(index, writes);
         }
@@ -416,12 +422,12 @@ impl Chunks {
             }
             return;
         }
-        writes.push_lazy(Write::Remove { key: chunk.key, noted: chunk.fates.is_some_and(|fates| fates.on_disk) });
+        writes.push_lazy(OutboxWrite::Remove { key: chunk.key, noted: chunk.fates.is_some_and(|fates| fates.on_disk) });
     }
 
     /// The notes that the commit of everything up to this write must have: those that are due, those of rows that linger, or all;
     /// of rows that are in the file then.
-    pub(crate) fn notes(&mut self, all: bool, upto: u64) -> Vec<Write> {
+    pub(crate) fn notes(&mut self, all: bool, upto: u64) -> Vec<OutboxWrite> {
         let born = self.born;
         let (mut notes, mut stale, mut unwritten) = (Vec::new(), Vec::new(), Vec::new());
         let known = std::mem::take(&mut self.stale).into_iter().chain(std::mem::take(&mut self.unwritten_stale));
@@ -434,7 +440,7 @@ impl Chunks {
                 fates.stale = false;
                 fates.due = false;
                 fates.on_disk = true;
-                notes.push(Write::Note { key, row: encode_record(&fates.note) });
+                notes.push(OutboxWrite::Note { key, row: encode_record(&fates.note) });
             } else {
                 stale.push((index, key));
             }
@@ -450,7 +456,7 @@ impl Chunks {
 
     /// The oldest rows of which at least half is done (`eager`: an eighth), at most so many.
     pub(crate) fn wasteful(&self, eager: bool, at_most: usize) -> Vec<ChunkIndex> {
-        let wasteful = |chunk: &Chunk| {
+        let wasteful = |chunk: &OutboxChunk| {
             let garbage = chunk.row_bytes - chunk.live_bytes;
             garbage > 0 && if eager { garbage * 8 >= chunk.row_bytes } else { garbage * 2 >= chunk.row_bytes }
         };
@@ -481,7 +487,7 @@ impl Chunks {
         let key = chunk.key;
         let was = chunk.bytes.take().map_or(0, |bytes| bytes.len() as u64);
         let promise = Arc::clone(&chunk.promise);
-        chunk.write = writes.push_lazy(Write::Chunk { key, row: row.clone(), promise });
+        chunk.write = writes.push_lazy(OutboxWrite::Chunk { key, row: row.clone(), promise });
         self.garbage_bytes -= garbage;
         self.file_bytes -= garbage;
         self.memory_bytes -= was;

@@ -9,18 +9,18 @@ use std::ops::Deref;
 
 use redb::Database;
 
-use crate::outbox::held_file::HeldFile;
+use crate::outbox::held_file::DeferredWriteFile;
 
 /// An outbox that is open. Dropping it closes it.
 #[derive(Debug)]
 pub(crate) struct OutboxDatabase {
     db: Database,
-    file: HeldFile,
+    file: DeferredWriteFile,
 }
 
 impl OutboxDatabase {
     /// The database in this file.
-    pub(crate) fn new(db: Database, file: HeldFile) -> Self {
+    pub(crate) fn new(db: Database, file: DeferredWriteFile) -> Self {
         Self { db, file }
     }
 }

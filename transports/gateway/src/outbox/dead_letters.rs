@@ -73,7 +73,7 @@ pub(crate) struct DeadLetters {
 
 /// The row changes needed to store a new dead letter.
 #[derive(Debug, Default)]
-pub(crate) struct Buried {
+pub(crate) struct DeadLetterWrites {
     pub(crate) key: u64,
     pub(crate) dropped_keys: Vec<u64>,
 }
@@ -91,7 +91,7 @@ impl DeadLetters {
     }
 
     /// Takes a letter of this encoded size, and drops the oldest for room.
-    pub(crate) fn bury(&mut self, letter: DeadLetter, size_bytes: usize) -> Buried {
+    pub(crate) fn bury(&mut self, letter: DeadLetter, size_bytes: usize) -> DeadLetterWrites {
         let key = self.next_key.max(1);
         self.next_key = key + 1;
         self.size_bytes += size_bytes;
@@ -111,7 +111,7 @@ impl DeadLetters {
         if before.checked_ilog2() != dropped.checked_ilog2() {
             tracing::warn!(dropped, "there are too many dead letters: the oldest are dropped");
         }
-        Buried { key, dropped_keys }
+        DeadLetterWrites { key, dropped_keys }
     }
 
     /// Iterates over up to `at_most` letters that follow `after`, oldest first.

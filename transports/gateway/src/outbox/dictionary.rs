@@ -26,34 +26,34 @@ static DICTIONARIES: AtomicU64 = AtomicU64::new(1);
 
 /// Paths by number, and numbers by path, key by key.
 #[derive(Debug)]
-pub(crate) struct Dictionary {
+pub(crate) struct PathDictionary {
     identity: u64,
     entries: Vec<Path>,
     json_bytes: Vec<u32>,
-    nodes: Vec<Node>,
+    nodes: Vec<PathTrieNode>,
     weight_bytes: usize,
 }
 
 #[derive(Debug)]
-struct Node {
+struct PathTrieNode {
     index: u32,
     children: HashMap<Box<str>, u32, RandomState>,
 }
 
-impl Node {
+impl PathTrieNode {
     fn new() -> Self {
         Self { index: NONE, children: HashMap::default() }
     }
 }
 
-impl Dictionary {
+impl PathDictionary {
     /// As the file has it.
     pub(crate) fn load(entries: impl IntoIterator<Item = Path>) -> Self {
         let mut dictionary = Self {
             identity: DICTIONARIES.fetch_add(1, Ordering::Relaxed),
             entries: Vec::new(),
             json_bytes: Vec::new(),
-            nodes: vec![Node::new()],
+            nodes: vec![PathTrieNode::new()],
             weight_bytes: 0,
         };
         for path in entries {
@@ -115,7 +115,7 @@ impl Dictionary {
         for key in path.keys() {
             node = self.child(node, key).unwrap_or_else(|| {
                 let child = self.nodes.len() as u32;
-                self.nodes.push(Node::new());
+                self.nodes.push(PathTrieNode::new());
                 self.nodes[node as usize].children.insert(key.clone(), child);
                 child
             });
@@ -141,12 +141,12 @@ mod tests {
     #[test]
     fn a_path_keeps_its_number_also_after_a_restart() {
         let paths = [Path::from_keys(["a", "b"]), Path::from_keys(["a"]), Path::root(), Path::from_keys(["b", "a"])];
-        let mut dictionary = Dictionary::load([]);
+        let mut dictionary = PathDictionary::load([]);
         for (index, path) in paths.iter().enumerate() {
             assert_eq!(dictionary.find(path), None);
             assert_eq!(dictionary.intern(path), Some(index as u32));
         }
-        let mut loaded = Dictionary::load(dictionary.paths().to_vec());
+        let mut loaded = PathDictionary::load(dictionary.paths().to_vec());
         for (index, path) in paths.iter().enumerate() {
             assert_eq!(loaded.intern(path), Some(index as u32));
         }
@@ -155,13 +155,13 @@ mod tests {
 
     #[test]
     fn at_its_bounds_it_takes_no_more_and_keeps_what_it_has() {
-        let mut dictionary = Dictionary::load([]);
+        let mut dictionary = PathDictionary::load([]);
         for index in 0..DICTIONARY_PATHS_MAX {
             assert!(dictionary.intern(&Path::from_keys([index.to_string()])).is_some());
         }
         assert_eq!(dictionary.intern(&Path::from_keys(["one more"])), None);
         assert_eq!(dictionary.intern(&Path::from_keys(["7"])), Some(7));
-        let mut dictionary = Dictionary::load([]);
+        let mut dictionary = PathDictionary::load([]);
         let mut taken = 0;
         while dictionary.intern(&Path::from_keys([format!("{taken}{}", "k".repeat(1000))])).is_some() {
             taken += 1;

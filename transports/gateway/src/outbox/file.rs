@@ -10,7 +10,7 @@ use bytes::Bytes;
 use redb::{Database, ReadableDatabase, StorageBackend, TableError};
 use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::entropy::{Entropy, random_array};
-use twin_waiting_file::WaitingFile;
+use twin_waiting_file::SpaceWaitingFile;
 
 use crate::limits::{OUTBOX_CACHE_BYTES, QUICK_REPAIR_FROM_BYTES};
 use crate::outbox::database::OutboxDatabase;
@@ -19,11 +19,11 @@ use crate::outbox::format::{
     CHUNKS, DEAD_LETTERS, FORMAT_VERSION, FORMAT_VERSION_MIN, META, META_KEY, NOTES, OutboxMeta, PATHS, POSITIONS,
     TWINS, encode_record,
 };
-use crate::outbox::held_file::HeldFile;
-use crate::outbox::kept_file::KeptFile;
-use crate::outbox::load::{LoadError, Loaded, load};
-use crate::outbox::row::{Laid, messages};
-use crate::outbox::space::{OutboxRoom, Space};
+use crate::outbox::held_file::DeferredWriteFile;
+use crate::outbox::kept_file::MinLengthFile;
+use crate::outbox::load::{LoadError, LoadedOutbox, load};
+use crate::outbox::row::{RowMessage, messages};
+use crate::outbox::space::{OutboxDiskSpace, OutboxFileSpace};
 
 /// Why the outbox could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -102,18 +102,18 @@ fn remedy(error: &redb::Error) -> &'static str {
 }
 
 /// An opened outbox file and its content; its boot number has been raised durably.
-pub(crate) struct Opened {
+pub(crate) struct OpenedOutbox {
     pub(crate) db: OutboxDatabase,
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
-    pub(crate) content: Loaded,
-    pub(crate) space: Arc<Space>,
+    pub(crate) content: LoadedOutbox,
+    pub(crate) space: Arc<OutboxDiskSpace>,
 }
 
 /// Opens or makes the outbox. **Invariant:** the boot is durable before anything is stamped with it, so no two runs ever stamp
 /// different content with the same numbers. **Invariant:** a file that is refused is left as it is, to the byte: whose it is, and what
 /// it was worth, is for people to find out.
-pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<Opened, OutboxError> {
+pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<OpenedOutbox, OutboxError> {
     let path = disk.path();
     disk.prepare()
         .map_err(|source| OutboxError::Directory { path: path.parent().unwrap_or(&path).to_owned(), source })?;
@@ -140,23 +140,23 @@ fn read(
     is_new: bool,
     disk: &dyn OutboxDisk,
     entropy: &dyn Entropy,
-) -> Result<Opened, OutboxError> {
+) -> Result<OpenedOutbox, OutboxError> {
     let path = disk.path();
     let failed = |source: redb::Error| OutboxError::Open { path: path.clone(), source: Box::new(source) };
-    let space = Space::new(path.clone());
-    let kept = KeptFile::new(backend).map_err(|error| failed(redb::Error::Io(error)))?;
-    let held = HeldFile::new(Box::new(kept.clone()));
+    let space = OutboxDiskSpace::new(path.clone());
+    let kept = MinLengthFile::new(backend).map_err(|error| failed(redb::Error::Io(error)))?;
+    let held = DeferredWriteFile::new(Box::new(kept.clone()));
     if is_new {
         kept.keep();
         held.let_through().map_err(|error| failed(redb::Error::Io(error)))?;
     }
     let mut builder = Database::builder();
     builder.set_cache_size(OUTBOX_CACHE_BYTES);
-    let file = WaitingFile::new(Box::new(held.clone()), OutboxRoom(Arc::clone(&space)));
+    let file = SpaceWaitingFile::new(Box::new(held.clone()), OutboxFileSpace(Arc::clone(&space)));
     let db = builder.create_with_backend(file).map_err(|error| failed(error.into()))?;
     let db = OutboxDatabase::new(db, held.clone());
     let (meta, content) = if is_new {
-        (first_meta(entropy)?, Loaded::default())
+        (first_meta(entropy)?, LoadedOutbox::default())
     } else {
         let meta = read_meta(&db, &path, &failed)?;
         let loaded = load(&db, meta.dead_letters_dropped).map_err(|error| match error {
@@ -174,7 +174,7 @@ fn read(
     if is_new {
         disk.put_in_place().map_err(|error| failed(redb::Error::Io(error)))?;
     }
-    Ok(Opened { db, outbox: meta.outbox, boot: Boot::new(meta.boot), content, space })
+    Ok(OpenedOutbox { db, outbox: meta.outbox, boot: Boot::new(meta.boot), content, space })
 }
 
 /// Of an outbox that begins. No boot was ever given out.
@@ -231,12 +231,12 @@ fn write_meta(db: &Database, meta: &OutboxMeta, file_bytes: u64) -> Result<(), r
 }
 
 /// A message that is on disk: the key of its chunk, and its own.
-pub(crate) type Filed = (u64, u64);
+pub(crate) type StoredMessageKey = (u64, u64);
 
 /// Reads bodies, as of now. `None`: the message is not there, or cannot be read.
 ///
 /// They are looked up by their place and not by where they lay: a row may have been rewritten since.
-pub(crate) fn read_bodies(db: &Database, wanted: &[Filed]) -> Result<Vec<Option<Bytes>>, redb::Error> {
+pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<Vec<Option<Bytes>>, redb::Error> {
     let txn = db.begin_read()?;
     let table = txn.open_table(CHUNKS)?;
     let mut read = vec![None; wanted.len()];
@@ -246,7 +246,7 @@ pub(crate) fn read_bodies(db: &Database, wanted: &[Filed]) -> Result<Vec<Option<
         let key = together[0].0;
         if let Some(row) = table.get(key)? {
             let row = Bytes::copy_from_slice(row.value());
-            let lying: HashMap<u64, Laid> = messages(key, &row)
+            let lying: HashMap<u64, RowMessage> = messages(key, &row)
                 .filter_map(|laid| laid.inspect_err(|error| tracing::error!(%error, "messages are lost")).ok())
                 .map(|laid| (key + u64::from(laid.place), laid))
                 .collect();
@@ -275,7 +275,7 @@ mod tests {
     use crate::outbox::disk::{DirectoryDisk, OUTBOX_FILE, OUTBOX_FILE_NEW};
     use crate::outbox::format::TwinRow;
 
-    fn open_in(directory: &Path) -> Result<Opened, OutboxError> {
+    fn open_in(directory: &Path) -> Result<OpenedOutbox, OutboxError> {
         open(&DirectoryDisk::new(directory), &SystemEntropy::new())
     }
 
@@ -434,7 +434,7 @@ mod tests {
         for key in 1..40 {
             let mut row = Vec::new();
             let twin = TwinId::new(&format!("label-{key}")).unwrap();
-            let stamp = crate::outbox::row::Stamp {
+            let stamp = crate::outbox::row::StoredStamp {
                 twin: &twin,
                 stay: twin_core::numbers::Stay { boot: opened.boot, counter: 1 },
                 first: twin_core::numbers::Seq::new(1),

@@ -17,7 +17,7 @@ const DAY_MS: u128 = 24 * 60 * 60 * 1000;
 
 /// The budget, if there is one.
 #[derive(Debug)]
-pub(crate) struct Flash {
+pub(crate) struct FlashWriteBudget {
     /// 0: there is none.
     day_bytes: i64,
     left_bytes: i64,
@@ -29,7 +29,7 @@ pub(crate) struct Flash {
     refilled: Option<Duration>,
 }
 
-impl Flash {
+impl FlashWriteBudget {
     /// As the file says; it may say nothing yet.
     pub(crate) fn load(day_bytes: Option<u64>, filed_bytes: Option<i64>) -> Self {
         let day_bytes = day_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn it_is_refilled_evenly_and_holds_a_day_at_most() {
-        let mut flash = Flash::load(Some(24_000), None);
+        let mut flash = FlashWriteBudget::load(Some(24_000), None);
         flash.advance(HOUR, 0);
         flash.advance(HOUR, 20_000);
         assert_eq!(flash.left_bytes(), Some(4_000));
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn what_is_overdrawn_is_paid_back_before_anything_is_allowed() {
-        let mut flash = Flash::load(Some(24_000), None);
+        let mut flash = FlashWriteBudget::load(Some(24_000), None);
         flash.advance(HOUR, 30_000);
         assert!(!flash.allows(true) && flash.left_bytes() == Some(0));
         let after = flash.retry_after(true);
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_file_never_says_more_than_is_left_and_is_told_seldom() {
-        let mut flash = Flash::load(Some(64_000), None);
+        let mut flash = FlashWriteBudget::load(Some(64_000), None);
         let (mut filed, mut told) = (None, 0);
         for written in 0..500u64 {
             flash.advance(HOUR, written * 100);
@@ -149,13 +149,13 @@ mod tests {
             assert!(filed.unwrap() <= flash.left_bytes, "{filed:?} of {}", flash.left_bytes);
         }
         assert!((45..60).contains(&told), "{told}");
-        let restarted = Flash::load(Some(64_000), filed);
+        let restarted = FlashWriteBudget::load(Some(64_000), filed);
         assert!(restarted.left_bytes <= flash.left_bytes && restarted.left_bytes > flash.left_bytes - 2_000);
     }
 
     #[test]
     fn without_a_budget_nothing_is_scarce() {
-        let mut flash = Flash::load(None, None);
+        let mut flash = FlashWriteBudget::load(None, None);
         flash.advance(HOUR, u64::MAX);
         assert!(flash.allows(false) && flash.left_bytes().is_none() && flash.next_filed().is_none());
         assert!(flash.scarcity().abs() < f64::EPSILON);

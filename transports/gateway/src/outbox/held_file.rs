@@ -17,41 +17,41 @@ use crate::limits::HELD_BACK_BYTES_MAX;
 
 /// Backend of a file that is being looked at.
 #[derive(Clone, Debug)]
-pub(crate) struct HeldFile(Arc<Inner>);
+pub(crate) struct DeferredWriteFile(Arc<DeferredWriteFileInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct DeferredWriteFileInner {
     file: Box<dyn StorageBackend>,
     /// Does all go to the file?
     through: AtomicBool,
-    held: Mutex<Held>,
+    held: Mutex<DeferredWrites>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
-    steps: Vec<Step>,
+struct DeferredWrites {
+    steps: Vec<DeferredOperation>,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Step {
+enum DeferredOperation {
     Write(u64, Vec<u8>),
     SetLen(u64),
     Sync,
 }
 
-impl Held {
+impl DeferredWrites {
     /// The length after these steps.
     fn len(&self, file_len: u64) -> u64 {
         self.steps.iter().fold(file_len, |len, step| match step {
-            Step::Write(at, data) => len.max(at + data.len() as u64),
-            Step::SetLen(len) => *len,
-            Step::Sync => len,
+            DeferredOperation::Write(at, data) => len.max(at + data.len() as u64),
+            DeferredOperation::SetLen(len) => *len,
+            DeferredOperation::Sync => len,
         })
     }
 
-    fn hold(&mut self, step: Step) -> io::Result<()> {
-        if let Step::Write(_, data) = &step {
+    fn hold(&mut self, step: DeferredOperation) -> io::Result<()> {
+        if let DeferredOperation::Write(_, data) = &step {
             self.bytes += data.len();
         }
         if self.bytes > HELD_BACK_BYTES_MAX {
@@ -67,7 +67,7 @@ impl Held {
         let end = offset + out.len() as u64;
         for step in &self.steps {
             match step {
-                Step::Write(at, data) => {
+                DeferredOperation::Write(at, data) => {
                     let (from, to) = (offset.max(*at), end.min(at + data.len() as u64));
                     if from < to {
                         let part = &data[(from - at) as usize..(to - at) as usize];
@@ -75,16 +75,16 @@ impl Held {
                     }
                 }
                 // Should it grow again, there are zeros.
-                Step::SetLen(len) if *len < end => out[(offset.max(*len) - offset) as usize..].fill(0),
-                Step::SetLen(_) | Step::Sync => {}
+                DeferredOperation::SetLen(len) if *len < end => out[(offset.max(*len) - offset) as usize..].fill(0),
+                DeferredOperation::SetLen(_) | DeferredOperation::Sync => {}
             }
         }
     }
 }
 
-impl HeldFile {
+impl DeferredWriteFile {
     pub(crate) fn new(file: Box<dyn StorageBackend>) -> Self {
-        Self(Arc::new(Inner { file, through: AtomicBool::new(false), held: Mutex::default() }))
+        Self(Arc::new(DeferredWriteFileInner { file, through: AtomicBool::new(false), held: Mutex::default() }))
     }
 
     /// Carries out what was held back. From here on all goes to the file.
@@ -92,9 +92,9 @@ impl HeldFile {
         let mut held = self.0.held.lock();
         for step in std::mem::take(&mut held.steps) {
             match step {
-                Step::Write(at, data) => self.0.file.write(at, &data)?,
-                Step::SetLen(len) => self.0.file.set_len(len)?,
-                Step::Sync => self.0.file.sync_data()?,
+                DeferredOperation::Write(at, data) => self.0.file.write(at, &data)?,
+                DeferredOperation::SetLen(len) => self.0.file.set_len(len)?,
+                DeferredOperation::Sync => self.0.file.sync_data()?,
             }
         }
         self.0.through.store(true, Ordering::Release);
@@ -111,7 +111,7 @@ impl HeldFile {
     }
 }
 
-impl StorageBackend for HeldFile {
+impl StorageBackend for DeferredWriteFile {
     fn len(&self) -> Result<u64, io::Error> {
         let len = self.0.file.len()?;
         Ok(if self.is_through() { len } else { self.0.held.lock().len(len) })
@@ -137,18 +137,22 @@ impl StorageBackend for HeldFile {
     }
 
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        if self.is_through() { self.0.file.set_len(len) } else { self.0.held.lock().hold(Step::SetLen(len)) }
+        if self.is_through() {
+            self.0.file.set_len(len)
+        } else {
+            self.0.held.lock().hold(DeferredOperation::SetLen(len))
+        }
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
-        if self.is_through() { self.0.file.sync_data() } else { self.0.held.lock().hold(Step::Sync) }
+        if self.is_through() { self.0.file.sync_data() } else { self.0.held.lock().hold(DeferredOperation::Sync) }
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
         if self.is_through() {
             return self.0.file.write(offset, data);
         }
-        self.0.held.lock().hold(Step::Write(offset, data.to_vec()))
+        self.0.held.lock().hold(DeferredOperation::Write(offset, data.to_vec()))
     }
 
     fn close(&self) -> Result<(), io::Error> {
@@ -196,7 +200,7 @@ mod tests {
             calls in prop::collection::vec(call(), 1..40),
             through_at in 0_usize..40,
         ) {
-            let (plain, held) = (file(len), HeldFile::new(Box::new(file(len))));
+            let (plain, held) = (file(len), DeferredWriteFile::new(Box::new(file(len))));
             for (at, call) in calls.iter().enumerate() {
                 if at == through_at {
                     held.let_through().unwrap();

@@ -16,26 +16,26 @@ use crate::limits::OUTBOX_KEPT_BYTES;
 
 /// Backend of a file that keeps its first [`OUTBOX_KEPT_BYTES`]. Clones are the same file.
 #[derive(Clone, Debug)]
-pub(crate) struct KeptFile(Arc<Inner>);
+pub(crate) struct MinLengthFile(Arc<MinLengthFileInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct MinLengthFileInner {
     file: Box<dyn StorageBackend>,
-    lengths: Mutex<Lengths>,
+    lengths: Mutex<FileLengths>,
 }
 
 #[derive(Debug)]
-struct Lengths {
+struct FileLengths {
     /// The length that redb gave it.
     told: u64,
     /// The length on the disk: never less.
     real: u64,
 }
 
-impl KeptFile {
+impl MinLengthFile {
     pub(crate) fn new(file: Box<dyn StorageBackend>) -> io::Result<Self> {
         let told = file.len()?;
-        Ok(Self(Arc::new(Inner { file, lengths: Mutex::new(Lengths { told, real: told }) })))
+        Ok(Self(Arc::new(MinLengthFileInner { file, lengths: Mutex::new(FileLengths { told, real: told }) })))
     }
 
     /// Takes what is to be kept and is not there yet from the disk, if it has it: nothing but a later start needs it.
@@ -60,7 +60,7 @@ impl KeptFile {
     }
 }
 
-impl StorageBackend for KeptFile {
+impl StorageBackend for MinLengthFile {
     fn len(&self) -> Result<u64, io::Error> {
         Ok(self.0.lengths.lock().told)
     }
@@ -108,7 +108,7 @@ mod tests {
     fn what_is_kept_needs_no_room_whatever_length_was_told_meanwhile() {
         let disk = FaultyDisk::new();
         let (file, _) = disk.open("file").unwrap();
-        let file = KeptFile::new(file).unwrap();
+        let file = MinLengthFile::new(file).unwrap();
         file.keep();
         assert_eq!(file.len().unwrap(), 0, "nobody uses it yet");
         file.set_len(2 * OUTBOX_KEPT_BYTES).unwrap();
@@ -129,7 +129,7 @@ mod tests {
         let (file, _) = disk.open("file").unwrap();
         file.set_len(8192).unwrap();
         disk.leave_room(Some(0));
-        let file = KeptFile::new(file).unwrap();
+        let file = MinLengthFile::new(file).unwrap();
         file.keep();
         assert_eq!((file.len().unwrap(), file.0.file.len().unwrap()), (8192, 8192));
         disk.leave_room(None);

@@ -13,7 +13,7 @@ use crate::outbox::dictionary::PathsNeeded;
 
 /// A message in the outbox.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingMessage {
     /// The message's key in the file; 0 for a placeholder for lost numbers, which is in no file.
     pub(crate) key: u64,
     /// The stay that stamped it.
@@ -39,17 +39,17 @@ pub(crate) struct Pending {
     /// The write that must be durable before it may be sent; 0: none.
     pub(crate) hold: u64,
     /// A placeholder sent instead of the stored body, declaring the message's numbers lost.
-    pub(crate) stand_in: Option<Arc<StandIn>>,
+    pub(crate) stand_in: Option<Arc<LostPlaceholder>>,
 }
 
 /// A placeholder for lost content.
 #[derive(Debug)]
-pub(crate) struct StandIn {
+pub(crate) struct LostPlaceholder {
     pub(crate) body: Body,
     pub(crate) encoded: Bytes,
 }
 
-impl Pending {
+impl PendingMessage {
     /// Bytes that the message counts against the cap.
     pub(crate) fn weight(&self) -> u64 {
         if self.key == 0 { 0 } else { u64::from(self.row_bytes) + MESSAGE_OVERHEAD_BYTES }
@@ -58,12 +58,12 @@ impl Pending {
 
 /// A queue whose first `cursor` messages are under way.
 #[derive(Debug, Default)]
-pub(crate) struct Lane {
-    queue: VecDeque<Pending>,
+pub(crate) struct SendQueue {
+    queue: VecDeque<PendingMessage>,
     cursor: usize,
 }
 
-impl Lane {
+impl SendQueue {
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
@@ -72,30 +72,30 @@ impl Lane {
         self.queue.len()
     }
 
-    pub(crate) fn front(&self) -> Option<&Pending> {
+    pub(crate) fn front(&self) -> Option<&PendingMessage> {
         self.queue.front()
     }
 
     /// The last message, if it is not under way.
-    pub(crate) fn last_unsent(&self) -> Option<&Pending> {
+    pub(crate) fn last_unsent(&self) -> Option<&PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.back() }
     }
 
     /// Mutable access to the last message, if it has not been sent.
-    pub(crate) fn last_unsent_mut(&mut self) -> Option<&mut Pending> {
+    pub(crate) fn last_unsent_mut(&mut self) -> Option<&mut PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.back_mut() }
     }
 
-    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Pending> {
+    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut PendingMessage> {
         self.queue.get_mut(index)
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Pending> + ExactSizeIterator {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &PendingMessage> + ExactSizeIterator {
         self.queue.iter()
     }
 
     /// The next message to send.
-    pub(crate) fn next_unsent(&self) -> Option<&Pending> {
+    pub(crate) fn next_unsent(&self) -> Option<&PendingMessage> {
         self.queue.get(self.cursor)
     }
 
@@ -105,18 +105,18 @@ impl Lane {
     }
 
     /// Appends. Keys and (stay, number) rise.
-    pub(crate) fn push(&mut self, pending: Pending) {
+    pub(crate) fn push(&mut self, pending: PendingMessage) {
         debug_assert!(self.queue.back().is_none_or(|last| (last.stay, last.last) < (pending.stay, pending.first)));
         self.queue.push_back(pending);
     }
 
     /// Takes back the last message, to coalesce it; never one that is under way.
-    pub(crate) fn pop_unsent_back(&mut self) -> Option<Pending> {
+    pub(crate) fn pop_unsent_back(&mut self) -> Option<PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.pop_back() }
     }
 
     /// The next message goes out in this batch.
-    pub(crate) fn send_next(&mut self, batch: u64) -> Option<&mut Pending> {
+    pub(crate) fn send_next(&mut self, batch: u64) -> Option<&mut PendingMessage> {
         let pending = self.queue.get_mut(self.cursor)?;
         pending.batch = batch;
         pending.sent = true;
@@ -148,7 +148,7 @@ impl Lane {
     }
 
     /// Removes the message at this index.
-    pub(crate) fn remove(&mut self, index: usize) -> Option<Pending> {
+    pub(crate) fn remove(&mut self, index: usize) -> Option<PendingMessage> {
         let removed = self.queue.remove(index)?;
         if index < self.cursor {
             self.cursor -= 1;
@@ -163,9 +163,9 @@ impl Lane {
     }
 
     /// Puts a message that stands for numbers that are gone before all others; it is sent next.
-    pub(crate) fn push_gone(&mut self, stay: Stay, first: Seq, last: Seq, stand_in: Arc<StandIn>) {
+    pub(crate) fn push_gone(&mut self, stay: Stay, first: Seq, last: Seq, stand_in: Arc<LostPlaceholder>) {
         self.rewind(0);
-        self.queue.push_front(Pending {
+        self.queue.push_front(PendingMessage {
             key: 0,
             stay,
             first,
@@ -183,13 +183,13 @@ impl Lane {
     }
 
     /// Takes back the last message, whatever its state: another covers all its numbers.
-    pub(crate) fn pop_covered(&mut self, stay: Stay, first: Seq) -> Option<Pending> {
+    pub(crate) fn pop_covered(&mut self, stay: Stay, first: Seq) -> Option<PendingMessage> {
         let covered = self.queue.back().is_some_and(|last| last.stay == stay && last.first >= first);
         if covered { self.queue.pop_back() } else { None }
     }
 
     /// Removes all messages that are meant; what is left is sent again.
-    pub(crate) fn drain_where(&mut self, meant: impl Fn(&Pending) -> bool) -> Vec<Pending> {
+    pub(crate) fn drain_where(&mut self, meant: impl Fn(&PendingMessage) -> bool) -> Vec<PendingMessage> {
         self.rewind(0);
         let (gone, kept): (VecDeque<_>, VecDeque<_>) = self.queue.drain(..).partition(meant);
         self.queue = kept;
@@ -206,8 +206,8 @@ mod tests {
 
     const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 
-    fn pending(n: u64) -> Pending {
-        Pending {
+    fn pending(n: u64) -> PendingMessage {
+        PendingMessage {
             key: n,
             stay: STAY,
             first: Seq::new(n),
@@ -224,8 +224,8 @@ mod tests {
         }
     }
 
-    fn lane(n: u64) -> Lane {
-        let mut lane = Lane::default();
+    fn lane(n: u64) -> SendQueue {
+        let mut lane = SendQueue::default();
         (1..=n).for_each(|n| lane.push(pending(n)));
         lane
     }
@@ -266,7 +266,7 @@ mod tests {
         lane.send_next(1);
         lane.remove(0);
         lane.send_next(1);
-        let gone = StandIn { body: Body::State(StateBody::Lost), encoded: Bytes::new() };
+        let gone = LostPlaceholder { body: Body::State(StateBody::Lost), encoded: Bytes::new() };
         lane.push_gone(STAY, Seq::new(1), Seq::new(1), Arc::new(gone));
         assert_eq!(lane.next_unsent().unwrap().first, Seq::new(1));
         assert_eq!(lane.unsent(), 3);

@@ -8,18 +8,18 @@ use redb::{
 use twin_core::ids::TwinId;
 
 use crate::outbox::dead_letters::{DeadLetter, DeadLetters};
-use crate::outbox::dictionary::Dictionary;
+use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{
     CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, DeadLettersRow, FLASH_KEY, FlashRow, Header, META, NOTES, Note, PATHS,
     POSITIONS, TWINS, TwinRow,
 };
-use crate::outbox::row::{Laid, RowError, decode_header, messages};
+use crate::outbox::row::{RowError, RowMessage, decode_header, messages};
 
 /// All that is in the file but its identity.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedOutbox {
     pub(crate) twins: Vec<(TwinId, TwinRow)>,
     pub(crate) chunks: Vec<OpenedChunk>,
-    pub(crate) dictionary: Dictionary,
+    pub(crate) dictionary: PathDictionary,
     pub(crate) positions: HashMap<String, u64>,
     pub(crate) dead: DeadLetters,
     /// The remaining flash budget as recorded, if there was one.
@@ -31,7 +31,7 @@ pub(crate) struct OpenedChunk {
     pub(crate) key: u64,
     pub(crate) row_bytes: usize,
     pub(crate) note: Option<Note>,
-    pub(crate) messages: Vec<(Laid, Header)>,
+    pub(crate) messages: Vec<(RowMessage, Header)>,
 }
 
 /// Why it could not be read.
@@ -47,12 +47,12 @@ impl<E: Into<redb::Error>> From<E> for LoadError {
     }
 }
 
-impl Default for Loaded {
+impl Default for LoadedOutbox {
     fn default() -> Self {
         Self {
             twins: Vec::new(),
             chunks: Vec::new(),
-            dictionary: Dictionary::load([]),
+            dictionary: PathDictionary::load([]),
             positions: HashMap::new(),
             dead: DeadLetters::load(0, 1, []),
             flash_left_bytes: None,
@@ -73,9 +73,9 @@ fn table<K: Key + 'static, V: redb::Value + 'static>(
 }
 
 /// Reads it all. `dropped`: how many dead letters were dropped, where the file does not say it by itself.
-pub(crate) fn load(db: &Database, dropped: u64) -> Result<Loaded, LoadError> {
+pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadError> {
     let txn = db.begin_read()?;
-    let mut loaded = Loaded::default();
+    let mut loaded = LoadedOutbox::default();
     let meta = txn.open_table(META)?;
     if let Some(row) = meta.get(FLASH_KEY)? {
         let row: FlashRow = rmp_serde::from_slice(row.value())
@@ -91,7 +91,7 @@ pub(crate) fn load(db: &Database, dropped: u64) -> Result<Loaded, LoadError> {
             loaded.twins.push((id, row));
         }
     }
-    loaded.dictionary = Dictionary::load(paths(&txn)?);
+    loaded.dictionary = PathDictionary::load(paths(&txn)?);
     loaded.chunks = chunks(&txn)?;
     if let Some(positions) = table(&txn, POSITIONS)? {
         for row in positions.iter()? {

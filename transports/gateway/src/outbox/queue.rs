@@ -1,6 +1,6 @@
 //! The ordered queue of writes for the writer, and how much of it is durable.
 //!
-//! **Who waits for what.** Each row of messages has a [`Promise`], which is kept as soon as *either* its commit is durable *or*
+//! **Who waits for what.** Each row of messages has a [`DurabilityPromise`], which is kept as soon as *either* its commit is durable *or*
 //! the node has acked all of its messages: an ack says that the cell has committed them, which is more than this disk can say.
 //! So where acks come quickly a row is not written at once but given until its `due` time; if all of it is acked by then it is
 //! [spared](WriteQueue::spare) and never written. Otherwise it is written, and on its way to the node meanwhile. A commit takes
@@ -30,12 +30,12 @@ use twin_core::ids::TwinId;
 
 /// A single change to the outbox file.
 #[derive(Debug)]
-pub(crate) enum Write {
+pub(crate) enum OutboxWrite {
     /// Messages that were appended together.
     Chunk {
         key: u64,
         row: Bytes,
-        promise: Arc<Promise>,
+        promise: Arc<DurabilityPromise>,
     },
     /// The outcomes of some of a chunk's messages.
     Note {
@@ -83,9 +83,9 @@ pub(crate) enum Write {
     Spared,
 }
 
-impl Write {
+impl OutboxWrite {
     /// Kept once it is durable.
-    pub(crate) fn promise(&self) -> Option<&Arc<Promise>> {
+    pub(crate) fn promise(&self) -> Option<&Arc<DurabilityPromise>> {
         match self {
             Self::Chunk { promise, .. } => Some(promise),
             _ => None,
@@ -95,12 +95,12 @@ impl Write {
 
 /// That the messages of a row are durable, here or with the node: everybody whose append is in it waits here.
 #[derive(Debug, Default)]
-pub(crate) struct Promise {
+pub(crate) struct DurabilityPromise {
     done: OnceLock<Result<(), Arc<str>>>,
     notify: Notify,
 }
 
-impl Promise {
+impl DurabilityPromise {
     /// Waits until it is kept, or cannot be.
     pub(crate) async fn wait(&self) -> Result<(), Arc<str>> {
         loop {
@@ -131,9 +131,9 @@ impl Promise {
 }
 
 /// The writes of the writer's next commit.
-pub(crate) struct Taken {
+pub(crate) struct CommitBatch {
     /// Without those that are spared.
-    pub(crate) writes: Vec<Write>,
+    pub(crate) writes: Vec<OutboxWrite>,
     /// The number of the commit's last write.
     pub(crate) upto: u64,
     /// Approximate bytes that all message rows occupy in the file.
@@ -142,7 +142,7 @@ pub(crate) struct Taken {
 
 /// How much of the queue a commit takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(crate) enum CommitExtent {
     /// All of it.
     All,
     /// The writes that nobody waits for, and all before them: message rows have their own deadlines.
@@ -155,7 +155,7 @@ pub(crate) enum Extent {
 #[derive(Debug, Default)]
 pub(crate) struct WriteQueue {
     /// The last of them is number `issued`.
-    writes: VecDeque<Write>,
+    writes: VecDeque<OutboxWrite>,
     /// Number of the last that is neither a new row of messages nor a removal; 0: none is queued.
     last_other: u64,
     /// Number of the last that is a removal; 0: none is queued.
@@ -174,37 +174,37 @@ pub(crate) struct WriteQueue {
 
 impl WriteQueue {
     /// Queues a write that can wait; returns its number.
-    pub(crate) fn push_lazy(&mut self, write: Write) -> u64 {
+    pub(crate) fn push_lazy(&mut self, write: OutboxWrite) -> u64 {
         match &write {
-            Write::Bury { row, .. } => self.queued_bytes += row.len() as u64,
-            Write::Chunk { row, .. } => self.queued_bytes += row.len() as u64,
+            OutboxWrite::Bury { row, .. } => self.queued_bytes += row.len() as u64,
+            OutboxWrite::Chunk { row, .. } => self.queued_bytes += row.len() as u64,
             _ => {}
         }
         match &write {
-            Write::Remove { .. } => self.last_removal = self.issued + 1,
+            OutboxWrite::Remove { .. } => self.last_removal = self.issued + 1,
             _ => self.last_other = self.issued + 1,
         }
         self.put(write)
     }
 
-    fn put(&mut self, write: Write) -> u64 {
+    fn put(&mut self, write: OutboxWrite) -> u64 {
         self.writes.push_back(write);
         self.issued += 1;
         self.issued
     }
 
     /// Queues a write that a caller waits for.
-    pub(crate) fn push(&mut self, write: Write) -> u64 {
+    pub(crate) fn push(&mut self, write: OutboxWrite) -> u64 {
         self.urgent = true;
         self.push_lazy(write)
     }
 
     /// A place in the queue for a chunk whose row still grows: the write's number, for [`WriteQueue::fill`]. It is written at
     /// this time, unless it is spared. **Invariant:** it is filled before the queue is taken.
-    pub(crate) fn reserve(&mut self, key: u64, promise: Arc<Promise>, due: Duration) -> u64 {
+    pub(crate) fn reserve(&mut self, key: u64, promise: Arc<DurabilityPromise>, due: Duration) -> u64 {
         // What is before it goes before it.
         self.dues.iter_mut().rev().take_while(|(_, other)| *other > due).for_each(|(_, other)| *other = due);
-        let write = self.put(Write::Chunk { key, row: Bytes::new(), promise });
+        let write = self.put(OutboxWrite::Chunk { key, row: Bytes::new(), promise });
         self.dues.push_back((write, due));
         write
     }
@@ -218,7 +218,7 @@ impl WriteQueue {
 
     /// The row of a chunk that a place was reserved for.
     pub(crate) fn fill(&mut self, write: u64, filled: Bytes) {
-        if let Some(Write::Chunk { row, .. }) = self.place(write).and_then(|place| self.writes.get_mut(place)) {
+        if let Some(OutboxWrite::Chunk { row, .. }) = self.place(write).and_then(|place| self.writes.get_mut(place)) {
             *row = filled;
         }
     }
@@ -231,11 +231,11 @@ impl WriteQueue {
     /// A chunk is done. If it is not yet written it need not be; `false`: it is, or the writer is about to.
     pub(crate) fn spare(&mut self, write: u64) -> bool {
         let Some(place) = self.place(write) else { return false };
-        let spared = std::mem::replace(&mut self.writes[place], Write::Spared);
-        if let Write::Chunk { row, .. } = spared {
+        let spared = std::mem::replace(&mut self.writes[place], OutboxWrite::Spared);
+        if let OutboxWrite::Chunk { row, .. } = spared {
             self.queued_bytes -= row.len() as u64;
         }
-        while matches!(self.writes.front(), Some(Write::Spared)) {
+        while matches!(self.writes.front(), Some(OutboxWrite::Spared)) {
             self.writes.pop_front();
         }
         if self.writes.is_empty() {
@@ -248,7 +248,7 @@ impl WriteQueue {
     }
 
     fn is_queued_chunk(&self, write: u64) -> bool {
-        self.place(write).is_some_and(|place| matches!(self.writes[place], Write::Chunk { .. }))
+        self.place(write).is_some_and(|place| matches!(self.writes[place], OutboxWrite::Chunk { .. }))
     }
 
     /// When the oldest chunk must be written that is not.
@@ -324,20 +324,22 @@ impl WriteQueue {
     }
 
     /// The last write that a commit takes.
-    pub(crate) fn upto(&self, extent: Extent) -> u64 {
+    pub(crate) fn upto(&self, extent: CommitExtent) -> u64 {
         if self.urgent || self.closing || self.last_other > 0 {
             return self.issued;
         }
         let last = match extent {
-            Extent::All => self.issued,
-            Extent::Idle => self.last_removal,
-            Extent::Due(by) => self.dues.iter().take_while(|(_, due)| *due <= by).last().map_or(0, |(write, _)| *write),
+            CommitExtent::All => self.issued,
+            CommitExtent::Idle => self.last_removal,
+            CommitExtent::Due(by) => {
+                self.dues.iter().take_while(|(_, due)| *due <= by).last().map_or(0, |(write, _)| *write)
+            }
         };
         last.max(self.durable)
     }
 
     /// Takes everything up to this write.
-    pub(crate) fn take(&mut self, upto: u64) -> Vec<Write> {
+    pub(crate) fn take(&mut self, upto: u64) -> Vec<OutboxWrite> {
         if upto >= self.issued {
             self.urgent = false;
             self.queued_bytes = 0;
@@ -346,9 +348,9 @@ impl WriteQueue {
             return std::mem::take(&mut self.writes).into();
         }
         let before = self.issued - self.writes.len() as u64;
-        let taken: Vec<Write> = self.writes.drain(..upto.saturating_sub(before) as usize).collect();
+        let taken: Vec<OutboxWrite> = self.writes.drain(..upto.saturating_sub(before) as usize).collect();
         for write in &taken {
-            if let Write::Chunk { row, .. } = write {
+            if let OutboxWrite::Chunk { row, .. } = write {
                 self.queued_bytes -= row.len() as u64;
             }
         }
@@ -381,15 +383,15 @@ mod tests {
     #[test]
     fn a_spared_chunk_is_not_written_and_the_next_one_is_due() {
         let mut queue = WriteQueue::default();
-        let lazy = queue.push_lazy(Write::Remove { key: 9, noted: false });
+        let lazy = queue.push_lazy(OutboxWrite::Remove { key: 9, noted: false });
         let (first, second) = (chunk(&mut queue, 1, 10), chunk(&mut queue, 2, 20));
         assert_eq!((lazy, queue.due(), queue.queued_bytes()), (1, Some(Duration::from_millis(10)), 6));
         assert!(queue.spare(first));
         assert_eq!((queue.due(), queue.queued_bytes()), (Some(Duration::from_millis(20)), 3));
-        let upto = queue.upto(Extent::All);
+        let upto = queue.upto(CommitExtent::All);
         let writes = queue.take(upto);
-        let keys = |write: &Write| match write {
-            Write::Chunk { key, .. } | Write::Remove { key, .. } => Some(*key),
+        let keys = |write: &OutboxWrite| match write {
+            OutboxWrite::Chunk { key, .. } | OutboxWrite::Remove { key, .. } => Some(*key),
             _ => None,
         };
         assert_eq!(writes.iter().filter_map(keys).collect::<Vec<_>>(), [9, 2]);
@@ -417,19 +419,19 @@ mod tests {
         let mut queue = WriteQueue::default();
         let writes: Vec<u64> = [10, 20, 30].into_iter().map(|due| chunk(&mut queue, due, due)).collect();
         assert!(!queue.has_lazy());
-        assert_eq!(queue.upto(Extent::Due(Duration::from_millis(20))), writes[1]);
+        assert_eq!(queue.upto(CommitExtent::Due(Duration::from_millis(20))), writes[1]);
         assert_eq!(queue.take(writes[1]).len(), 2);
         assert_eq!((queue.queued_bytes(), queue.due()), (3, Some(Duration::from_millis(30))));
         assert!(!queue.spare(writes[1]));
         // What nobody waits for does not take with it what has time.
-        queue.push_lazy(Write::Remove { key: 10, noted: false });
+        queue.push_lazy(OutboxWrite::Remove { key: 10, noted: false });
         chunk(&mut queue, 40, 40);
-        assert_eq!(queue.upto(Extent::Idle), writes[2] + 1);
+        assert_eq!(queue.upto(CommitExtent::Idle), writes[2] + 1);
         assert_eq!(queue.take(writes[2] + 1).len(), 2);
         assert!(!queue.has_lazy() && !queue.is_empty());
         // Where there is anything else, all goes.
-        let other = queue.push_lazy(Write::Meta { row: Vec::new() });
-        assert_eq!(queue.upto(Extent::Due(Duration::ZERO)), other);
+        let other = queue.push_lazy(OutboxWrite::Meta { row: Vec::new() });
+        assert_eq!(queue.upto(CommitExtent::Due(Duration::ZERO)), other);
     }
 
     #[test]
@@ -438,8 +440,8 @@ mod tests {
         for due in [10, 50, 30] {
             chunk(&mut queue, due, due);
         }
-        assert_eq!(queue.upto(Extent::Due(Duration::from_millis(29))), 1);
-        assert_eq!(queue.upto(Extent::Due(Duration::from_millis(30))), 3);
+        assert_eq!(queue.upto(CommitExtent::Due(Duration::from_millis(29))), 1);
+        assert_eq!(queue.upto(CommitExtent::Due(Duration::from_millis(30))), 3);
     }
 
     #[test]
@@ -458,7 +460,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_word_on_a_promise_counts() {
-        let promise = Promise::default();
+        let promise = DurabilityPromise::default();
         assert!(!promise.is_kept());
         promise.finish(Ok(()));
         promise.finish(Err("the disk".into()));

@@ -24,7 +24,7 @@ pub(crate) struct RowError {
 }
 
 /// The fields stored with a message besides its body.
-pub(crate) struct Stamp<'a> {
+pub(crate) struct StoredStamp<'a> {
     pub(crate) twin: &'a TwinId,
     pub(crate) stay: Stay,
     pub(crate) first: Seq,
@@ -34,7 +34,7 @@ pub(crate) struct Stamp<'a> {
 }
 
 /// Appends a message; returns where its body begins and how many bytes it takes in all.
-pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &Stamp<'_>, body: &[u8]) -> (u32, u32) {
+pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body: &[u8]) -> (u32, u32) {
     let start = row.len();
     row.extend_from_slice(&(body.len() as u32).to_le_bytes());
     row.extend_from_slice(&place.to_le_bytes());
@@ -66,7 +66,7 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &Stamp<'_>, body: &[u8]
 
 /// A message as it lies in a row.
 #[derive(Clone, Debug)]
-pub(crate) struct Laid {
+pub(crate) struct RowMessage {
     /// The message's index in the chunk.
     pub(crate) place: u32,
     pub(crate) header: Range<usize>,
@@ -76,7 +76,7 @@ pub(crate) struct Laid {
 }
 
 /// The messages of a row, until the first that does not fit.
-pub(crate) fn messages(key: u64, row: &[u8]) -> impl Iterator<Item = Result<Laid, RowError>> + '_ {
+pub(crate) fn messages(key: u64, row: &[u8]) -> impl Iterator<Item = Result<RowMessage, RowError>> + '_ {
     let mut at = 0;
     std::iter::from_fn(move || {
         if at >= row.len() {
@@ -88,14 +88,14 @@ pub(crate) fn messages(key: u64, row: &[u8]) -> impl Iterator<Item = Result<Laid
     })
 }
 
-fn laid(row: &[u8], at: usize) -> Option<Laid> {
+fn laid(row: &[u8], at: usize) -> Option<RowMessage> {
     let prefix = row.get(at..at + PREFIX_BYTES)?;
     let body_bytes = u32::from_le_bytes(prefix[..4].try_into().ok()?) as usize;
     let place = u32::from(u16::from_le_bytes(prefix[4..6].try_into().ok()?));
     let header_bytes = usize::from(u16::from_le_bytes(prefix[6..].try_into().ok()?));
     let header = at + PREFIX_BYTES..at + PREFIX_BYTES + header_bytes;
     let body = header.end..header.end + body_bytes;
-    (body.end <= row.len()).then_some(Laid { place, all: at..body.end, header, body })
+    (body.end <= row.len()).then_some(RowMessage { place, all: at..body.end, header, body })
 }
 
 /// Reads a header. Its last number is one.
@@ -118,7 +118,7 @@ mod tests {
     fn a_row_is_read_as_it_was_written_and_a_cut_one_is_told() {
         let mut row = Vec::new();
         let twin = TwinId::new("label-1").unwrap();
-        let stamp = |first: u64| Stamp {
+        let stamp = |first: u64| StoredStamp {
             twin: &twin,
             stay: Stay { boot: Boot::new(3), counter: 2 },
             first: Seq::new(first),
@@ -128,7 +128,7 @@ mod tests {
         };
         let (at, _) = push(&mut row, 0, &stamp(7), b"body");
         push(&mut row, 300, &stamp(9), b"");
-        let read: Vec<Laid> = messages(1, &row).collect::<Result<_, _>>().unwrap();
+        let read: Vec<RowMessage> = messages(1, &row).collect::<Result<_, _>>().unwrap();
         assert_eq!(read.iter().map(|laid| laid.place).collect::<Vec<_>>(), [0, 300]);
         assert_eq!((&row[read[0].body.clone()], read[0].body.start), (&b"body"[..], at as usize));
         let header = decode_header(1, &row[read[1].header.clone()]).unwrap();

@@ -4,27 +4,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use twin_waiting_file::{Patience, Room};
+use twin_waiting_file::{FreeSpace, WriteWaitSwitch};
 
 use crate::limits::{DISK_BLOCK_BYTES, DISK_RETRY_INTERVAL};
 
 /// The disk under the outbox: is there room, and how much was written.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct OutboxDiskSpace {
     path: PathBuf,
     written_bytes: AtomicU64,
     /// Does a write wait?
     waits: AtomicBool,
-    patience: Patience,
+    patience: WriteWaitSwitch,
 }
 
-impl Space {
+impl OutboxDiskSpace {
     pub(crate) fn new(path: PathBuf) -> Arc<Self> {
         Arc::new(Self {
             path,
             written_bytes: AtomicU64::new(0),
             waits: AtomicBool::new(false),
-            patience: Patience::default(),
+            patience: WriteWaitSwitch::default(),
         })
     }
 
@@ -56,9 +56,9 @@ impl Space {
 
 /// The room of the outbox file.
 #[derive(Debug)]
-pub(crate) struct OutboxRoom(pub(crate) Arc<Space>);
+pub(crate) struct OutboxFileSpace(pub(crate) Arc<OutboxDiskSpace>);
 
-impl Room for OutboxRoom {
+impl FreeSpace for OutboxFileSpace {
     fn wait(&self) -> bool {
         self.0.patience.wait(DISK_RETRY_INTERVAL, || {
             if !self.0.waits.swap(true, Ordering::Relaxed) {

@@ -15,14 +15,14 @@ fn twins(numbers: std::ops::Range<usize>) -> Vec<TwinId> {
     numbers.map(twin).collect()
 }
 
-fn open() -> Readings {
-    let mut readings = Readings::default();
+fn open() -> PendingReads {
+    let mut readings = PendingReads::default();
     readings.connected();
     readings
 }
 
 /// The node's answer to a part of a frame: each view is its twin's name.
-fn views(outgoing: &Outgoing, part: std::ops::Range<usize>) -> Views {
+fn views(outgoing: &OutgoingReadFrame, part: std::ops::Range<usize>) -> Views {
     let view = |twin: &TwinId| Ok(Bytes::copy_from_slice(twin.as_str().as_bytes()));
     Views {
         request: outgoing.request,
@@ -31,13 +31,13 @@ fn views(outgoing: &Outgoing, part: std::ops::Range<usize>) -> Views {
     }
 }
 
-fn answer(readings: &mut Readings, outgoing: &Outgoing, now: Duration) -> bool {
+fn answer(readings: &mut PendingReads, outgoing: &OutgoingReadFrame, now: Duration) -> bool {
     let (answered, complete) = readings.answered(views(outgoing, 0..outgoing.twins.len()), now);
-    answered.into_iter().for_each(Answered::tell);
+    answered.into_iter().for_each(CompletedRead::tell);
     complete
 }
 
-fn names(viewed: Viewed) -> Vec<String> {
+fn names(viewed: ReadResults) -> Vec<String> {
     viewed.into_iter().map(|view| String::from_utf8(view.unwrap().packed().to_vec()).unwrap()).collect()
 }
 
@@ -107,7 +107,7 @@ fn a_session_that_ends_answers_nothing_and_the_rest_is_asked_again_before_anythi
 
 #[test]
 fn without_a_session_or_one_in_sight_nothing_is_taken_but_what_was_taken_waits() {
-    let mut readings = Readings::default();
+    let mut readings = PendingReads::default();
     assert!(matches!(readings.ask(vec![twin(1)], SECOND), Err(GetError::NotConnected)));
     readings.connected();
     let mut asked = readings.ask(vec![twin(1)], SECOND).unwrap();
@@ -127,7 +127,7 @@ fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadl
     let mut asked = readings.ask(twins(0..3), SECOND).unwrap();
     let frame = readings.take(Duration::ZERO).unwrap();
     let busy = |ms| Refusal::Busy { what: "test".into(), retry_after_ms: ms };
-    let refused = |outgoing: &Outgoing, refusal: Refusal| {
+    let refused = |outgoing: &OutgoingReadFrame, refusal: Refusal| {
         let mut views = views(outgoing, 0..outgoing.twins.len());
         views.results[outgoing.twins.len() - 1] = Err(refusal);
         views
@@ -139,7 +139,7 @@ fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadl
     let again = readings.take(due).unwrap();
     assert_eq!(again.twins, [twin(2)]);
     let (answered, _) = readings.answered(refused(&again, busy(900)), due);
-    answered.into_iter().for_each(Answered::tell);
+    answered.into_iter().for_each(CompletedRead::tell);
     let viewed = asked.try_recv().unwrap();
     assert!(viewed[..2].iter().all(Result::is_ok));
     assert_eq!(viewed[2], Err(busy(900)), "too late to ask again");
@@ -147,7 +147,7 @@ fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadl
     let mut asked = readings.ask(vec![twin(0)], SECOND).unwrap();
     let frame = readings.take(due).unwrap();
     let (answered, _) = readings.answered(refused(&frame, Refusal::NotFound { twin: "t0".into() }), due);
-    answered.into_iter().for_each(Answered::tell);
+    answered.into_iter().for_each(CompletedRead::tell);
     assert_eq!(asked.try_recv().unwrap(), [Err(Refusal::NotFound { twin: "t0".into() })]);
 }
 
@@ -191,8 +191,8 @@ proptest! {
     fn whatever_happens_each_call_gets_each_of_its_twins_once(acts in prop::collection::vec(act(), 1..80)) {
         let mut readings = open();
         let (mut now, mut next) = (Duration::ZERO, 0);
-        let mut asked: Vec<(std::ops::Range<usize>, oneshot::Receiver<Viewed>)> = Vec::new();
-        let mut under_way: VecDeque<(Outgoing, usize)> = VecDeque::new();
+        let mut asked: Vec<(std::ops::Range<usize>, oneshot::Receiver<ReadResults>)> = Vec::new();
+        let mut under_way: VecDeque<(OutgoingReadFrame, usize)> = VecDeque::new();
         let finish = (0..2000).flat_map(|_| [Act::Take, Act::Answer(300, 1000), Act::Wait(10)]);
         for act in acts.into_iter().chain(finish) {
             match act {
@@ -211,7 +211,7 @@ proptest! {
                         *result = Err(Refusal::Unavailable { message: "test".into(), retry_after_ms: 5 });
                     }
                     let (answered, complete) = readings.answered(views, now);
-                    answered.into_iter().for_each(Answered::tell);
+                    answered.into_iter().for_each(CompletedRead::tell);
                     prop_assert_eq!(complete, to == frame.twins.len());
                     if !complete {
                         under_way.push_front((frame, to));

@@ -4,22 +4,22 @@ use std::net::SocketAddr;
 
 use tokio::time::Instant;
 
-use crate::session::end::End;
+use crate::session::end::SessionEnd;
 
 /// The last answer of each address, in the order of the first ones.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct AddressAnswers {
     /// Why names have no address, and why there is no session by another way.
     failures: Vec<String>,
-    answers: Vec<(SocketAddr, End)>,
+    answers: Vec<(SocketAddr, SessionEnd)>,
 }
 
-impl Answers {
+impl AddressAnswers {
     pub(crate) fn new(failures: Vec<String>) -> Self {
         Self { failures, answers: Vec::new() }
     }
 
-    pub(crate) fn note(&mut self, address: SocketAddr, end: End) {
+    pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
         match self.answers.iter_mut().find(|(known, _)| *known == address) {
             Some((_, answer)) => *answer = end,
             None => self.answers.push((address, end)),
@@ -38,34 +38,36 @@ impl Answers {
 
     /// Addresses that did not answer, or with which nothing can be begun.
     pub(crate) fn failed(&self) -> impl Iterator<Item = SocketAddr> {
-        self.answers.iter().filter(|(_, end)| matches!(end, End::Failed(_))).map(|(address, _)| *address)
+        self.answers.iter().filter(|(_, end)| matches!(end, SessionEnd::Failed(_))).map(|(address, _)| *address)
     }
 
     /// How the search ended, and when a standby was to be asked again.
-    pub(crate) fn into_end(mut self, again_at: Option<Instant>) -> End {
+    pub(crate) fn into_end(mut self, again_at: Option<Instant>) -> SessionEnd {
         if self.failures.is_empty() && self.answers.len() == 1 {
             return self.answers.remove(0).1;
         }
         let texts = self.answers.iter().map(|(address, end)| match end {
-            End::Refused { .. } => format!("{address}: {end}"),
+            SessionEnd::Refused { .. } => format!("{address}: {end}"),
             // It names the address.
             _ => end.to_string(),
         });
         let text = texts.chain(self.failures).collect::<Vec<_>>().join("; ");
         match self.answers.into_iter().map(|(_, end)| end).min_by_key(weight) {
-            Some(decisive) => End::NoneServes { decisive: Box::new(decisive), text, again_at },
-            None => End::Failed(text),
+            Some(decisive) => SessionEnd::NoneServes { decisive: Box::new(decisive), text, again_at },
+            None => SessionEnd::Failed(text),
         }
     }
 }
 
 /// The least decides when to try again: first what an active node says, of two of them the one that wants to be asked sooner; then a
 /// standby, as another node will be active soon.
-fn weight(end: &End) -> (u8, std::time::Duration) {
+fn weight(end: &SessionEnd) -> (u8, std::time::Duration) {
     match end {
-        End::Refused { retry_after, .. } => (0, retry_after.unwrap_or(std::time::Duration::MAX)),
-        End::Standby(_) => (1, std::time::Duration::ZERO),
-        End::Failed(_) | End::GivenUp(_) | End::NoneServes { .. } | End::Stopped => (2, std::time::Duration::ZERO),
+        SessionEnd::Refused { retry_after, .. } => (0, retry_after.unwrap_or(std::time::Duration::MAX)),
+        SessionEnd::Standby(_) => (1, std::time::Duration::ZERO),
+        SessionEnd::Failed(_) | SessionEnd::GivenUp(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => {
+            (2, std::time::Duration::ZERO)
+        }
     }
 }
 
@@ -81,13 +83,13 @@ mod tests {
         ([10, 0, 0, last], 8443).into()
     }
 
-    fn refused(code: RefusalCode, retry_after_s: u64) -> End {
+    fn refused(code: RefusalCode, retry_after_s: u64) -> SessionEnd {
         let retry_after = Some(Duration::from_secs(retry_after_s));
-        End::Refused { code: code.as_str().into(), message: "no".into(), retry_after, next: None }
+        SessionEnd::Refused { code: code.as_str().into(), message: "no".into(), retry_after, next: None }
     }
 
-    fn end(answers: &[(u8, End)]) -> End {
-        let mut all = Answers::default();
+    fn end(answers: &[(u8, SessionEnd)]) -> SessionEnd {
+        let mut all = AddressAnswers::default();
         for (last, end) in answers {
             all.note(at(*last), end.clone());
         }
@@ -96,12 +98,12 @@ mod tests {
 
     #[test]
     fn each_address_is_named_with_what_it_said_last() {
-        let silent = End::Failed("10.0.0.1:8443 does not answer".into());
-        let standby = End::Standby("10.0.0.2:8443 is a standby".into());
+        let silent = SessionEnd::Failed("10.0.0.1:8443 does not answer".into());
+        let standby = SessionEnd::Standby("10.0.0.2:8443 is a standby".into());
         let busy = refused(RefusalCode::Busy, 5);
         let end = end(&[(1, silent), (2, busy.clone()), (3, busy.clone()), (2, standby)]);
         let text = "10.0.0.1:8443 does not answer; 10.0.0.2:8443 is a standby; 10.0.0.3:8443: busy: no";
-        assert_eq!(end, End::NoneServes { decisive: Box::new(busy), text: text.into(), again_at: None });
+        assert_eq!(end, SessionEnd::NoneServes { decisive: Box::new(busy), text: text.into(), again_at: None });
         assert_eq!(end.to_string(), text);
         assert!(end.is(RefusalCode::Busy));
     }
@@ -110,14 +112,14 @@ mod tests {
     fn one_address_by_itself_speaks_for_itself() {
         let busy = refused(RefusalCode::Busy, 5);
         assert_eq!(end(&[(1, busy.clone())]), busy);
-        let lookup = Answers::new(vec!["cannot look up \"n1\"".into()]).into_end(None);
-        assert_eq!(lookup, End::Failed("cannot look up \"n1\"".into()));
+        let lookup = AddressAnswers::new(vec!["cannot look up \"n1\"".into()]).into_end(None);
+        assert_eq!(lookup, SessionEnd::Failed("cannot look up \"n1\"".into()));
     }
 
     #[test]
     fn an_active_node_decides_before_a_standby_and_a_standby_before_a_silent_one() {
-        let decisive = |answers: &[(u8, End)]| end(answers).decisive().clone();
-        let (silent, standby) = (End::Failed("silent".into()), End::Standby("standby".into()));
+        let decisive = |answers: &[(u8, SessionEnd)]| end(answers).decisive().clone();
+        let (silent, standby) = (SessionEnd::Failed("silent".into()), SessionEnd::Standby("standby".into()));
         let (credential, unavailable) = (refused(RefusalCode::BadCredential, 60), refused(RefusalCode::Unavailable, 1));
         assert_eq!(decisive(&[(1, silent.clone()), (2, standby.clone())]), standby);
         assert_eq!(decisive(&[(1, standby), (2, credential.clone()), (3, silent)]), credential);

@@ -20,47 +20,47 @@ use crate::limits::{
 };
 use crate::nodes::NodeList;
 use crate::options::Options;
-use crate::session::answers::Answers;
-use crate::session::end::End;
-use crate::session::handshake::{Control, Run, handshake};
+use crate::session::answers::AddressAnswers;
+use crate::session::end::SessionEnd;
+use crate::session::handshake::{ControlStream, RunIdentity, handshake};
 use crate::session::known_nodes::KnownNodes;
-use crate::session::names::Names;
-use crate::session::open::{Over, run_session};
-use crate::session::reached::{Reached, by_quic};
-use crate::session::renewal::Renewal;
-use crate::session::retry::Retry;
-use crate::session::search::Search;
-use crate::session::ways::Ways;
-use crate::shared::Shared;
+use crate::session::names::NodeNameResolver;
+use crate::session::open::{SessionOutcome, run_session};
+use crate::session::reached::{FreshLink, by_quic};
+use crate::session::renewal::RenewableCredentials;
+use crate::session::retry::ReconnectState;
+use crate::session::search::NodeSearch;
+use crate::session::ways::TransportChoice;
+use crate::shared::GatewayShared;
 
 /// Connects, again and again.
 pub(crate) struct Connector {
     options: Options,
-    shared: Arc<Shared>,
-    names: tokio::sync::Mutex<Names>,
+    shared: Arc<GatewayShared>,
+    names: tokio::sync::Mutex<NodeNameResolver>,
     known: Arc<Mutex<KnownNodes>>,
     boot_nonce: [u8; 16],
-    retry: Mutex<Retry>,
-    ways: Arc<Mutex<Ways>>,
-    renewal: Renewal,
+    retry: Mutex<ReconnectState>,
+    ways: Arc<Mutex<TransportChoice>>,
+    renewal: RenewableCredentials,
 }
 
 /// A session is open whose node is silent. However that ends, a node was found: the next one, or the old one again.
-struct Away<'a>(&'a Mutex<Retry>);
+struct SilentNodeGuard<'a>(&'a Mutex<ReconnectState>);
 
-impl Drop for Away<'_> {
+impl Drop for SilentNodeGuard<'_> {
     fn drop(&mut self) {
         self.0.lock().found();
     }
 }
 
 impl Connector {
-    pub(crate) fn new(options: Options, nodes: NodeList, shared: Arc<Shared>) -> Result<Self, OpenError> {
+    pub(crate) fn new(options: Options, nodes: NodeList, shared: Arc<GatewayShared>) -> Result<Self, OpenError> {
         let boot_nonce = random_array(&*options.entropy)?;
-        let renewal = Renewal::new(options.credentials.clone());
+        let renewal = RenewableCredentials::new(options.credentials.clone());
         let state_dir = options.disk.is_none().then_some(options.state_dir.as_path());
         let known = KnownNodes::load(state_dir, &options.credentials.ca);
-        let mut names = Names::new(nodes);
+        let mut names = NodeNameResolver::new(nodes);
         names.told(known.nodes());
         let (names, known) = (tokio::sync::Mutex::new(names), Arc::new(Mutex::new(known)));
         Ok(Self {
@@ -69,7 +69,7 @@ impl Connector {
             names,
             known,
             boot_nonce,
-            retry: Mutex::new(Retry::new()),
+            retry: Mutex::new(ReconnectState::new()),
             ways: Arc::default(),
             renewal,
         })
@@ -87,19 +87,19 @@ impl Connector {
         while !self.shared.stop.is_cancelled() {
             let begun = self.now();
             let end = match self.once(reached.take(), &mut carried).await {
-                Over::Replaced(next) => {
+                SessionOutcome::Replaced(next) => {
                     tracing::info!("the node answers on a new connection; the session goes on there");
                     reached = Some(next);
                     continue;
                 }
-                Over::Ended(End::Stopped) => break,
-                Over::Ended(end) => end,
+                SessionOutcome::Ended(SessionEnd::Stopped) => break,
+                SessionOutcome::Ended(end) => end,
             };
             self.shared.readings.lock().away();
             let delay = self.pause(&end, self.now().saturating_sub(begun));
             self.note(&end, delay);
             // A node that refused it would do so through a neighbour, too.
-            let is_refused = matches!(end.decisive(), End::Refused { .. });
+            let is_refused = matches!(end.decisive(), SessionEnd::Refused { .. });
             if is_refused {
                 // What was begun before so long a pause is stale after it.
                 carried = self.carried();
@@ -122,10 +122,10 @@ impl Connector {
 
     /// Searches for a node once and, if one serves, runs one session. A connection may have been made already. `carried` is a
     /// [`Self::carried`], which goes on in the next search if this one ends without a session.
-    async fn once<'a>(&'a self, reached: Option<Reached>, carried: &mut BoxFuture<'a, Reached>) -> Over {
+    async fn once<'a>(&'a self, reached: Option<FreshLink>, carried: &mut BoxFuture<'a, FreshLink>) -> SessionOutcome {
         let replaces = reached.is_some();
         let opened = tokio::select! {
-            () = self.shared.stop.cancelled() => return Over::Ended(End::Stopped),
+            () = self.shared.stop.cancelled() => return SessionOutcome::Ended(SessionEnd::Stopped),
             opened = self.open(reached, carried) => opened,
         };
         let (reached, control) = match opened {
@@ -135,7 +135,7 @@ impl Connector {
                 if let Some(lan) = self.shared.lan.as_ref().filter(|_| replaces) {
                     lan.closed(end.is(RefusalCode::Revoked), self.now());
                 }
-                return Over::Ended(end);
+                return SessionOutcome::Ended(end);
             }
         };
         // The next search asks neighbours anew.
@@ -147,22 +147,22 @@ impl Connector {
             lan.opened(&reached.link, reached.through.as_ref(), begun);
         }
         let over = run_session(&self.shared, &reached.link, control, || self.reach(), self.better(&reached)).await;
-        if let (Some(lan), Over::Ended(end)) = (&self.shared.lan, &over) {
+        if let (Some(lan), SessionOutcome::Ended(end)) = (&self.shared.lan, &over) {
             lan.closed(end.is(RefusalCode::Revoked), self.now());
         }
         let was_good = self.now().saturating_sub(begun) >= SESSION_GOOD_AFTER;
         match &over {
             _ if reached.through.is_some() => {}
-            Over::Ended(End::Refused { .. }) => self.retry.lock().order.left(reached.address),
-            Over::Ended(_) if !was_good => self.retry.lock().order.left(reached.address),
-            Over::Ended(_) | Over::Replaced(_) => self.retry.lock().order.served(reached.address),
+            SessionOutcome::Ended(SessionEnd::Refused { .. }) => self.retry.lock().order.left(reached.address),
+            SessionOutcome::Ended(_) if !was_good => self.retry.lock().order.left(reached.address),
+            SessionOutcome::Ended(_) | SessionOutcome::Replaced(_) => self.retry.lock().order.served(reached.address),
         }
-        if let Over::Ended(end) = &over
+        if let SessionOutcome::Ended(end) = &over
             && let Some(next) = end.next()
         {
             self.names.lock().await.handed_on(next);
         }
-        if matches!(over, Over::Ended(End::Stopped)) {
+        if matches!(over, SessionOutcome::Ended(SessionEnd::Stopped)) {
             // So that the node hears of it at once rather than by its idle timeout. Nobody waits otherwise: an endpoint ends
             // with the last of its connections.
             drop(timeout(FAREWELL_TIMEOUT, reached.gone()).await);
@@ -185,9 +185,9 @@ impl Connector {
 
     async fn open<'a>(
         &'a self,
-        reached: Option<Reached>,
-        carried: &mut BoxFuture<'a, Reached>,
-    ) -> Result<(Reached, Control), End> {
+        reached: Option<FreshLink>,
+        carried: &mut BoxFuture<'a, FreshLink>,
+    ) -> Result<(FreshLink, ControlStream), SessionEnd> {
         // By the node, through a neighbour.
         let mut refused = None;
         if let Some(reached) = reached {
@@ -243,7 +243,7 @@ impl Connector {
             let greeted = tokio::select! {
                 biased;
                 greeted = self.greet(&reached) => greeted,
-                () = another => Err(End::Failed(format!("{} gives no session, and another node answers", reached.address))),
+                () = another => Err(SessionEnd::Failed(format!("{} gives no session, and another node answers", reached.address))),
             };
             match greeted {
                 Ok(control) => return Ok((reached, control)),
@@ -252,7 +252,7 @@ impl Connector {
                 Err(end) if reached.through.is_some() => {
                     refused = self.note_carried(&reached, &end).or(refused);
                     // A refusal may be about the neighbour, as one of another site. The own search says what holds.
-                    asks_neighbours = !matches!(end, End::Refused { .. });
+                    asks_neighbours = !matches!(end, SessionEnd::Refused { .. });
                 }
                 Err(end) => {
                     if let Some(search) = &mut search {
@@ -265,9 +265,9 @@ impl Connector {
 
     /// A link through a neighbour led to no session. Gives the node's refusal, if it was one: where the gateway has no way of its own, nothing else
     /// says what is wrong.
-    fn note_carried(&self, reached: &Reached, end: &End) -> Option<String> {
+    fn note_carried(&self, reached: &FreshLink, end: &SessionEnd) -> Option<String> {
         tracing::info!(%end, through = ?reached.through, "no session through a neighbour");
-        let (End::Refused { code, message, .. }, Some(through)) = (end, &reached.through) else { return None };
+        let (SessionEnd::Refused { code, message, .. }, Some(through)) = (end, &reached.through) else { return None };
         // That one is about the neighbour.
         if !end.is(RefusalCode::OtherSite) {
             self.shared.with(|core, _| core.session_refusal = Some((code.clone(), message.clone())));
@@ -276,7 +276,7 @@ impl Connector {
     }
 
     /// Ends with a link through a neighbour, when it is time for that and one of them carries this gateway.
-    fn carried(&self) -> BoxFuture<'_, Reached> {
+    fn carried(&self) -> BoxFuture<'_, FreshLink> {
         let Some(lan) = &self.shared.lan else { return Box::pin(std::future::pending()) };
         Box::pin(async move {
             let away = || {
@@ -289,10 +289,10 @@ impl Connector {
     }
 
     /// Says who we are, and waits for the welcome.
-    async fn greet(&self, reached: &Reached) -> Result<Control, End> {
+    async fn greet(&self, reached: &FreshLink) -> Result<ControlStream, SessionEnd> {
         let run = {
             let core = self.shared.core.lock();
-            Run { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce }
+            RunIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce }
         };
         let patience = self.retry.lock().patience();
         let until = (reached.begun + patience).max(Instant::now() + WELCOME_TIMEOUT_MIN);
@@ -300,18 +300,18 @@ impl Connector {
         let (agent, entropy) = (&self.options.agent, &*self.shared.entropy);
         let control = handshake(&reached.link, &reached.shown, run, agent, lan.as_deref(), entropy);
         let Ok(control) = timeout_at(until, control).await else {
-            return Err(End::Failed(format!("{} gives no session within {patience:?}", reached.address)));
+            return Err(SessionEnd::Failed(format!("{} gives no session within {patience:?}", reached.address)));
         };
         // A frame that cannot be sent or read may only be the first sign of a close, which says why: so does TLS's refusal of a
         // certificate, which comes when this side takes the connection for made.
         control.map_err(|end| match (end, reached.link.close_reason()) {
-            (End::Failed(_), Some(reason)) => reason.into(),
+            (SessionEnd::Failed(_), Some(reason)) => reason.into(),
             (end, _) => end,
         })
     }
 
     /// Begins to ask all nodes.
-    async fn search(&self) -> Search<impl Fn() -> Duration> {
+    async fn search(&self) -> NodeSearch<impl Fn() -> Duration> {
         let patience = self.retry.lock().patience();
         let found = self.names.lock().await.look_up(patience).await;
         let addresses = {
@@ -324,12 +324,19 @@ impl Connector {
         // Credentials whose files were replaced are shown from the next connection on.
         let shown = self.renewal.to_show();
         let standby_pause = || self.retry.lock().standby_pause(self.now(), self.draw());
-        Search::new(addresses, Answers::new(found.failures), shown, Arc::clone(&self.ways), patience, standby_pause)
+        NodeSearch::new(
+            addresses,
+            AddressAnswers::new(found.failures),
+            shown,
+            Arc::clone(&self.ways),
+            patience,
+            standby_pause,
+        )
     }
 
     /// Connects, however often it takes, while a session is open that may be dead.
-    async fn reach(&self) -> Reached {
-        let _away = Away(&self.retry);
+    async fn reach(&self) -> FreshLink {
+        let _away = SilentNodeGuard(&self.retry);
         self.retry.lock().lost(self.now());
         let own = async {
             loop {
@@ -352,7 +359,7 @@ impl Connector {
     }
 
     /// Ends with a link on a better way than the present one, when there is one.
-    async fn better(&self, present: &Reached) -> Reached {
+    async fn better(&self, present: &FreshLink) -> FreshLink {
         // Large, and most gateways have none.
         let on_lan = Box::pin(async {
             match &self.shared.lan {
@@ -367,7 +374,7 @@ impl Connector {
     }
 
     /// While a session goes by TCP: ends with a link by QUIC, when that gets through again.
-    async fn quic_again(&self, present: &Reached) -> Reached {
+    async fn quic_again(&self, present: &FreshLink) -> FreshLink {
         if !present.is_by_tcp() {
             return std::future::pending().await;
         }
@@ -384,7 +391,7 @@ impl Connector {
     }
 
     /// How a search ended without a session. Who did not answer is asked last in the next one.
-    fn none_serves(&self, search: Search<impl Fn() -> Duration>) -> End {
+    fn none_serves(&self, search: NodeSearch<impl Fn() -> Duration>) -> SessionEnd {
         let order = &mut self.retry.lock().order;
         for address in search.failed() {
             order.left(address);
@@ -393,7 +400,7 @@ impl Connector {
     }
 
     /// The pause after a search, or a session that lived so long.
-    fn pause(&self, end: &End, lived: Duration) -> Duration {
+    fn pause(&self, end: &SessionEnd, lived: Duration) -> Duration {
         let pause = self.retry.lock().pause(end, lived, self.now(), self.draw());
         let again_in = end.again_at().map(|at| at.saturating_duration_since(Instant::now()));
         again_in.map_or(pause, |again_in| again_in.min(pause))
@@ -404,7 +411,7 @@ impl Connector {
     }
 
     /// Says why there is no session, and mends what can be mended.
-    fn note(&self, end: &End, delay: Duration) {
+    fn note(&self, end: &SessionEnd, delay: Duration) {
         let mut why = end.to_string();
         if end.is(RefusalCode::Replaced) {
             why = format!(
@@ -416,7 +423,7 @@ impl Connector {
         }
         tracing::info!(%end, delay_ms = delay.as_millis() as u64, "no session; connecting again");
         self.shared.with(|core, _| core.session_failure = Some(why));
-        let End::Refused { code, message, .. } = end.decisive() else { return };
+        let SessionEnd::Refused { code, message, .. } = end.decisive() else { return };
         self.shared.with(|core, _| core.session_refusal = Some((code.clone(), message.clone())));
         if end.is(RefusalCode::StaleBoot) {
             match random_array(&*self.shared.entropy) {

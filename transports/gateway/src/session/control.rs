@@ -5,13 +5,18 @@ use twin_transports::codec::{Frame, FrameError, FrameWriter};
 use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::link::SendStream;
 
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::session::survey::Surveys;
-use crate::shared::Shared;
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::session::survey::SurveyState;
+use crate::shared::GatewayShared;
 
 /// Sends what there is, then waits for more, or until something's time has come.
-pub(crate) async fn control(shared: &Shared, mut writer: FrameWriter<SendStream>, due: &Due, surveys: &Surveys) -> End {
+pub(crate) async fn control(
+    shared: &GatewayShared,
+    mut writer: FrameWriter<SendStream>,
+    due: &OutstandingRequests,
+    surveys: &SurveyState,
+) -> SessionEnd {
     loop {
         let (mut frames, next, now) = shared.with(|core, now| {
             let next = core.tick(now);

@@ -10,14 +10,14 @@ use crate::limits::{DISPLACED_PAUSE_MAX, DISPLACED_SETTLED_PAUSES};
 
 /// The displacements so far.
 #[derive(Debug, Default)]
-pub(crate) struct Displaced {
+pub(crate) struct DisplacementBackoff {
     /// The last pause.
     pause: Duration,
     /// When it ended, or will.
     back_at: Duration,
 }
 
-impl Displaced {
+impl DisplacementBackoff {
     /// Records another displacement and returns the pause, which is at least as long as the node asks for.
     pub(crate) fn again(&mut self, least: Duration, now: Duration) -> Duration {
         let stayed = now.saturating_sub(self.back_at);
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn two_boxes_with_the_same_credentials_displace_each_other_ever_more_seldom() {
-        let mut boxes = [Displaced::default(), Displaced::default()];
+        let mut boxes = [DisplacementBackoff::default(), DisplacementBackoff::default()];
         let (mut now, mut times) = (Duration::ZERO, 0);
         while now < 24 * HOUR {
             now += boxes[times % 2].again(LEAST, now);
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn who_was_left_in_peace_is_back_soon_the_next_time() {
-        let mut displaced = Displaced::default();
+        let mut displaced = DisplacementBackoff::default();
         for hour in 1..10 {
             assert_eq!(displaced.again(LEAST, hour * HOUR), LEAST);
         }

@@ -11,19 +11,19 @@ use twin_transports::link::RecvStream;
 
 use crate::core::calls::CallStep;
 use crate::lan::answer_node;
-use crate::method::{Handler, MethodAnswer, MethodCall};
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::session::survey::Surveys;
-use crate::shared::Shared;
+use crate::method::{MethodAnswer, MethodCall, MethodHandler};
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::session::survey::SurveyState;
+use crate::shared::GatewayShared;
 
 /// Gives each frame to the core; runs the handlers of calls.
 pub(crate) async fn downlink(
-    shared: &Arc<Shared>,
+    shared: &Arc<GatewayShared>,
     mut reader: FrameReader<RecvStream>,
-    due: &Due,
-    surveys: &Surveys,
-) -> End {
+    due: &OutstandingRequests,
+    surveys: &SurveyState,
+) -> SessionEnd {
     loop {
         match reader.next().await {
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
@@ -61,7 +61,7 @@ pub(crate) async fn downlink(
                     other => tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here"),
                 });
             }
-            Ok(None) => return End::Failed("the node finished the control stream".into()),
+            Ok(None) => return SessionEnd::Failed("the node finished the control stream".into()),
             Err(error) => return error.into(),
         }
     }
@@ -73,7 +73,7 @@ fn is_answer(frame: &Frame) -> bool {
 }
 
 /// Runs a call's handler on its own, for at most as long as the caller waits.
-fn run(shared: &Arc<Shared>, call: Call) {
+fn run(shared: &Arc<GatewayShared>, call: Call) {
     let Some(handler) = shared.methods.get(&call.method) else {
         shared.with(|core, _| core.answer_call(call.twin, call.call, CallOutcome::NoSuchMethod));
         return;
@@ -101,7 +101,7 @@ fn run(shared: &Arc<Shared>, call: Call) {
     });
 }
 
-async fn handle(handler: &Handler, call: MethodCall) -> MethodAnswer {
+async fn handle(handler: &MethodHandler, call: MethodCall) -> MethodAnswer {
     let method = call.method.clone();
     // The application's panic is the application's answer: the gateway goes on.
     let Ok(future) = std::panic::catch_unwind(AssertUnwindSafe(|| handler(call))) else {

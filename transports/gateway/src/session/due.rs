@@ -9,13 +9,13 @@ use tokio::sync::Notify;
 
 /// Requests (batches, attach, detach, get) and answers of one session.
 #[derive(Debug, Default)]
-pub(crate) struct Due {
+pub(crate) struct OutstandingRequests {
     asked: AtomicU64,
     answered: AtomicU64,
     sent: Notify,
 }
 
-impl Due {
+impl OutstandingRequests {
     /// Something was sent that no answer is due to.
     pub(crate) fn sent(&self) {
         self.sent.notify_one();

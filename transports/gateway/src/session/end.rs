@@ -10,7 +10,7 @@ use twin_transports::refuse::RefusalCode;
 
 /// How it ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum End {
+pub(crate) enum SessionEnd {
     /// The gateway stops.
     #[error("stopped")]
     Stopped,
@@ -39,7 +39,7 @@ pub(crate) enum End {
     #[error("{text}")]
     NoneServes {
         /// The answer that says when to try again.
-        decisive: Box<End>,
+        decisive: Box<SessionEnd>,
         /// The answer of each node, as text.
         text: String,
         /// When a standby among them was to be asked again.
@@ -47,7 +47,7 @@ pub(crate) enum End {
     },
 }
 
-impl End {
+impl SessionEnd {
     pub(crate) fn failed(error: impl std::fmt::Display) -> Self {
         Self::Failed(error.to_string())
     }
@@ -82,7 +82,7 @@ impl End {
     }
 }
 
-impl From<Refused> for End {
+impl From<Refused> for SessionEnd {
     fn from(refused: Refused) -> Self {
         Self::Refused {
             code: refused.code,
@@ -93,13 +93,13 @@ impl From<Refused> for End {
     }
 }
 
-impl From<FrameError> for End {
+impl From<FrameError> for SessionEnd {
     fn from(error: FrameError) -> Self {
         Self::failed(error)
     }
 }
 
-impl From<LinkError> for End {
+impl From<LinkError> for SessionEnd {
     fn from(error: LinkError) -> Self {
         match error {
             LinkError::Refused(refused) => refused.into(),

@@ -8,18 +8,18 @@ use twin_transports::frames::session::{Hello, PROTOCOL_VERSION, Proof, StreamCla
 use twin_transports::limits::FRAME_BYTES_MAX;
 use twin_transports::link::{Link, RecvStream, SendStream};
 
-use crate::session::end::End;
+use crate::session::end::SessionEnd;
 
 /// The identity of this run of the gateway.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Run {
+pub(crate) struct RunIdentity {
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) boot_nonce: [u8; 16],
 }
 
 /// The control stream of an open session.
-pub(crate) struct Control {
+pub(crate) struct ControlStream {
     pub(crate) welcome: Welcome,
     pub(crate) writer: FrameWriter<SendStream>,
     pub(crate) reader: FrameReader<RecvStream>,
@@ -29,18 +29,18 @@ pub(crate) struct Control {
 pub(crate) async fn handshake(
     link: &Link,
     credentials: &Credentials,
-    run: Run,
+    run: RunIdentity,
     agent: &str,
     lan: Option<&str>,
     entropy: &dyn Entropy,
-) -> Result<Control, End> {
+) -> Result<ControlStream, SessionEnd> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await?;
     let hello = Hello {
         protocol: PROTOCOL_VERSION,
         site: credentials.site.clone(),
         name: credentials.name.clone(),
         product_key: credentials.product_key.clone(),
-        nonce: random_array(entropy).map_err(End::failed)?,
+        nonce: random_array(entropy).map_err(SessionEnd::failed)?,
         outbox: run.outbox,
         boot: run.boot,
         boot_nonce: run.boot_nonce,
@@ -57,7 +57,7 @@ pub(crate) async fn handshake(
             Frame::Challenge(challenge) => challenge,
             other => return Err(unexpected("challenge", &other)),
         };
-        let exporter = link.export().map_err(End::failed)?;
+        let exporter = link.export().map_err(SessionEnd::failed)?;
         let signature = credentials.identity.sign(&proof_input(&hello, &challenge, &exporter)).unwrap_or_default();
         writer.send(Proof { signature }).await?;
     }
@@ -66,14 +66,14 @@ pub(crate) async fn handshake(
             let limit_bytes = (welcome.frame_bytes_max as usize).min(FRAME_BYTES_MAX);
             let (reader, mut writer) = link.welcomed(reader, writer).await?;
             writer.set_limit(limit_bytes);
-            Ok(Control { welcome, writer, reader })
+            Ok(ControlStream { welcome, writer, reader })
         }
         other => Err(unexpected("welcome", &other)),
     }
 }
 
 /// The next frame; a refusal is an error.
-async fn next(reader: &mut FrameReader<RecvStream>, link: &Link) -> Result<Frame, End> {
+async fn next(reader: &mut FrameReader<RecvStream>, link: &Link) -> Result<Frame, SessionEnd> {
     match reader.next().await {
         Ok(Some(Frame::Refused(refused))) => Err(refused.into()),
         Ok(Some(frame)) => Ok(frame),
@@ -83,6 +83,6 @@ async fn next(reader: &mut FrameReader<RecvStream>, link: &Link) -> Result<Frame
     }
 }
 
-fn unexpected(wanted: &str, frame: &Frame) -> End {
-    End::Failed(format!("the node sent a {} where a {wanted} was due", frame.kind_name()))
+fn unexpected(wanted: &str, frame: &Frame) -> SessionEnd {
+    SessionEnd::Failed(format!("the node sent a {} where a {wanted} was due", frame.kind_name()))
 }

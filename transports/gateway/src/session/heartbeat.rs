@@ -8,15 +8,20 @@ use twin_transports::codec::encode_datagram;
 use twin_transports::limits::LOAD_HUNDREDTHS_MAX;
 use twin_transports::link::{Link, LinkError};
 
-use crate::core::Core;
+use crate::core::GatewayCore;
 use crate::health::{cpus, load_hundredths};
 use crate::limits::HEARTBEAT_INTERVALS;
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::shared::Shared;
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::shared::GatewayShared;
 
 /// Sends heartbeats as often as the node asked. Ends with the link only.
-pub(crate) async fn heartbeats(shared: &Shared, link: &Link, every_ms: u32, due: &Due) -> End {
+pub(crate) async fn heartbeats(
+    shared: &GatewayShared,
+    link: &Link,
+    every_ms: u32,
+    due: &OutstandingRequests,
+) -> SessionEnd {
     let every = Duration::from_millis(every_ms.into()).clamp(*HEARTBEAT_INTERVALS.start(), *HEARTBEAT_INTERVALS.end());
     let mut at = Instant::now();
     loop {
@@ -41,12 +46,12 @@ pub(crate) async fn heartbeats(shared: &Shared, link: &Link, every_ms: u32, due:
 
 /// Says how things stand, now. Also the last thing a gateway says: what a node shows of it afterwards would otherwise be up to an
 /// interval old.
-pub(crate) fn beat(shared: &Shared, link: &Link) -> Result<(), LinkError> {
+pub(crate) fn beat(shared: &GatewayShared, link: &Link) -> Result<(), LinkError> {
     link.send_message(heartbeat(shared, link))
 }
 
-fn heartbeat(shared: &Shared, link: &Link) -> Bytes {
-    let mut heartbeat = shared.with(Core::next_heartbeat);
+fn heartbeat(shared: &GatewayShared, link: &Link) -> Bytes {
+    let mut heartbeat = shared.with(GatewayCore::next_heartbeat);
     let path = link.path();
     let health = &mut heartbeat.health;
     health.load_hundredths = load_hundredths().map(|load| load.min(LOAD_HUNDREDTHS_MAX));

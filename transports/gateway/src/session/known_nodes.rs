@@ -26,19 +26,19 @@ const NODES_FILE: &str = "nodes.json";
 const VERSION: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Kept {
+struct StoredNodes {
     version: u32,
     /// PEM text of the CA.
     ca: String,
     nodes: Vec<String>,
     /// Files of earlier releases have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    owner: Option<KeptOwner>,
+    owner: Option<StoredOwner>,
 }
 
 /// The latest owner, and whose devices it owns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct KeptOwner {
+struct StoredOwner {
     site: SiteId,
     product_key: String,
     order: OwnerOrder,
@@ -49,7 +49,7 @@ struct KeptOwner {
 pub(crate) struct KnownNodes {
     /// `None`: there is no folder to keep them in.
     path: Option<PathBuf>,
-    kept: Kept,
+    kept: StoredNodes,
 }
 
 impl KnownNodes {
@@ -62,7 +62,7 @@ impl KnownNodes {
             Some(kept) => (Vec::new(), kept.owner),
             None => (Vec::new(), None),
         };
-        Self { path, kept: Kept { version: VERSION, ca: ca.to_owned(), nodes, owner } }
+        Self { path, kept: StoredNodes { version: VERSION, ca: ca.to_owned(), nodes, owner } }
     }
 
     /// The latest owner that a gateway with these credentials has met.
@@ -88,7 +88,7 @@ impl KnownNodes {
             (self.kept.ca, self.kept.nodes) = (shown.ca.clone(), nodes);
         }
         let (site, product_key) = (shown.site.clone(), shown.product_key.clone());
-        self.kept.owner = Some(KeptOwner { site, product_key, order });
+        self.kept.owner = Some(StoredOwner { site, product_key, order });
         self.kept != before
     }
 
@@ -103,7 +103,7 @@ impl KnownNodes {
     }
 }
 
-fn read(path: &Path) -> Option<Kept> {
+fn read(path: &Path) -> Option<StoredNodes> {
     let read = match read_small_file(path, NODES_FILE_BYTES_MAX) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
         Err(SmallFileError::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => return None,

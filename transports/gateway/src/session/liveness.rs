@@ -12,7 +12,7 @@ use crate::limits::{SILENCE_FALSE_ALARMS_MAX, SILENCE_MAX, SILENCE_ROUND_TRIPS, 
 
 /// A snapshot of a connection's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counters {
+pub(crate) struct TrafficCounters {
     /// Packets sent.
     pub(crate) sent: u64,
     /// Packets received.
@@ -21,7 +21,7 @@ pub(crate) struct Counters {
     pub(crate) round_trip: Duration,
 }
 
-impl Counters {
+impl TrafficCounters {
     /// Reads the link's current counters.
     pub(crate) fn of(link: &Link) -> Self {
         let path = link.path();
@@ -31,7 +31,7 @@ impl Counters {
 
 /// The verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sign {
+pub(crate) enum LivenessVerdict {
     /// Nothing is due.
     Quiet,
     /// Something is due.
@@ -44,7 +44,7 @@ pub(crate) enum Sign {
 
 /// Watches one connection.
 #[derive(Debug)]
-pub(crate) struct Liveness {
+pub(crate) struct LivenessMonitor {
     received: u64,
     /// Packets sent when the last look found a new one received.
     sent_then: u64,
@@ -55,9 +55,9 @@ pub(crate) struct Liveness {
     jitter: Duration,
 }
 
-impl Liveness {
+impl LivenessMonitor {
     /// For a connection that stands so, with 64 random bits.
-    pub(crate) fn new(now: Counters, random: u64) -> Self {
+    pub(crate) fn new(now: TrafficCounters, random: u64) -> Self {
         let jitter = Duration::from_millis(random % (SILENCE_MAX.as_millis() as u64 / 2));
         Self {
             received: now.received,
@@ -70,7 +70,7 @@ impl Liveness {
     }
 
     /// A look at the counters.
-    pub(crate) fn look(&mut self, counters: Counters, now: Duration) -> Sign {
+    pub(crate) fn look(&mut self, counters: TrafficCounters, now: Duration) -> LivenessVerdict {
         if counters.received != self.received {
             if std::mem::take(&mut self.was_silent) {
                 // Slow, not gone. If the node or the network is overloaded, new connections would only add to it.
@@ -79,21 +79,21 @@ impl Liveness {
             self.received = counters.received;
             self.sent_then = counters.sent;
             self.waiting_since = None;
-            return Sign::Waiting;
+            return LivenessVerdict::Waiting;
         }
         if counters.sent == self.sent_then {
-            return Sign::Quiet;
+            return LivenessVerdict::Quiet;
         }
         let waited = now.saturating_sub(*self.waiting_since.get_or_insert(now));
         let usual = counters.round_trip * SILENCE_ROUND_TRIPS;
         let silent_after = (SILENCE_MAX + self.jitter).max(usual) * (1 << self.false_alarms);
         if waited >= silent_after {
             self.was_silent = true;
-            Sign::Silent
+            LivenessVerdict::Silent
         } else if waited >= SILENCE_TICK.max(counters.round_trip * 2) {
-            Sign::Overdue
+            LivenessVerdict::Overdue
         } else {
-            Sign::Waiting
+            LivenessVerdict::Waiting
         }
     }
 }
@@ -102,13 +102,17 @@ impl Liveness {
 mod tests {
     use super::*;
 
-    fn counters(sent: u64, received: u64) -> Counters {
-        Counters { sent, received, round_trip: Duration::from_millis(1) }
+    fn counters(sent: u64, received: u64) -> TrafficCounters {
+        TrafficCounters { sent, received, round_trip: Duration::from_millis(1) }
     }
 
     /// The first verdicts of each kind while nothing comes, with their times in milliseconds.
-    fn verdicts(liveness: &mut Liveness, counters: Counters, from_ms: u64) -> Vec<(u64, Sign)> {
-        let mut seen: Vec<(u64, Sign)> = Vec::new();
+    fn verdicts(
+        liveness: &mut LivenessMonitor,
+        counters: TrafficCounters,
+        from_ms: u64,
+    ) -> Vec<(u64, LivenessVerdict)> {
+        let mut seen: Vec<(u64, LivenessVerdict)> = Vec::new();
         for ms in (0..20_000).step_by(100) {
             let sign = liveness.look(counters, Duration::from_millis(from_ms + ms));
             if seen.last().is_none_or(|(_, last)| *last != sign) {
@@ -120,32 +124,38 @@ mod tests {
 
     #[test]
     fn who_said_nothing_is_owed_nothing() {
-        let mut liveness = Liveness::new(counters(9, 5), 0);
-        assert_eq!(verdicts(&mut liveness, counters(9, 5), 0), [(0, Sign::Quiet)]);
+        let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
+        assert_eq!(verdicts(&mut liveness, counters(9, 5), 0), [(0, LivenessVerdict::Quiet)]);
     }
 
     #[test]
     fn an_answer_that_does_not_come_is_overdue_and_then_the_node_is_silent() {
-        let mut liveness = Liveness::new(counters(9, 5), 0);
+        let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
         let seen = verdicts(&mut liveness, counters(10, 5), 0);
-        assert_eq!(seen, [(0, Sign::Waiting), (200, Sign::Overdue), (500, Sign::Silent)]);
+        assert_eq!(
+            seen,
+            [(0, LivenessVerdict::Waiting), (200, LivenessVerdict::Overdue), (500, LivenessVerdict::Silent)]
+        );
     }
 
     #[test]
     fn a_slow_network_is_not_silence() {
-        let mut liveness = Liveness::new(counters(9, 5), 0);
-        let slow = Counters { round_trip: Duration::from_secs(1), ..counters(10, 5) };
+        let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
+        let slow = TrafficCounters { round_trip: Duration::from_secs(1), ..counters(10, 5) };
         let seen = verdicts(&mut liveness, slow, 0);
-        assert_eq!(seen, [(0, Sign::Waiting), (2_000, Sign::Overdue), (6_000, Sign::Silent)]);
+        assert_eq!(
+            seen,
+            [(0, LivenessVerdict::Waiting), (2_000, LivenessVerdict::Overdue), (6_000, LivenessVerdict::Silent)]
+        );
     }
 
     #[test]
     fn false_alarms_make_it_patient_within_a_bound() {
-        let mut liveness = Liveness::new(counters(0, 0), 0);
+        let mut liveness = LivenessMonitor::new(counters(0, 0), 0);
         let mut silent_after_ms = Vec::new();
         for round in 1..=6 {
             let seen = verdicts(&mut liveness, counters(round * 2, round - 1), round * 100_000);
-            silent_after_ms.extend(seen.iter().filter(|(_, sign)| *sign == Sign::Silent).map(|(ms, _)| *ms));
+            silent_after_ms.extend(seen.iter().filter(|(_, sign)| *sign == LivenessVerdict::Silent).map(|(ms, _)| *ms));
             liveness.look(counters(round * 2, round), Duration::from_millis(round * 100_000 + 50_000));
         }
         assert_eq!(silent_after_ms, [500, 1_000, 2_000, 4_000, 8_000, 8_000]);

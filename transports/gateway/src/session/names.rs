@@ -12,19 +12,19 @@ use crate::limits::NEXT_NODE_AFTER;
 use crate::nodes::NodeList;
 
 /// Looks a name up: `host:port`.
-type LookUp = fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
+type DnsLookup = fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 
 /// The nodes' names, and what is known of them.
-pub(crate) struct Names {
-    all: Vec<Name>,
-    look_up: LookUp,
+pub(crate) struct NodeNameResolver {
+    all: Vec<NodeHostName>,
+    look_up: DnsLookup,
     /// The node that serves instead of the last one, which said so.
     next: Option<String>,
     /// At most one for each name, however long the system takes.
     lookups: FuturesUnordered<BoxFuture<'static, (String, io::Result<Vec<SocketAddr>>)>>,
 }
 
-struct Name {
+struct NodeHostName {
     text: String,
     /// The name came from the cluster, not from the options.
     was_told: bool,
@@ -36,7 +36,7 @@ struct Name {
 
 /// The result of resolving the names.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct ResolvedAddresses {
     /// The addresses of each name.
     pub(crate) addresses: Vec<Vec<SocketAddr>>,
     /// The one to ask first, as the last node said.
@@ -45,15 +45,15 @@ pub(crate) struct Found {
     pub(crate) failures: Vec<String>,
 }
 
-impl Names {
+impl NodeNameResolver {
     pub(crate) fn new(nodes: NodeList) -> Self {
         Self::looked_up_by(nodes, |name| {
             Box::pin(async move { tokio::net::lookup_host(name).await.map(Iterator::collect) })
         })
     }
 
-    fn looked_up_by(nodes: NodeList, look_up: LookUp) -> Self {
-        let all = nodes.into_addresses().into_iter().map(|text| Name::new(text, false)).collect();
+    fn looked_up_by(nodes: NodeList, look_up: DnsLookup) -> Self {
+        let all = nodes.into_addresses().into_iter().map(|text| NodeHostName::new(text, false)).collect();
         Self { all, look_up, next: None, lookups: FuturesUnordered::new() }
     }
 
@@ -62,7 +62,7 @@ impl Names {
         self.all.retain(|name| !name.was_told || nodes.contains(&name.text));
         for node in nodes {
             if self.all.iter().all(|name| name.text != *node) {
-                self.all.push(Name::new(node.clone(), true));
+                self.all.push(NodeHostName::new(node.clone(), true));
             }
         }
     }
@@ -70,14 +70,14 @@ impl Names {
     /// This node serves now: the next search begins with it.
     pub(crate) fn handed_on(&mut self, next: &str) {
         if self.all.iter().all(|name| name.text != next) {
-            self.all.push(Name::new(next.to_owned(), true));
+            self.all.push(NodeHostName::new(next.to_owned(), true));
         }
         self.next = Some(next.to_owned());
     }
 
     /// Looks all of them up. A name that takes long holds up the others for a moment only, and is there next time; where nothing else is
     /// known it has `patience`. A name that cannot be looked up keeps the addresses that it had.
-    pub(crate) async fn look_up(&mut self, patience: Duration) -> Found {
+    pub(crate) async fn look_up(&mut self, patience: Duration) -> ResolvedAddresses {
         for name in self.all.iter_mut().filter(|name| !name.is_looked_up) {
             name.is_looked_up = true;
             let (text, looked_up) = (name.text.clone(), (self.look_up)(name.text.clone()));
@@ -93,7 +93,10 @@ impl Names {
             }
         }
         let next = self.next.take().and_then(|next| self.all.iter().find(|name| name.text == next));
-        let mut found = Found { next: next.and_then(|name| name.addresses.first()).copied(), ..Found::default() };
+        let mut found = ResolvedAddresses {
+            next: next.and_then(|name| name.addresses.first()).copied(),
+            ..ResolvedAddresses::default()
+        };
         for name in &self.all {
             if name.addresses.is_empty() {
                 let why = name.failure.as_deref().unwrap_or("no answer yet");
@@ -106,7 +109,7 @@ impl Names {
     }
 }
 
-impl Name {
+impl NodeHostName {
     fn new(text: String, was_told: bool) -> Self {
         Self { text, was_told, is_looked_up: false, addresses: Vec::new(), failure: None }
     }
@@ -129,8 +132,8 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(2);
 
-    fn names(list: &str, look_up: LookUp) -> Names {
-        Names::looked_up_by(NodeList::of_option(list).unwrap(), look_up)
+    fn names(list: &str, look_up: DnsLookup) -> NodeNameResolver {
+        NodeNameResolver::looked_up_by(NodeList::of_option(list).unwrap(), look_up)
     }
 
     fn address(text: &str) -> Vec<SocketAddr> {
@@ -174,14 +177,14 @@ mod tests {
         assert!(failed.addresses.is_empty() && failed.failures[0].contains("no name server"), "{failed:?}");
         for known in ["10.0.0.1:1", "10.0.0.1:1", "10.0.0.9:1"] {
             let found = names.look_up(PATIENCE).await;
-            assert_eq!(found, Found { addresses: vec![address(known)], ..Found::default() });
+            assert_eq!(found, ResolvedAddresses { addresses: vec![address(known)], ..ResolvedAddresses::default() });
         }
     }
 
     #[tokio::test]
     async fn nodes_that_the_cluster_tells_of_come_after_those_of_the_options() {
-        let mut names = Names::new("127.0.0.1:1".parse().unwrap());
-        let known = async |names: &mut Names| names.look_up(PATIENCE).await.addresses.concat();
+        let mut names = NodeNameResolver::new("127.0.0.1:1".parse().unwrap());
+        let known = async |names: &mut NodeNameResolver| names.look_up(PATIENCE).await.addresses.concat();
         names.told(&["127.0.0.1:2".into(), "127.0.0.1:1".into(), "127.0.0.1:3".into()]);
         assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"].map(|it| address(it)[0]));
         names.told(&["127.0.0.1:3".into()]);
@@ -190,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn addresses_need_no_name_server() {
-        let mut names = Names::new("127.0.0.1:1,[::1]:2".parse().unwrap());
+        let mut names = NodeNameResolver::new("127.0.0.1:1,[::1]:2".parse().unwrap());
         let found = names.look_up(PATIENCE).await;
         assert_eq!(found.addresses, [address("127.0.0.1:1"), address("[::1]:2")]);
     }

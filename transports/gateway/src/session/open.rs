@@ -7,35 +7,35 @@ use tokio::time::timeout;
 use twin_core::numbers::OwnerOrder;
 use twin_transports::link::Link;
 
-use crate::core::Session;
+use crate::core::SessionState;
 use crate::limits::{GOODBYE_PAUSE, REASON_PAUSE};
 use crate::outbox::format::Class;
 use crate::session::control::control;
 use crate::session::downlink::downlink;
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::session::handshake::Control;
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::session::handshake::ControlStream;
 use crate::session::heartbeat::{beat, heartbeats};
 use crate::session::parting::part;
-use crate::session::reached::Reached;
+use crate::session::reached::FreshLink;
 use crate::session::readings::readings;
 use crate::session::replacement::replacement;
-use crate::session::survey::Surveys;
+use crate::session::survey::SurveyState;
 use crate::session::uplink::uplink;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// How a session went.
-pub(crate) enum Over {
+pub(crate) enum SessionOutcome {
     /// The session or attempt ended.
-    Ended(End),
+    Ended(SessionEnd),
     /// The node answers on this link: it had gone silent, or a better way is open.
-    Replaced(Reached),
+    Replaced(FreshLink),
 }
 
 /// Ends the session in the core when dropped, however that came about.
-struct Disconnect<'a>(&'a Shared);
+struct DisconnectGuard<'a>(&'a GatewayShared);
 
-impl Drop for Disconnect<'_> {
+impl Drop for DisconnectGuard<'_> {
     fn drop(&mut self) {
         self.0.with(|core, now| {
             core.left_at = Some(now);
@@ -47,15 +47,15 @@ impl Drop for Disconnect<'_> {
 
 /// Runs the session until it ends. `reach` makes another link to the node, should it go silent on this one;
 /// `better` ends with one that is to be preferred.
-pub(crate) async fn run_session<F: Future<Output = Reached>>(
-    shared: &Arc<Shared>,
+pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
+    shared: &Arc<GatewayShared>,
     link: &Link,
-    opened: Control,
+    opened: ControlStream,
     reach: impl FnMut() -> F,
-    better: impl Future<Output = Reached>,
-) -> Over {
-    let Control { welcome, writer, reader } = opened;
-    let session = Session {
+    better: impl Future<Output = FreshLink>,
+) -> SessionOutcome {
+    let ControlStream { welcome, writer, reader } = opened;
+    let session = SessionState {
         number: welcome.session,
         owner: welcome.owner,
         alarms: welcome.alarms,
@@ -68,13 +68,13 @@ pub(crate) async fn run_session<F: Future<Output = Reached>>(
         let text = of_the_past(welcome.owner, latest);
         // Of a lead that was lost the next one is found soon. A lineage is given up by people.
         let is_given_up = welcome.owner.lineage < latest.lineage;
-        return Over::Ended(if is_given_up { End::GivenUp(text) } else { End::Failed(text) });
+        return SessionOutcome::Ended(if is_given_up { SessionEnd::GivenUp(text) } else { SessionEnd::Failed(text) });
     }
     tracing::info!(session = welcome.session, "session open");
-    let _disconnect = Disconnect(shared);
+    let _disconnect = DisconnectGuard(shared);
     shared.readings.lock().connected();
     shared.readings_wake.notify_one();
-    let (due, surveys) = (Due::default(), Surveys::default());
+    let (due, surveys) = (OutstandingRequests::default(), SurveyState::default());
     let other = async {
         tokio::select! {
             reached = replacement(shared, link, &due, reach) => reached,
@@ -95,16 +95,16 @@ pub(crate) async fn run_session<F: Future<Output = Reached>>(
         reached = other => {
             part(shared, link, None);
             shared.readings.lock().replacing();
-            return Over::Replaced(reached);
+            return SessionOutcome::Replaced(reached);
         }
     };
     // A stream that ends may only be the first sign of a close, which says why.
     let end = match end {
-        End::Failed(_) => timeout(REASON_PAUSE, link.closed()).await.map_or(end, Into::into),
+        SessionEnd::Failed(_) => timeout(REASON_PAUSE, link.closed()).await.map_or(end, Into::into),
         end => end,
     };
     part(shared, link, Some(&end));
-    Over::Ended(end)
+    SessionOutcome::Ended(end)
 }
 
 /// Advice to the operator about a node that this gateway does not report to, because it has met a later owner.
@@ -122,12 +122,12 @@ fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
 
 /// Waits for the gateway to stop, then says how things stand while the streams are still open: the node ends the session with the
 /// first stream that goes.
-async fn goodbye(shared: &Shared, link: &Link) -> End {
+async fn goodbye(shared: &GatewayShared, link: &Link) -> SessionEnd {
     shared.stop.cancelled().await;
     if beat(shared, link).is_ok() {
         // A close overtakes what is not yet sent. A moment is all it takes, and nothing depends on it.
         let moment = tokio::time::Instant::now() + GOODBYE_PAUSE;
         tokio::time::sleep_until(moment).await;
     }
-    End::Stopped
+    SessionEnd::Stopped
 }

@@ -7,14 +7,14 @@ use crate::limits::ADDRESSES_MAX;
 
 /// Preferences among addresses, learned from earlier sessions.
 #[derive(Debug, Default)]
-pub(crate) struct Order {
+pub(crate) struct AddressPreference {
     /// The address that served last, which is tried first.
     first: Option<SocketAddr>,
     /// Addresses that ended a session, or did not answer, since they last served.
     last: Vec<SocketAddr>,
 }
 
-impl Order {
+impl AddressPreference {
     /// A session with this address was good until the link failed, or the last node said that it serves now.
     pub(crate) fn served(&mut self, address: SocketAddr) {
         self.last.retain(|last| *last != address);
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn the_one_that_served_last_comes_first_and_the_one_that_ended_the_session_last() {
         let names = [vec![at(1), at(11)], vec![at(2), at(1)], vec![at(3)]];
-        let mut order = Order::default();
+        let mut order = AddressPreference::default();
         assert_eq!(order.of(&names), [at(1), at(2), at(3), at(11)]);
         order.served(at(3));
         assert_eq!(order.of(&names), [at(3), at(1), at(2), at(11)]);
@@ -81,13 +81,13 @@ mod tests {
     #[test]
     fn a_name_with_very_many_addresses_leaves_room_for_the_others() {
         let many: Vec<SocketAddr> = (0..60_000).map(|port| ([10, 0, 0, 1], port).into()).collect();
-        let mut order = Order::default();
+        let mut order = AddressPreference::default();
         for address in &many {
             order.left(*address);
         }
         assert_eq!(order.last.len(), ADDRESSES_MAX);
         let order = order.of(&[many, vec![at(2)]]);
         assert_eq!((order.len(), order[1]), (ADDRESSES_MAX, at(2)));
-        assert!(Order::default().of(&[]).is_empty());
+        assert!(AddressPreference::default().of(&[]).is_empty());
     }
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use twin_transports::link::Link;
 
-use crate::session::end::End;
-use crate::shared::Shared;
+use crate::session::end::SessionEnd;
+use crate::shared::GatewayShared;
 
 /// Closes the link of a session that is over. Where other gateways go through this one, they have a moment to move to its next link first,
 /// unless it stops. Of a gateway that was revoked the node closes the link at once.
-pub(crate) fn part(shared: &Arc<Shared>, link: &Link, end: Option<&End>) {
-    let carrier = shared.lan.as_ref().filter(|_| end != Some(&End::Stopped)).and_then(|lan| lan.carrier());
+pub(crate) fn part(shared: &Arc<GatewayShared>, link: &Link, end: Option<&SessionEnd>) {
+    let carrier = shared.lan.as_ref().filter(|_| end != Some(&SessionEnd::Stopped)).and_then(|lan| lan.carrier());
     let Some(carrier) = carrier.filter(|carrier| carrier.passengers() > 0) else { return link.close("bye") };
     let shared = Arc::clone(shared);
     tokio::spawn(async move {

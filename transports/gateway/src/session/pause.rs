@@ -9,11 +9,11 @@ use crate::limits::{
     HANDED_OVER_MAX, RECONNECT_BASE, RECONNECT_MAX, RECONNECT_REFUSED_MIN, RETRY_AFTER_MAX, SESSION_GOOD_AFTER,
     STANDBY_PAUSE_MAX, STANDBY_PAUSE_MIN,
 };
-use crate::session::end::End;
+use crate::session::end::SessionEnd;
 
 /// How long there has been no node that serves.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Absence {
+pub(crate) struct OutageDuration {
     /// The longest pause that this justifies.
     pub(crate) longest: Duration,
     /// How long ago the last one said that another would take over.
@@ -22,7 +22,13 @@ pub(crate) struct Absence {
 
 /// The pause after an attempt, or a session that lived this long. `absence.longest` is for a node that does not answer; one that answers
 /// with a refusal is given more room.
-pub(crate) fn pause(end: &End, lived: Duration, absence: Absence, backoff: &mut Backoff, random: u64) -> Duration {
+pub(crate) fn pause(
+    end: &SessionEnd,
+    lived: Duration,
+    absence: OutageDuration,
+    backoff: &mut Backoff,
+    random: u64,
+) -> Duration {
     let longest = absence.longest;
     if lived >= SESSION_GOOD_AFTER {
         backoff.reset();
@@ -33,28 +39,28 @@ pub(crate) fn pause(end: &End, lived: Duration, absence: Absence, backoff: &mut 
     }
     match end.decisive() {
         // The node spreads those that it sends on. A session that was short says that nodes send them to and fro.
-        End::Refused { retry_after: Some(after), next: Some(_), .. } if lived >= SESSION_GOOD_AFTER => {
+        SessionEnd::Refused { retry_after: Some(after), next: Some(_), .. } if lived >= SESSION_GOOD_AFTER => {
             (*after).min(RETRY_AFTER_MAX)
         }
-        End::Refused { retry_after: Some(after), .. } => {
+        SessionEnd::Refused { retry_after: Some(after), .. } => {
             // A node that cannot serve now is as good as away: another one will soon.
             let longest = if end.is(RefusalCode::Unavailable) { longest } else { RECONNECT_MAX };
             // What the node asks for at least; and not all at the same moment.
             jittered((*after).min(RETRY_AFTER_MAX), random).max(backoff.next(longest, random))
         }
         // Only a person can mend it, but then the gateway must come back by itself.
-        End::Refused { retry_after: None, .. } => jittered(RECONNECT_REFUSED_MIN, random),
-        End::Standby(_) => standby_pause(absence, random),
+        SessionEnd::Refused { retry_after: None, .. } => jittered(RECONNECT_REFUSED_MIN, random),
+        SessionEnd::Standby(_) => standby_pause(absence, random),
         // It answers each time, so its absence says nothing. Another node may serve the later lineage.
-        End::GivenUp(_) => backoff.next(RECONNECT_MAX, random),
-        End::Failed(_) | End::NoneServes { .. } | End::Stopped => backoff.next(longest, random),
+        SessionEnd::GivenUp(_) => backoff.next(RECONNECT_MAX, random),
+        SessionEnd::Failed(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => backoff.next(longest, random),
     }
 }
 
 /// The pause before standbys are asked again. It does not grow with the attempts, only with the time without an active node: after an election,
 /// which takes some two seconds, each gateway is back soon, and meanwhile thousands of them cost a standby little. A lead that was given away is
 /// taken over within some round trips.
-pub(crate) fn standby_pause(absence: Absence, random: u64) -> Duration {
+pub(crate) fn standby_pause(absence: OutageDuration, random: u64) -> Duration {
     if let Some(since) = absence.handed_over.filter(|since| *since < HANDED_OVER_MAX) {
         return jittered(RECONNECT_BASE.max(since / 2), random);
     }
@@ -67,31 +73,34 @@ mod tests {
     use super::*;
     use crate::limits::RECONNECT_CAP_MIN;
 
-    fn away(longest: Duration) -> Absence {
-        Absence { longest, handed_over: None }
+    fn away(longest: Duration) -> OutageDuration {
+        OutageDuration { longest, handed_over: None }
     }
 
     #[test]
     fn after_a_planned_change_the_next_node_is_asked_at_once_and_again_for_a_moment() {
         let (mut now, mut asked) = (Duration::ZERO, 0);
         while now < HANDED_OVER_MAX {
-            let absence = Absence { longest: RECONNECT_CAP_MIN, handed_over: Some(now) };
+            let absence = OutageDuration { longest: RECONNECT_CAP_MIN, handed_over: Some(now) };
             let pause = standby_pause(absence, u64::MAX / 3);
             assert!(pause <= RECONNECT_BASE.max(now) * 3 / 2);
             (now, asked) = (now + pause, asked + 1);
         }
         assert!((4..10).contains(&asked), "{asked}");
-        assert!(standby_pause(Absence { longest: RECONNECT_CAP_MIN, handed_over: Some(now) }, 0) >= STANDBY_PAUSE_MIN);
+        assert!(
+            standby_pause(OutageDuration { longest: RECONNECT_CAP_MIN, handed_over: Some(now) }, 0)
+                >= STANDBY_PAUSE_MIN
+        );
     }
 
-    fn refused(code: RefusalCode, retry_after: Option<Duration>) -> End {
-        End::Refused { code: code.as_str().into(), message: String::new(), retry_after, next: None }
+    fn refused(code: RefusalCode, retry_after: Option<Duration>) -> SessionEnd {
+        SessionEnd::Refused { code: code.as_str().into(), message: String::new(), retry_after, next: None }
     }
 
     #[test]
     fn who_is_sent_on_goes_when_its_turn_comes_but_not_to_and_fro() {
         let turn = Duration::from_millis(3);
-        let sent_on = End::Refused {
+        let sent_on = SessionEnd::Refused {
             code: RefusalCode::Unavailable.as_str().into(),
             message: String::new(),
             retry_after: Some(turn),
@@ -114,8 +123,11 @@ mod tests {
     #[test]
     fn standbys_are_asked_again_soon_however_often_they_were() {
         let mut backoff = Backoff::default();
-        let standby =
-            End::NoneServes { decisive: Box::new(End::Standby(String::new())), text: String::new(), again_at: None };
+        let standby = SessionEnd::NoneServes {
+            decisive: Box::new(SessionEnd::Standby(String::new())),
+            text: String::new(),
+            again_at: None,
+        };
         let mut pauses = |longest, randoms: std::ops::Range<u64>| -> Vec<Duration> {
             randoms.map(|random| pause(&standby, Duration::ZERO, away(longest), &mut backoff, random)).collect()
         };
@@ -143,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_node_of_a_lineage_that_was_given_up_is_asked_ever_more_seldom() {
-        let (mut backoff, end) = (Backoff::default(), End::GivenUp("it is older".into()));
+        let (mut backoff, end) = (Backoff::default(), SessionEnd::GivenUp("it is older".into()));
         let mut next = |random| pause(&end, Duration::ZERO, away(RECONNECT_CAP_MIN), &mut backoff, random);
         let (first, last) = (next(7), (1..100_u64).map(|n| next(n.wrapping_mul(0x9E37_79B9_7F4A_7C15))).max());
         assert!(first < Duration::from_secs(1) && last > Some(RECONNECT_MAX / 2), "{first:?} {last:?}");
@@ -164,7 +176,7 @@ mod tests {
     #[test]
     fn sessions_that_end_at_once_make_the_pauses_grow() {
         let mut backoff = Backoff::default();
-        let failed = End::Failed("cut".into());
+        let failed = SessionEnd::Failed("cut".into());
         let sum = |backoff: &mut Backoff, lived| {
             (0..20).map(|n| pause(&failed, lived, away(RECONNECT_MAX), backoff, u64::MAX - n)).sum::<Duration>()
         };

@@ -15,11 +15,11 @@ use twin_transports::refuse::RefusalCode;
 
 use crate::lan::Through;
 use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
-use crate::session::end::End;
-use crate::session::ways::Ways;
+use crate::session::end::SessionEnd;
+use crate::session::ways::TransportChoice;
 
 /// A link to a node, on which nothing was said yet.
-pub(crate) struct Reached {
+pub(crate) struct FreshLink {
     /// `None`: the link goes over a byte stream.
     endpoint: Option<Endpoint>,
     pub(crate) link: Link,
@@ -34,7 +34,7 @@ pub(crate) struct Reached {
     pub(crate) took: Duration,
 }
 
-impl Reached {
+impl FreshLink {
     /// A link that goes through another gateway.
     pub(crate) fn carried(link: Link, through: Through, shown: Arc<Credentials>, begun: Instant) -> Self {
         let (address, took) = (through.address, begun.elapsed());
@@ -55,16 +55,16 @@ impl Reached {
 }
 
 /// Why there is no link.
-pub(crate) enum Unreached {
+pub(crate) enum ConnectFailure {
     /// The node said why.
-    Answered(End),
+    Answered(SessionEnd),
     /// Nothing came back.
-    Silent(End),
+    Silent(SessionEnd),
 }
 
-impl From<Unreached> for End {
-    fn from(unreached: Unreached) -> Self {
-        let (Unreached::Answered(end) | Unreached::Silent(end)) = unreached;
+impl From<ConnectFailure> for SessionEnd {
+    fn from(unreached: ConnectFailure) -> Self {
+        let (ConnectFailure::Answered(end) | ConnectFailure::Silent(end)) = unreached;
         end
     }
 }
@@ -74,17 +74,21 @@ pub(crate) async fn reach(
     address: SocketAddr,
     shown: Arc<Credentials>,
     patience: Duration,
-    ways: Arc<Mutex<Ways>>,
-) -> Result<Reached, End> {
+    ways: Arc<Mutex<TransportChoice>>,
+) -> Result<FreshLink, SessionEnd> {
     let begun = Instant::now();
     match timeout(patience, reach_by_either(address, &shown, &ways)).await {
-        Ok(Ok(reached)) => Ok(Reached { begun, ..reached }),
+        Ok(Ok(reached)) => Ok(FreshLink { begun, ..reached }),
         Ok(Err(end)) => Err(end),
-        Err(_) => Err(End::Failed(format!("{address} does not answer within {patience:?}"))),
+        Err(_) => Err(SessionEnd::Failed(format!("{address} does not answer within {patience:?}"))),
     }
 }
 
-async fn reach_by_either(address: SocketAddr, shown: &Arc<Credentials>, ways: &Mutex<Ways>) -> Result<Reached, End> {
+async fn reach_by_either(
+    address: SocketAddr,
+    shown: &Arc<Credentials>,
+    ways: &Mutex<TransportChoice>,
+) -> Result<FreshLink, SessionEnd> {
     let tcp_at = ways.lock().asked(address, Instant::now());
     let mut quic = pin!(by_quic(address, shown));
     let mut tcp = pin!(async {
@@ -94,7 +98,7 @@ async fn reach_by_either(address: SocketAddr, shown: &Arc<Credentials>, ways: &M
     let (quic, tcp) = tokio::select! {
         biased;
         quic = &mut quic => match quic {
-            Err(Unreached::Silent(_)) => (quic, tcp.await),
+            Err(ConnectFailure::Silent(_)) => (quic, tcp.await),
             answered => {
                 ways.lock().answered(address);
                 return answered.map_err(Into::into);
@@ -105,20 +109,20 @@ async fn reach_by_either(address: SocketAddr, shown: &Arc<Credentials>, ways: &M
             Ok(reached) if !ways.lock().is_blocked() => {
                 let patience = QUIC_HEAD_START.max(reached.took * WELCOME_CONNECTS);
                 let again = timeout(patience, by_quic(address, shown)).await;
-                (again.unwrap_or_else(|late| Err(Unreached::Silent(End::failed(late)))), Ok(reached))
+                (again.unwrap_or_else(|late| Err(ConnectFailure::Silent(SessionEnd::failed(late)))), Ok(reached))
             }
-            Err(Unreached::Silent(_)) => (quic.await, tcp),
+            Err(ConnectFailure::Silent(_)) => (quic.await, tcp),
             answered => return answered.map_err(Into::into),
         },
     };
     match (quic, tcp) {
-        (Err(Unreached::Silent(_)), Ok(reached)) => {
+        (Err(ConnectFailure::Silent(_)), Ok(reached)) => {
             tracing::info!(%address, "QUIC has no answer from the node, and TCP has: the session goes by TCP");
             ways.lock().blocked(Instant::now());
             Ok(reached)
         }
-        (Err(Unreached::Silent(_)), Err(Unreached::Answered(end)))
-        | (Err(Unreached::Silent(end)), Err(Unreached::Silent(_))) => Err(end),
+        (Err(ConnectFailure::Silent(_)), Err(ConnectFailure::Answered(end)))
+        | (Err(ConnectFailure::Silent(end)), Err(ConnectFailure::Silent(_))) => Err(end),
         (answered, _) => {
             ways.lock().answered(address);
             answered.map_err(Into::into)
@@ -127,11 +131,11 @@ async fn reach_by_either(address: SocketAddr, shown: &Arc<Credentials>, ways: &M
 }
 
 /// Connects by QUIC, however long it takes.
-pub(crate) async fn by_quic(address: SocketAddr, shown: &Arc<Credentials>) -> Result<Reached, Unreached> {
+pub(crate) async fn by_quic(address: SocketAddr, shown: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
-    let endpoint = client_endpoint(address).map_err(|error| Unreached::Silent(End::failed(error)))?;
+    let endpoint = client_endpoint(address).map_err(|error| ConnectFailure::Silent(SessionEnd::failed(error)))?;
     match connect(&endpoint, address, shown).await {
-        Ok(connection) => Ok(Reached {
+        Ok(connection) => Ok(FreshLink {
             endpoint: Some(endpoint),
             link: Link::Quic(connection),
             address,
@@ -144,25 +148,25 @@ pub(crate) async fn by_quic(address: SocketAddr, shown: &Arc<Credentials>) -> Re
     }
 }
 
-async fn by_tcp(address: SocketAddr, shown: &Arc<Credentials>) -> Result<Reached, Unreached> {
+async fn by_tcp(address: SocketAddr, shown: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
     match Link::connect_tcp(address, shown).await {
         Ok(link) => {
             let took = begun.elapsed();
-            Ok(Reached { endpoint: None, link, address, through: None, shown: Arc::clone(shown), begun, took })
+            Ok(FreshLink { endpoint: None, link, address, through: None, shown: Arc::clone(shown), begun, took })
         }
-        Err(HandshakeFailure::Standby) => Err(Unreached::Answered(standby(address))),
-        Err(HandshakeFailure::NotTrusted(error)) => Err(Unreached::Answered(not_trusted(&error))),
-        Err(error) => Err(Unreached::Silent(End::failed(error))),
+        Err(HandshakeFailure::Standby) => Err(ConnectFailure::Answered(standby(address))),
+        Err(HandshakeFailure::NotTrusted(error)) => Err(ConnectFailure::Answered(not_trusted(&error))),
+        Err(error) => Err(ConnectFailure::Silent(SessionEnd::failed(error))),
     }
 }
 
-fn standby(address: SocketAddr) -> End {
-    End::Standby(format!("{address} is a standby"))
+fn standby(address: SocketAddr) -> SessionEnd {
+    SessionEnd::Standby(format!("{address} is a standby"))
 }
 
-fn not_trusted(error: &dyn std::fmt::Display) -> End {
-    End::Failed(format!("{error}; the CA in the credentials is not that of the node at this address"))
+fn not_trusted(error: &dyn std::fmt::Display) -> SessionEnd {
+    SessionEnd::Failed(format!("{error}; the CA in the credentials is not that of the node at this address"))
 }
 
 /// TLS alerts by which our own side says that it does not trust the node's certificate: bad certificate, unknown CA, and a
@@ -170,11 +174,11 @@ fn not_trusted(error: &dyn std::fmt::Display) -> End {
 const NOT_TRUSTED: [u8; 3] = [42, 48, 51];
 
 /// A node that has as many connections as it takes says so in QUIC's own words, and a standby in TLS's.
-fn not_connected(address: SocketAddr, error: EndpointError) -> Unreached {
+fn not_connected(address: SocketAddr, error: EndpointError) -> ConnectFailure {
     if error.is_of_standby() {
-        return Unreached::Answered(standby(address));
+        return ConnectFailure::Answered(standby(address));
     }
-    Unreached::Answered(match &error {
+    ConnectFailure::Answered(match &error {
         EndpointError::Connection { source: ConnectionError::TransportError(failed), .. }
             if NOT_TRUSTED.iter().any(|alert| failed.code == quinn::TransportErrorCode::crypto(*alert)) =>
         {
@@ -183,7 +187,7 @@ fn not_connected(address: SocketAddr, error: EndpointError) -> Unreached {
         EndpointError::Connection { source: ConnectionError::ConnectionClosed(close), .. }
             if close.error_code == quinn::TransportErrorCode::CONNECTION_REFUSED =>
         {
-            End::Refused {
+            SessionEnd::Refused {
                 code: RefusalCode::Busy.as_str().to_owned(),
                 message: error.to_string(),
                 retry_after: Some(TURNED_AWAY_PAUSE),
@@ -192,10 +196,10 @@ fn not_connected(address: SocketAddr, error: EndpointError) -> Unreached {
         }
         EndpointError::Connection { source, .. } if *source != ConnectionError::TimedOut => {
             match LinkError::from(source.clone()).into() {
-                refused @ End::Refused { .. } => refused,
-                _ => End::failed(error),
+                refused @ SessionEnd::Refused { .. } => refused,
+                _ => SessionEnd::failed(error),
             }
         }
-        _ => return Unreached::Silent(End::failed(error)),
+        _ => return ConnectFailure::Silent(SessionEnd::failed(error)),
     })
 }

@@ -7,13 +7,13 @@ use twin_transports::frames::readings::write_get;
 use twin_transports::frames::session::StreamClass;
 use twin_transports::link::{Link, RecvStream, SendStream};
 
-use crate::readings::{Answered, Outgoing};
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::shared::Shared;
+use crate::readings::{CompletedRead, OutgoingReadFrame};
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::shared::GatewayShared;
 
 /// Asks and takes answers until the session ends.
-pub(crate) async fn readings(shared: &Shared, link: &Link, due: &Due) -> End {
+pub(crate) async fn readings(shared: &GatewayShared, link: &Link, due: &OutstandingRequests) -> SessionEnd {
     let first = next(shared).await;
     let (writer, reader) = match link.open(StreamClass::Readings).await {
         Ok(stream) => stream,
@@ -26,7 +26,7 @@ pub(crate) async fn readings(shared: &Shared, link: &Link, due: &Due) -> End {
 }
 
 /// Waits for a frame that it is time to send.
-async fn next(shared: &Shared) -> Outgoing {
+async fn next(shared: &GatewayShared) -> OutgoingReadFrame {
     loop {
         let now = shared.clock.monotonic();
         // Not in the match, which would keep the lock.
@@ -42,7 +42,12 @@ async fn next(shared: &Shared) -> Outgoing {
     }
 }
 
-async fn ask(shared: &Shared, mut writer: FrameWriter<SendStream>, first: Outgoing, due: &Due) -> End {
+async fn ask(
+    shared: &GatewayShared,
+    mut writer: FrameWriter<SendStream>,
+    first: OutgoingReadFrame,
+    due: &OutstandingRequests,
+) -> SessionEnd {
     let mut outgoing = first;
     loop {
         if let Err(error) = writer.put_encoded(|out| write_get(out, outgoing.request, &outgoing.twins)) {
@@ -56,7 +61,7 @@ async fn ask(shared: &Shared, mut writer: FrameWriter<SendStream>, first: Outgoi
     }
 }
 
-async fn listen(shared: &Shared, mut reader: FrameReader<RecvStream>, due: &Due) -> End {
+async fn listen(shared: &GatewayShared, mut reader: FrameReader<RecvStream>, due: &OutstandingRequests) -> SessionEnd {
     loop {
         match reader.next_reading().await {
             Ok(Some(Frame::Views(views))) => {
@@ -67,13 +72,13 @@ async fn listen(shared: &Shared, mut reader: FrameReader<RecvStream>, due: &Due)
                     // Others may have waited for this one, to be asked together.
                     shared.readings_wake.notify_one();
                 }
-                answered.into_iter().for_each(Answered::tell);
+                answered.into_iter().for_each(CompletedRead::tell);
             }
             Ok(Some(Frame::Refused(refused))) => return refused.into(),
             Ok(Some(other)) => {
                 tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here");
             }
-            Ok(None) => return End::Failed("the node finished the stream of readings".into()),
+            Ok(None) => return SessionEnd::Failed("the node finished the stream of readings".into()),
             Err(error) => return error.into(),
         }
     }

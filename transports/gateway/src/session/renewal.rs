@@ -10,17 +10,17 @@ use crate::limits::CREDENTIALS_LOOK_INTERVAL;
 
 /// Credentials that may be replaced while the gateway runs.
 #[derive(Debug)]
-pub(crate) struct Renewal(Mutex<State>);
+pub(crate) struct RenewableCredentials(Mutex<RenewalState>);
 
 #[derive(Debug)]
-struct State {
+struct RenewalState {
     /// The credentials of the last connection attempt.
     shown: Arc<Credentials>,
     /// The last logged error about the credential files.
     told: Option<String>,
 }
 
-impl State {
+impl RenewalState {
     /// Reads the credential files; `Some` if they are valid and differ from the credentials last used.
     fn look(&mut self) -> Option<Credentials> {
         match self.shown.renewed() {
@@ -41,9 +41,9 @@ impl State {
     }
 }
 
-impl Renewal {
+impl RenewableCredentials {
     pub(crate) fn new(credentials: Credentials) -> Self {
-        Self(Mutex::new(State { shown: Arc::new(credentials), told: None }))
+        Self(Mutex::new(RenewalState { shown: Arc::new(credentials), told: None }))
     }
 
     /// The credentials for the next connection, renewed if their files changed.
@@ -102,7 +102,7 @@ mod tests {
             file: None,
         };
         made().save(&path).unwrap();
-        let renewal = Renewal::new(Credentials::load(&path).unwrap());
+        let renewal = RenewableCredentials::new(Credentials::load(&path).unwrap());
         let (pause, long) = (Duration::from_secs(60), Duration::from_secs(59));
         let waited = async || {
             let begun = tokio::time::Instant::now();

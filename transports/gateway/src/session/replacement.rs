@@ -10,28 +10,28 @@ use std::time::Duration;
 use twin_transports::link::Link;
 
 use crate::limits::{ASK_EVERY_MAX, SILENCE_TICK};
-use crate::session::due::Due;
+use crate::session::due::OutstandingRequests;
 use crate::session::heartbeat::beat;
-use crate::session::liveness::{Counters, Liveness, Sign};
-use crate::session::reached::Reached;
-use crate::shared::Shared;
+use crate::session::liveness::{LivenessMonitor, LivenessVerdict, TrafficCounters};
+use crate::session::reached::FreshLink;
+use crate::shared::GatewayShared;
 
 /// Watches a link, and ends with another that reached the node while this one was silent. While nothing is sent and no
 /// answer is due, there is nothing to watch. `reach` makes a link, however long it takes; it may be dropped half-way.
-pub(crate) async fn replacement<F: Future<Output = Reached>>(
-    shared: &Shared,
+pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
+    shared: &GatewayShared,
     link: &Link,
-    due: &Due,
+    due: &OutstandingRequests,
     mut reach: impl FnMut() -> F,
-) -> Reached {
+) -> FreshLink {
     let random = shared.with(|core, _| core.draw());
-    let mut liveness = Liveness::new(Counters::of(link), random);
+    let mut liveness = LivenessMonitor::new(TrafficCounters::of(link), random);
     // How long an answer may still take before the node is asked whether it is there; longer with each time that it was.
     let (mut patience, mut answered) = (SILENCE_TICK, 0);
     loop {
         let mut pause = SILENCE_TICK;
         match look(shared, link, &mut liveness) {
-            Sign::Quiet => match due.look() {
+            LivenessVerdict::Quiet => match due.look() {
                 (_, false) => due.something_sent().await,
                 (answers, true) => {
                     patience = if answers == answered { (patience * 2).min(ASK_EVERY_MAX) } else { SILENCE_TICK };
@@ -41,9 +41,9 @@ pub(crate) async fn replacement<F: Future<Output = Reached>>(
                     pause = patience;
                 }
             },
-            Sign::Waiting => {}
-            Sign::Overdue => drop(beat(shared, link)),
-            Sign::Silent => {
+            LivenessVerdict::Waiting => {}
+            LivenessVerdict::Overdue => drop(beat(shared, link)),
+            LivenessVerdict::Silent => {
                 tracing::info!("the node is silent; trying a new link beside the old one");
                 tokio::select! {
                     reached = reach() => return reached,
@@ -56,10 +56,10 @@ pub(crate) async fn replacement<F: Future<Output = Reached>>(
 }
 
 /// Ends when something comes on the old link after all.
-async fn heard(shared: &Shared, link: &Link, liveness: &mut Liveness) {
+async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor) {
     loop {
         wait(SILENCE_TICK).await;
-        if look(shared, link, liveness) != Sign::Silent {
+        if look(shared, link, liveness) != LivenessVerdict::Silent {
             return;
         }
         // QUIC's own probes come ever more seldom; this is answered at once by a node that was started again.
@@ -67,8 +67,8 @@ async fn heard(shared: &Shared, link: &Link, liveness: &mut Liveness) {
     }
 }
 
-fn look(shared: &Shared, link: &Link, liveness: &mut Liveness) -> Sign {
-    liveness.look(Counters::of(link), shared.clock.monotonic())
+fn look(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor) -> LivenessVerdict {
+    liveness.look(TrafficCounters::of(link), shared.clock.monotonic())
 }
 
 async fn wait(pause: Duration) {

@@ -6,16 +6,16 @@ use twin_transports::refuse::RefusalCode;
 
 use crate::backoff::{Backoff, jittered, longest_after};
 use crate::limits::{ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT};
-use crate::session::displaced::Displaced;
-use crate::session::end::End;
-use crate::session::order::Order;
-use crate::session::pause::{Absence, pause, standby_pause};
+use crate::session::displaced::DisplacementBackoff;
+use crate::session::end::SessionEnd;
+use crate::session::order::AddressPreference;
+use crate::session::pause::{OutageDuration, pause, standby_pause};
 
 /// State from earlier connection attempts that decides the next one.
 #[derive(Debug)]
-pub(crate) struct Retry {
+pub(crate) struct ReconnectState {
     backoff: Backoff,
-    displaced: Displaced,
+    displaced: DisplacementBackoff,
     /// Since when there is no node to talk to.
     away_since: Option<Duration>,
     /// When a node last said that another one takes over.
@@ -25,19 +25,19 @@ pub(crate) struct Retry {
     /// As long as attempts are known to need here: never less patience than this.
     patience_min: Duration,
     /// The order in which addresses are tried.
-    pub(crate) order: Order,
+    pub(crate) order: AddressPreference,
 }
 
-impl Retry {
+impl ReconnectState {
     pub(crate) fn new() -> Self {
         Self {
             backoff: Backoff::default(),
-            displaced: Displaced::default(),
+            displaced: DisplacementBackoff::default(),
             away_since: None,
             handed_over_at: None,
             patience: ATTEMPT_TIMEOUT_MIN,
             patience_min: ATTEMPT_TIMEOUT_MIN,
-            order: Order::default(),
+            order: AddressPreference::default(),
         }
     }
 
@@ -70,14 +70,14 @@ impl Retry {
     }
 
     /// The pause after an attempt that failed, or a session that lived so long and ended.
-    pub(crate) fn pause(&mut self, end: &End, lived: Duration, now: Duration, random: u64) -> Duration {
+    pub(crate) fn pause(&mut self, end: &SessionEnd, lived: Duration, now: Duration, random: u64) -> Duration {
         self.lost(now);
         self.patience = (self.patience * 2).min(CONNECT_TIMEOUT);
         if end.is(RefusalCode::Unavailable) && !lived.is_zero() {
             self.handed_over_at = Some(now);
         }
         if end.is(RefusalCode::Replaced)
-            && let End::Refused { retry_after: Some(least), .. } = end.decisive()
+            && let SessionEnd::Refused { retry_after: Some(least), .. } = end.decisive()
         {
             return jittered(self.displaced.again(*least, now), random);
         }
@@ -94,9 +94,9 @@ impl Retry {
         now.saturating_sub(self.away_since.unwrap_or(now))
     }
 
-    fn absence(&self, now: Duration) -> Absence {
+    fn absence(&self, now: Duration) -> OutageDuration {
         let longest = longest_after(self.away_for(now));
-        Absence { longest, handed_over: self.handed_over_at.map(|at| now.saturating_sub(at)) }
+        OutageDuration { longest, handed_over: self.handed_over_at.map(|at| now.saturating_sub(at)) }
     }
 }
 
@@ -108,13 +108,13 @@ mod tests {
 
     /// The moments at which attempts begin while nothing answers, with the longest pauses.
     fn attempts(until: Duration) -> Vec<Duration> {
-        let mut retry = Retry::new();
+        let mut retry = ReconnectState::new();
         retry.lost(Duration::ZERO);
         let (mut now, mut begun) = (Duration::ZERO, Vec::new());
         while now < until {
             begun.push(now);
             now += retry.patience();
-            now += retry.pause(&End::Failed("no answer".into()), Duration::ZERO, now, u64::MAX / 3);
+            now += retry.pause(&SessionEnd::Failed("no answer".into()), Duration::ZERO, now, u64::MAX / 3);
         }
         begun
     }
@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn sessions_that_lasted_do_not_shorten_the_pauses_of_a_gateway_that_is_displaced_again_and_again() {
-        let (mut retry, mut now, mut pauses) = (Retry::new(), Duration::ZERO, Vec::new());
-        let refused = |code: RefusalCode| End::Refused {
+        let (mut retry, mut now, mut pauses) = (ReconnectState::new(), Duration::ZERO, Vec::new());
+        let refused = |code: RefusalCode| SessionEnd::Refused {
             code: code.as_str().into(),
             message: String::new(),
             retry_after: code.retry_after(),
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_slow_network_is_given_time_from_the_first_attempt_on_once_it_is_known() {
-        let mut retry = Retry::new();
+        let mut retry = ReconnectState::new();
         retry.connected(3 * SECOND);
         assert_eq!(retry.patience(), 6 * SECOND);
         retry.connected(Duration::from_millis(5));

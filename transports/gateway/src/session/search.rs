@@ -17,23 +17,23 @@ use tokio::time::{Instant, sleep_until};
 use twin_transports::auth::Credentials;
 
 use crate::limits::NEXT_NODE_AFTER;
-use crate::session::answers::Answers;
-use crate::session::end::End;
-use crate::session::reached::{Reached, reach};
-use crate::session::ways::Ways;
+use crate::session::answers::AddressAnswers;
+use crate::session::end::SessionEnd;
+use crate::session::reached::{FreshLink, reach};
+use crate::session::ways::TransportChoice;
 
 /// Attempts under way, and what came of the others. Dropping it closes every connection that was not taken.
-pub(crate) struct Search<P> {
+pub(crate) struct NodeSearch<P> {
     waiting: VecDeque<SocketAddr>,
     /// When the next address is asked, if none is known to be of no use before.
     next_at: Instant,
-    attempts: FuturesUnordered<BoxFuture<'static, Attempt>>,
+    attempts: FuturesUnordered<BoxFuture<'static, ConnectAttempt>>,
     /// Addresses that were asked and have not answered yet.
     unanswered: usize,
-    found: VecDeque<Reached>,
-    answers: Answers,
+    found: VecDeque<FreshLink>,
+    answers: AddressAnswers,
     shown: Arc<Credentials>,
-    ways: Arc<Mutex<Ways>>,
+    ways: Arc<Mutex<TransportChoice>>,
     /// How long an attempt may take.
     patience: Duration,
     /// The pause before a standby is asked again.
@@ -42,19 +42,19 @@ pub(crate) struct Search<P> {
     again_at: HashMap<SocketAddr, Instant>,
 }
 
-struct Attempt {
+struct ConnectAttempt {
     address: SocketAddr,
     /// The node had already said that it is a standby.
     is_repeated: bool,
-    result: Result<Reached, End>,
+    result: Result<FreshLink, SessionEnd>,
 }
 
-impl<P: Fn() -> Duration> Search<P> {
+impl<P: Fn() -> Duration> NodeSearch<P> {
     pub(crate) fn new(
         addresses: VecDeque<SocketAddr>,
-        answers: Answers,
+        answers: AddressAnswers,
         shown: Arc<Credentials>,
-        ways: Arc<Mutex<Ways>>,
+        ways: Arc<Mutex<TransportChoice>>,
         patience: Duration,
         standby_pause: P,
     ) -> Self {
@@ -74,7 +74,7 @@ impl<P: Fn() -> Duration> Search<P> {
     }
 
     /// The next connection; `None`: all addresses have answered, and none of them is left.
-    pub(crate) async fn next(&mut self) -> Option<Reached> {
+    pub(crate) async fn next(&mut self) -> Option<FreshLink> {
         while self.found.is_empty() && self.step().await {}
         self.found.pop_front()
     }
@@ -89,7 +89,7 @@ impl<P: Fn() -> Duration> Search<P> {
     }
 
     /// The node there gave no session.
-    pub(crate) fn note(&mut self, address: SocketAddr, end: End) {
+    pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
         self.answers.note(address, end);
     }
 
@@ -104,7 +104,7 @@ impl<P: Fn() -> Duration> Search<P> {
     }
 
     /// How it ended.
-    pub(crate) fn into_end(self) -> End {
+    pub(crate) fn into_end(self) -> SessionEnd {
         self.answers.into_end(self.again_at.into_values().min())
     }
 
@@ -133,12 +133,16 @@ impl<P: Fn() -> Duration> Search<P> {
             if let Some(again_at) = again_at {
                 sleep_until(again_at).await;
             }
-            Attempt { address, is_repeated: again_at.is_some(), result: reach(address, shown, patience, ways).await }
+            ConnectAttempt {
+                address,
+                is_repeated: again_at.is_some(),
+                result: reach(address, shown, patience, ways).await,
+            }
         }));
     }
 
-    fn answered(&mut self, attempt: Attempt) {
-        let Attempt { address, is_repeated, result } = attempt;
+    fn answered(&mut self, attempt: ConnectAttempt) {
+        let ConnectAttempt { address, is_repeated, result } = attempt;
         if !is_repeated {
             self.unanswered -= 1;
             // There is nothing to wait for before the next one is asked.
@@ -148,7 +152,7 @@ impl<P: Fn() -> Duration> Search<P> {
             Ok(reached) => return self.found.push_back(reached),
             Err(end) => end,
         };
-        if matches!(end, End::Standby(_)) {
+        if matches!(end, SessionEnd::Standby(_)) {
             let again_at = Instant::now() + (self.standby_pause)();
             self.again_at.insert(address, again_at);
             self.ask(address, Some(again_at));
@@ -203,7 +207,7 @@ mod tests {
             (endpoint, addr)
         }
 
-        fn search(&self, addresses: &[SocketAddr]) -> Search<fn() -> Duration> {
+        fn search(&self, addresses: &[SocketAddr]) -> NodeSearch<fn() -> Duration> {
             let credentials = Credentials {
                 site: SiteId::new("s").unwrap(),
                 name: GatewayName::new("g").unwrap(),
@@ -215,7 +219,14 @@ mod tests {
             };
             let addresses = addresses.iter().copied().collect();
             let pause = || Duration::from_millis(10);
-            Search::new(addresses, Answers::default(), Arc::new(credentials), Arc::default(), FOR_EVER, pause)
+            NodeSearch::new(
+                addresses,
+                AddressAnswers::default(),
+                Arc::new(credentials),
+                Arc::default(),
+                FOR_EVER,
+                pause,
+            )
         }
     }
 
@@ -271,7 +282,7 @@ mod tests {
         let mut search = nodes.search(&[first, second]);
         assert!(tokio::time::timeout(WAIT, search.next()).await.expect("an end in time").is_none());
         let end = search.into_end();
-        assert!(matches!(end.decisive(), End::Standby(_)), "{end}");
+        assert!(matches!(end.decisive(), SessionEnd::Standby(_)), "{end}");
         assert_eq!(end.to_string(), format!("{first} is a standby; {second} is a standby"));
         assert!(nodes.search(&[]).next().await.is_none());
     }

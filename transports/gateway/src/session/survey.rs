@@ -6,19 +6,19 @@ use tokio::sync::Notify;
 use twin_transports::frames::survey::{Survey, SurveyAnswer};
 use twin_transports::link::Link;
 
-use crate::session::end::End;
+use crate::session::end::SessionEnd;
 use crate::session::probe::round_trip;
-use crate::shared::Shared;
+use crate::shared::GatewayShared;
 
 /// The latest survey of a session, from its arrival until its answer is sent.
 #[derive(Debug, Default)]
-pub(crate) struct Surveys {
+pub(crate) struct SurveyState {
     asked: Mutex<Option<Survey>>,
     wake: Notify,
     answer: Mutex<Option<SurveyAnswer>>,
 }
 
-impl Surveys {
+impl SurveyState {
     /// Takes a survey, in the place of one that has not begun.
     pub(super) fn ask(&self, survey: Survey) {
         *self.asked.lock() = Some(survey);
@@ -31,7 +31,7 @@ impl Surveys {
     }
 
     /// Measures whenever the node asks, by the protocol that `link` uses. Never ends by itself.
-    pub(super) async fn run(&self, shared: &Shared, link: &Link) -> End {
+    pub(super) async fn run(&self, shared: &GatewayShared, link: &Link) -> SessionEnd {
         let by_udp = matches!(link, Link::Quic(_));
         loop {
             self.wake.notified().await;

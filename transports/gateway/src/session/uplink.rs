@@ -11,32 +11,32 @@ use twin_core::refusal::Refusal;
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::credit::cost;
 use twin_transports::frames::session::StreamClass;
-use twin_transports::intern::{PushError, Splicer, Stamp};
+use twin_transports::intern::{BatchEncoder, BatchMessageStamp, PushError};
 use twin_transports::link::{Link, RecvStream, SendStream};
 
-use crate::core::sending::{Outgoing, Outgoings};
+use crate::core::sending::{OutgoingBatch, OutgoingMessage};
 use crate::outbox::body::{Body, decode_body};
 use crate::outbox::dictionary::INLINE;
-use crate::outbox::file::{Filed, read_bodies};
+use crate::outbox::file::{StoredMessageKey, read_bodies};
 use crate::outbox::format::Class;
-use crate::session::due::Due;
-use crate::session::end::End;
-use crate::shared::Shared;
+use crate::session::due::OutstandingRequests;
+use crate::session::end::SessionEnd;
+use crate::shared::GatewayShared;
 
 /// Sends one class until the session ends.
-pub(crate) async fn uplink(shared: &Shared, link: &Link, class: Class, due: &Due) -> End {
+pub(crate) async fn uplink(shared: &GatewayShared, link: &Link, class: Class, due: &OutstandingRequests) -> SessionEnd {
     let first = next(shared, class).await;
     let stream_class = match class {
         Class::State => StreamClass::State,
         Class::Event => StreamClass::Telemetry,
         Class::Alarm => StreamClass::Alarms,
     };
-    let batcher = Splicer::new(stream_class);
+    let batcher = BatchEncoder::new(stream_class);
     let (writer, reader) = match link.open(stream_class).await {
         Ok(stream) => stream,
         Err(error) => return error.into(),
     };
-    let traced = Traced::default();
+    let traced = BatchSpans::default();
     tokio::select! {
         end = write(shared, class, writer, batcher, first, &traced, due) => end,
         end = read(shared, link, class, reader, &traced, due) => end,
@@ -45,11 +45,11 @@ pub(crate) async fn uplink(shared: &Shared, link: &Link, class: Class, due: &Due
 
 /// Spans of sampled batches that are on their way; no more than batches may be in flight.
 #[derive(Default)]
-struct Traced(Mutex<HashMap<u64, Span>>);
+struct BatchSpans(Mutex<HashMap<u64, Span>>);
 
-impl Traced {
+impl BatchSpans {
     /// Opens a span for a batch if it is to be traced, and gives the trace context to send.
-    fn sent(&self, shared: &Shared, batch: u64, messages: usize) -> Option<String> {
+    fn sent(&self, shared: &GatewayShared, batch: u64, messages: usize) -> Option<String> {
         let trace_batch = shared.trace_batch.as_ref()?;
         let span = tracing::info_span!("send", batch, messages);
         let traceparent = trace_batch(&span)?;
@@ -64,7 +64,7 @@ impl Traced {
 }
 
 /// Waits for a batch that it is time to send.
-async fn next(shared: &Shared, class: Class) -> Outgoings {
+async fn next(shared: &GatewayShared, class: Class) -> OutgoingBatch {
     let wake: &Notify = match class {
         Class::State => &shared.state_wake,
         Class::Event => &shared.event_wake,
@@ -79,20 +79,20 @@ async fn next(shared: &Shared, class: Class) -> Outgoings {
 }
 
 async fn write(
-    shared: &Shared,
+    shared: &GatewayShared,
     class: Class,
     mut writer: FrameWriter<SendStream>,
-    mut batcher: Splicer,
-    first: Outgoings,
-    traced: &Traced,
-    due: &Due,
-) -> End {
+    mut batcher: BatchEncoder,
+    first: OutgoingBatch,
+    traced: &BatchSpans,
+    due: &OutstandingRequests,
+) -> SessionEnd {
     let mut batch = first;
     loop {
         let number = batch.batch;
         let trace = traced.sent(shared, number, batch.messages.len());
         if let Err(error) = fill(shared, class, &mut batcher, batch) {
-            return End::Failed(error);
+            return SessionEnd::Failed(error);
         }
         if let Some(taken) = batcher.take(trace.as_deref()) {
             let (before, messages) = (writer.pending_bytes(), taken.len());
@@ -115,7 +115,7 @@ async fn write(
 
 /// Puts the messages into the batcher. What does not fit goes with the next batch; what fits no frame, or cannot be read, is
 /// treated as refused, and the batch ends before it.
-fn fill(shared: &Shared, class: Class, batcher: &mut Splicer, batch: Outgoings) -> Result<(), String> {
+fn fill(shared: &GatewayShared, class: Class, batcher: &mut BatchEncoder, batch: OutgoingBatch) -> Result<(), String> {
     let bodies = bodies(shared, &batch.messages)?;
     for (place, (message, body)) in batch.messages.iter().zip(bodies).enumerate() {
         let Some(body) = body else {
@@ -137,21 +137,26 @@ fn fill(shared: &Shared, class: Class, batcher: &mut Splicer, batch: Outgoings) 
     Ok(())
 }
 
-fn give_up(shared: &Shared, class: Class, batch: u64, place: usize, message: &Outgoing, why: &str) {
+fn give_up(shared: &GatewayShared, class: Class, batch: u64, place: usize, message: &OutgoingMessage, why: &str) {
     tracing::error!(twin = %message.twin, number = %message.first, why, "a message cannot be sent");
     let refusal = Refusal::Invalid { message: format!("the gateway cannot send the message: {why}") };
     shared.with(|core, now| core.cannot_send(class, batch, place, message.key, refusal, now));
 }
 
 fn push(
-    shared: &Shared,
+    shared: &GatewayShared,
     class: Class,
-    batcher: &mut Splicer,
-    message: &Outgoing,
+    batcher: &mut BatchEncoder,
+    message: &OutgoingMessage,
     body: &[u8],
 ) -> Result<(), PushError> {
-    let stamp =
-        Stamp { slot: message.slot, twin: &message.twin, stay: message.stay, first: message.first, last: message.last };
+    let stamp = BatchMessageStamp {
+        slot: message.slot,
+        twin: &message.twin,
+        stay: message.stay,
+        first: message.first,
+        last: message.last,
+    };
     if message.paths == 0 {
         return batcher.push(&stamp, body, &[]);
     }
@@ -170,8 +175,8 @@ fn push(
 }
 
 /// The bodies: from memory, or from disk where memory did not hold them.
-fn bodies(shared: &Shared, messages: &[Outgoing]) -> Result<Vec<Option<Bytes>>, String> {
-    let filed: Vec<Filed> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
+fn bodies(shared: &GatewayShared, messages: &[OutgoingMessage]) -> Result<Vec<Option<Bytes>>, String> {
+    let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
     let mut read = Vec::new().into_iter();
     if !filed.is_empty() {
         let db = shared.core.lock().db.clone().ok_or("the gateway is shut down")?;
@@ -188,13 +193,13 @@ fn bodies(shared: &Shared, messages: &[Outgoing]) -> Result<Vec<Option<Bytes>>, 
 
 /// Reads acks.
 async fn read(
-    shared: &Shared,
+    shared: &GatewayShared,
     link: &Link,
     class: Class,
     mut reader: FrameReader<RecvStream>,
-    traced: &Traced,
-    due: &Due,
-) -> End {
+    traced: &BatchSpans,
+    due: &OutstandingRequests,
+) -> SessionEnd {
     loop {
         match reader.next().await {
             Ok(Some(Frame::BatchAck(ack))) => {
@@ -212,7 +217,7 @@ async fn read(
             Ok(Some(other)) => {
                 tracing::warn!(kind = other.kind_name(), "the node sent a frame that has no place here");
             }
-            Ok(None) => return End::Failed("the node finished a stream of acks".into()),
+            Ok(None) => return SessionEnd::Failed("the node finished a stream of acks".into()),
             Err(error) => return error.into(),
         }
     }

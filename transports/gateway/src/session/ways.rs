@@ -12,7 +12,7 @@ use crate::limits::{ADDRESSES_MAX, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, QUIC_HEAD_STA
 
 /// The record of earlier attempts that decides between QUIC and TCP.
 #[derive(Debug)]
-pub(crate) struct Ways {
+pub(crate) struct TransportChoice {
     /// Addresses that have not answered by QUIC, and when they were first asked. The oldest come first.
     silent: Vec<(SocketAddr, Instant)>,
     /// A node was reached by TCP while QUIC had no answer, and none has answered by QUIC since.
@@ -23,13 +23,13 @@ pub(crate) struct Ways {
     returned_at: Option<Instant>,
 }
 
-impl Default for Ways {
+impl Default for TransportChoice {
     fn default() -> Self {
         Self { silent: Vec::new(), is_blocked: false, pause: QUIC_AGAIN_MIN, returned_at: None }
     }
 }
 
-impl Ways {
+impl TransportChoice {
     /// This address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
     pub(crate) fn asked(&mut self, address: SocketAddr, now: Instant) -> Instant {
         let known = self.silent.iter().find(|(silent, _)| *silent == address).map(|(_, since)| *since);
@@ -84,7 +84,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tcp_is_tried_when_quic_was_silent_for_long_enough_over_all_attempts() {
-        let (mut ways, begun) = (Ways::default(), Instant::now());
+        let (mut ways, begun) = (TransportChoice::default(), Instant::now());
         let after = |ms: u64| begun + Duration::from_millis(ms);
         assert_eq!(ways.asked(at(1), begun), begun + QUIC_SILENCE_MAX);
         assert_eq!(ways.asked(at(1), after(1_600)), begun + QUIC_SILENCE_MAX);
@@ -96,7 +96,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn where_quic_is_blocked_no_node_has_to_be_silent_first() {
-        let (mut ways, now) = (Ways::default(), Instant::now());
+        let (mut ways, now) = (TransportChoice::default(), Instant::now());
         ways.blocked(now);
         assert_eq!(ways.asked(at(2), now), now + QUIC_HEAD_START);
         ways.answered(at(3));
@@ -105,7 +105,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn quic_that_comes_and_goes_is_tried_ever_less_often() {
-        let (mut ways, mut now) = (Ways::default(), Instant::now());
+        let (mut ways, mut now) = (TransportChoice::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..10 {
             ways.blocked(now);
@@ -120,7 +120,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_is_remembered_has_a_bound() {
-        let mut ways = Ways::default();
+        let mut ways = TransportChoice::default();
         for port in 0..10 * ADDRESSES_MAX as u16 {
             ways.asked(([10, 0, 0, 1], port).into(), Instant::now());
         }

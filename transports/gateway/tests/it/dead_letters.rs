@@ -1,7 +1,7 @@
 //! Dead letters in the hands of an application that runs.
 
 use serde_json::json;
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
 use twin_gateway::{NotReplayed, Outlook, ReplayError};
 
@@ -22,8 +22,8 @@ async fn what_was_refused_for_a_while_is_replayed_once_and_what_is_wrong_is_disc
     node.world.refuse({
         let (label, wrong) = (label.clone(), wrong.clone());
         move |twin, command| match command {
-            Command::Event { name, .. } if *twin == label && name == "opened" => Some(Refusal::Superseded),
-            Command::Event { name, .. } if *twin == wrong && name == "opened" => Some(large.clone()),
+            TwinCommand::Event { name, .. } if *twin == label && name == "opened" => Some(Refusal::Superseded),
+            TwinCommand::Event { name, .. } if *twin == wrong && name == "opened" => Some(large.clone()),
             _ => None,
         }
     });
@@ -44,7 +44,7 @@ async fn what_was_refused_for_a_while_is_replayed_once_and_what_is_wrong_is_disc
     assert!(replayed.stopped.is_none());
     within("the acks", replayed.receipts.acked()).await.unwrap();
     let took = node.world.log(|done| match &done.command {
-        Command::Event { payload, .. } if done.answer.is_ok() => Some(payload.to_text()),
+        TwinCommand::Event { payload, .. } if done.answer.is_ok() => Some(payload.to_text()),
         _ => None,
     });
     assert_eq!(took.iter().filter(|payload| payload.contains("\"n\"")).count(), 2, "{took:?}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::refusal::Refusal;
 use twin_gateway::GatewayHealth;
 
@@ -16,7 +16,7 @@ async fn heartbeats_tell_of_backlog_load_link_power_and_signal() {
     let waits = id("waits");
     let waiting = waits.clone();
     world.refuse(move |twin, command| {
-        let unknown = *twin == waiting && matches!(command, Command::Attach { .. });
+        let unknown = *twin == waiting && matches!(command, TwinCommand::Attach { .. });
         unknown.then(|| Refusal::NotFound { twin: twin.to_string() })
     });
     let node = Node::start(world);

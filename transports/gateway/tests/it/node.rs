@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use twin_core::command::{Answer, ChangeKind, Command, Held, Precondition, SectionChange, StateBody};
-use twin_core::event::OutboundKind;
-use twin_core::grain::Reply;
+use twin_core::command::{
+    ChangeKind, CommandAnswer, LatestAttachment, Precondition, SectionChange, StateBody, TwinCommand,
+};
+use twin_core::event::TwinEventKind;
+use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::to_compact;
 use twin_core::numbers::{Boot, CallNo, Floor, OutboxId, OwnerOrder, WallTime};
@@ -23,18 +25,19 @@ use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::{Call, CallResult};
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::server::{
-    Backend, Downlink, GatewayCredential, Server, ServerHandle, ServerOptions, SessionGrant, Submission, VerifiedHello,
+    Downlink, GatewayCredential, GatewayServer, ServerHandle, ServerOptions, SessionBackend, SessionGrant, Submission,
+    VerifiedHello,
 };
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-type Refuse = Box<dyn FnMut(&TwinId, &Command) -> Option<Refusal> + Send>;
+type Refuse = Box<dyn FnMut(&TwinId, &TwinCommand) -> Option<Refusal> + Send>;
 
 /// A command that was carried out.
 pub struct Done {
-    pub command: Command,
-    pub answer: Result<Answer, Refusal>,
+    pub command: TwinCommand,
+    pub answer: Result<CommandAnswer, Refusal>,
 }
 
 #[derive(Default)]
@@ -69,11 +72,11 @@ impl World {
     }
 
     /// Lets the node refuse what this says.
-    pub fn refuse(&self, refuse: impl FnMut(&TwinId, &Command) -> Option<Refusal> + Send + 'static) {
+    pub fn refuse(&self, refuse: impl FnMut(&TwinId, &TwinCommand) -> Option<Refusal> + Send + 'static) {
         self.state.lock().refuse = Some(Box::new(refuse));
     }
 
-    pub fn command(&self, twin: &TwinId, command: Command) -> Result<Answer, Refusal> {
+    pub fn command(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let mut state = self.state.lock();
         if let Some(refusal) = state.refuse.as_mut().and_then(|refuse| refuse(twin, &command)) {
             state.log.push(Done { command, answer: Err(refusal.clone()) });
@@ -88,18 +91,18 @@ impl World {
             .events
             .iter()
             .filter_map(|event| match &event.kind {
-                OutboundKind::Desired { gateway: Some(gateway), .. } => state.sessions.get(gateway),
+                TwinEventKind::Desired { gateway: Some(gateway), .. } => state.sessions.get(gateway),
                 _ => None,
             })
             .map(|(_, downlink)| Arc::clone(downlink))
             .collect();
-        let roamed: Vec<(Arc<dyn Downlink>, Held)> = step
+        let roamed: Vec<(Arc<dyn Downlink>, LatestAttachment)> = step
             .events
             .iter()
             .filter_map(|event| match &event.kind {
-                OutboundKind::Attached { gateway, attachment, before: Some(before) } => {
+                TwinEventKind::Attached { gateway, attachment, before: Some(before) } => {
                     let (_, downlink) = state.sessions.get(before)?;
-                    Some((Arc::clone(downlink), Held { last: *attachment, gateway: gateway.clone() }))
+                    Some((Arc::clone(downlink), LatestAttachment { last: *attachment, gateway: gateway.clone() }))
                 }
                 _ => None,
             })
@@ -118,14 +121,14 @@ impl World {
     pub fn put(&self, twin: &TwinId, desired: &str) {
         let desired = twin_core::json::parse(desired.as_bytes(), "desired").unwrap();
         let command =
-            Command::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
+            TwinCommand::Put { site: None, tags: Value::empty_object(), desired, precondition: Precondition::None };
         self.command(twin, command).unwrap();
     }
 
     pub fn patch_desired(&self, twin: &TwinId, patch: &str) {
         let patch = twin_core::json::parse(patch.as_bytes(), "desired").unwrap();
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
-        self.command(twin, Command::Steer { tags: None, desired, precondition: Precondition::None }).unwrap();
+        self.command(twin, TwinCommand::Steer { tags: None, desired, precondition: Precondition::None }).unwrap();
     }
 
     /// `reported` without metadata, its version, and the convergence, as JSON text.
@@ -209,7 +212,7 @@ pub fn gateway_id(name: &str) -> GatewayId {
     GatewayId { site: SiteId::default_site(), name: GatewayName::new(name).unwrap() }
 }
 
-impl Backend for World {
+impl SessionBackend for World {
     async fn credential(&self, _: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
         let (key, now) = (GatewayKey::Secret(self.secret.public_key()), WallTime::default());
         Ok(Some(GatewayCredential { product_key: "pk".into(), key, ending_key: None, now }))
@@ -236,10 +239,10 @@ impl Backend for World {
         }
     }
 
-    fn submit(&self, twin: &TwinId, mut command: Command, _: usize, reply: Reply) {
+    fn submit(&self, twin: &TwinId, mut command: TwinCommand, _: usize, reply: ReplyHandle) {
         // Taken apart, so that tests can look into it.
-        if let Command::Report { sender, first, last, report } = command {
-            command = Command::State { sender, first, last, body: StateBody::Report(report.unpack()) };
+        if let TwinCommand::Report { sender, first, last, report } = command {
+            command = TwinCommand::State { sender, first, last, body: StateBody::Report(report.unpack()) };
         }
         reply.send(self.command(twin, command));
     }
@@ -291,7 +294,7 @@ impl Node {
         let certificates = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
         let mut options = ServerOptions::new(addr, certificates.quic_server_config().unwrap());
         options.heartbeat_interval = heartbeat_interval;
-        let server = Server::bind(options, Arc::clone(&world)).unwrap();
+        let server = GatewayServer::bind(options, Arc::clone(&world)).unwrap();
         let handle = server.handle();
         tokio::spawn(server.run());
         Self { world, handle, certificates, dir }

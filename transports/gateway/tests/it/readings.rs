@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::json;
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
 use twin_core::path::Path;
@@ -92,7 +92,7 @@ async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session(
     let counted = Arc::clone(&refused);
     node.world.refuse(move |_, command| {
         let busy = || Refusal::Busy { what: "test".into(), retry_after_ms: 20 };
-        (matches!(command, Command::View { .. }) && counted.fetch_add(1, Ordering::Relaxed) < 1000).then(busy)
+        (matches!(command, TwinCommand::View { .. }) && counted.fetch_add(1, Ordering::Relaxed) < 1000).then(busy)
     });
     let reading = tokio::spawn({
         let gateway = gateway.clone();

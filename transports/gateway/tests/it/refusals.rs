@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::json;
-use twin_core::command::{Command, StateBody};
+use twin_core::command::{StateBody, TwinCommand};
 use twin_core::refusal::{Refusal, RuleViolation};
 use twin_gateway::{NotAcked, TwinLink};
 
@@ -21,7 +21,7 @@ async fn a_message_refused_for_good_is_a_dead_letter_and_the_next_ones_go_on() {
     let gateway = node.gateway("g1", dir.path());
     let label = id("label-1");
     node.world.refuse(|_, command| match command {
-        Command::State { body: StateBody::Report(_), first, .. } if first.get() == 2 => Some(rule()),
+        TwinCommand::State { body: StateBody::Report(_), first, .. } if first.get() == 2 => Some(rule()),
         _ => None,
     });
     let mut receipts = Vec::new();
@@ -68,7 +68,7 @@ async fn busy_makes_one_device_wait_in_order_and_no_other() {
     let mut refusals = 3;
     let busy = slow.clone();
     node.world.refuse(move |twin, command| {
-        let refuse = *twin == busy && matches!(command, Command::State { .. }) && refusals > 0;
+        let refuse = *twin == busy && matches!(command, TwinCommand::State { .. }) && refusals > 0;
         refusals -= i32::from(refuse);
         refuse.then(|| Refusal::Busy { what: "test".into(), retry_after_ms: 50 })
     });
@@ -92,7 +92,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     let (held, stopped) = (label.clone(), Arc::new(AtomicBool::new(true)));
     let stop = Arc::clone(&stopped);
     node.world.refuse(move |twin, command| {
-        let is_late = matches!(command, Command::State { sender, .. } if sender.gateway.name.as_str() == "a");
+        let is_late = matches!(command, TwinCommand::State { sender, .. } if sender.gateway.name.as_str() == "a");
         let busy = || Refusal::Busy { what: "test".into(), retry_after_ms: 50 };
         (*twin == held && is_late && stop.load(Ordering::Relaxed)).then(busy)
     });
@@ -121,7 +121,7 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     // The node acks number 1 without taking it, as one does that was restored from a backup.
     let mut pretended = false;
     node.world.refuse(move |_, command| match command {
-        Command::State { first, .. } if first.get() == 2 && !std::mem::replace(&mut pretended, true) => {
+        TwinCommand::State { first, .. } if first.get() == 2 && !std::mem::replace(&mut pretended, true) => {
             Some(Refusal::Gap { next: twin_core::numbers::Seq::new(1) })
         }
         _ => None,
@@ -129,7 +129,7 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     within("the ack", gateway.report(&label, &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
     within("the ack", gateway.report(&label, &json!({"n": 2})).await.unwrap().acked()).await.unwrap();
     let lost = node.world.log(|done| match &done.command {
-        Command::State { body: StateBody::Lost, first, last, .. } => Some((first.get(), last.get())),
+        TwinCommand::State { body: StateBody::Lost, first, last, .. } => Some((first.get(), last.get())),
         _ => None,
     });
     assert_eq!(lost, [(1, 1)]);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::json;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::json::to_compact;
 use twin_gateway::{Gateway, GetError, Options, Report, TwinLink};
 
@@ -84,7 +84,7 @@ async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
     within("the ack", gateway.report(&label, &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
     // The node takes nothing more for now.
     node.world.refuse(|_, command| {
-        matches!(command, Command::State { .. })
+        matches!(command, TwinCommand::State { .. })
             .then(|| twin_core::refusal::Refusal::Busy { what: "test".into(), retry_after_ms: 60_000 })
     });
     gateway.report(&label, &json!({"n": 2})).await.unwrap();
@@ -98,7 +98,7 @@ async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
     assert_eq!(node.world.reported(&label), r#"{"n":4}"#);
     assert_eq!(node.world.reported_version(&label), 5);
     let attachments = node.world.log(|done| match &done.answer {
-        Ok(Answer::Attached { attachment, .. }) => Some(attachment.get()),
+        Ok(CommandAnswer::Attached { attachment, .. }) => Some(attachment.get()),
         _ => None,
     });
     assert_eq!(attachments, [1, 1, 2], "the older stay is taken up again, then the new one follows");
@@ -115,7 +115,7 @@ async fn events_need_no_attach_and_keep_their_order() {
     }
     within("all acks", gateway.drained()).await.unwrap();
     let payloads = node.world.log(|done| match (&done.command, &done.answer) {
-        (Command::Event { payload, .. }, Ok(Answer::Done)) => Some(payload.to_text()),
+        (TwinCommand::Event { payload, .. }, Ok(CommandAnswer::Done)) => Some(payload.to_text()),
         _ => None,
     });
     assert_eq!(payloads, ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10"]);

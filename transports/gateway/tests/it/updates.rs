@@ -1,7 +1,7 @@
 //! Prepared properties, receipts for many, and more paths than have numbers.
 
 use serde_json::json;
-use twin_core::command::{Command, StateBody};
+use twin_core::command::{StateBody, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_gateway::{Gateway, NotAcked, Options, Report, Update};
@@ -100,7 +100,7 @@ async fn one_receipt_for_many_waits_for_all_and_says_what_was_refused() {
     let refused = id("d3");
     let never = refused.clone();
     node.world.refuse(move |twin, command| {
-        let refuse = *twin == never && matches!(command, Command::State { body: StateBody::Report(_), .. });
+        let refuse = *twin == never && matches!(command, TwinCommand::State { body: StateBody::Report(_), .. });
         refuse.then(|| Refusal::Invalid { message: "test".into() })
     });
     let patch = |n: u32| serde_json::from_value::<twin_core::value::Value>(json!({ "n": n })).unwrap();

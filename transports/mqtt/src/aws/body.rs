@@ -178,7 +178,7 @@ pub(crate) fn seconds(at: WallTime) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use twin_core::command::{Answer, Command, Precondition};
+    use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
     use twin_core::ids::{SiteId, TwinId};
     use twin_core::json::parse;
     use twin_core::numbers::Floor;
@@ -195,7 +195,7 @@ mod tests {
         let context =
             StepContext { now: WallTime::new(at), floor: Floor::new(0), observed: false, gateway_away: false };
         let (desired, reported) = (Some(change(&json(desired))), Some(change(&json(reported))));
-        let command = Command::ChangeBoth {
+        let command = TwinCommand::ChangeBoth {
             site: SiteId::default_site(),
             may_create: false,
             desired,
@@ -203,7 +203,7 @@ mod tests {
             state_version: None,
         };
         match twin.step(command, context).answer {
-            Ok(Answer::BothChanged { view, .. }) => Shadow::of(&view).unwrap(),
+            Ok(CommandAnswer::BothChanged { view, .. }) => Shadow::of(&view).unwrap(),
             other => panic!("{other:?}"),
         }
     }
@@ -215,7 +215,7 @@ mod tests {
             Value::empty_object,
             StepContext { now: WallTime::new(0), floor: Floor::new(0), observed: false, gateway_away: false },
         );
-        let put = Command::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
+        let put = TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None };
         twin.step(put, context).answer.unwrap();
         assert!(!shadow(&mut twin, 0, "{}", "{}").exists());
         let first = shadow(&mut twin, 1_000, r#"{"color":"red","rgb":[1,2]}"#, r#"{"color":"blue","on":true}"#);

@@ -9,22 +9,22 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::time_text::rfc3339;
 use twin_transports::auth::CertificateKey;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use super::session::Session;
-use crate::ended::{Ended, REPLACED};
+use super::session::AwsClientSession;
+use crate::ended::{DisconnectReason, REPLACED};
 use crate::limits::{CLIENT_ID_BYTES_MAX, CLIENT_KEEP_ALIVE_MIN};
-use crate::link::Link;
-use crate::login::{Known, Refused, silence_max};
-use crate::options::Happened;
-use crate::packet::{Connect, Denial};
-use crate::serve::Door;
-use crate::site::{ClientKey, Site};
-use crate::wire::Wire;
+use crate::link::DeviceMailbox;
+use crate::login::{ConnectRefusal, LoginContext, silence_max};
+use crate::options::MqttIncident;
+use crate::packet::{ConnackFailure, ConnectPacket};
+use crate::serve::MqttListener;
+use crate::site::{ClientKey, SiteGateway};
+use crate::wire::PacketStream;
 
 /// A client whose certificate is registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Client {
+pub(crate) struct AwsClient {
     /// The client's certificate and client id: a newer connection with both the same closes the older.
     pub(crate) key: ClientKey,
     pub(crate) site: SiteId,
@@ -37,7 +37,7 @@ pub(crate) struct Client {
 }
 
 /// AWS's SDKs describe themselves in the user name, and other clients have none.
-pub(crate) fn is_client(connect: &Connect, certificate: Option<CertificateKey>) -> bool {
+pub(crate) fn is_client(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> bool {
     match connect.user.as_deref() {
         None | Some("") => certificate.is_some(),
         Some(user) => user.starts_with("?SDK="),
@@ -46,13 +46,13 @@ pub(crate) fn is_client(connect: &Connect, certificate: Option<CertificateKey>) 
 
 /// Checks the certificate. Which things it may touch is looked at with each request.
 pub(crate) fn sign_in(
-    connect: &Connect,
+    connect: &ConnectPacket,
     certificate: Option<CertificateKey>,
-    known: &Known<'_>,
+    known: &LoginContext<'_>,
     peer: SocketAddr,
-) -> Result<Client, Refused> {
-    let unauthorized = |why: String| Refused {
-        denial: Denial::Unauthorized,
+) -> Result<AwsClient, ConnectRefusal> {
+    let unauthorized = |why: String| ConnectRefusal {
+        denial: ConnackFailure::Unauthorized,
         device: format!("AWS client {}", connect.client_id).chars().take(128).collect(),
         why,
     };
@@ -70,7 +70,7 @@ pub(crate) fn sign_in(
     }
     // Those without an id do not take each other's places.
     let id = if connect.client_id.is_empty() { peer.to_string().into() } else { connect.client_id.clone() };
-    Ok(Client {
+    Ok(AwsClient {
         key: ClientKey { certificate: sha256, id },
         site,
         silence_max: silence_max(connect, CLIENT_KEEP_ALIVE_MIN),
@@ -80,43 +80,43 @@ pub(crate) fn sign_in(
 }
 
 /// The client's place in its site, until this is dropped.
-struct Entered {
-    site: Arc<Site>,
+struct SiteClientGuard {
+    site: Arc<SiteGateway>,
     key: ClientKey,
-    link: Arc<Link>,
+    link: Arc<DeviceMailbox>,
 }
 
-impl Drop for Entered {
+impl Drop for SiteClientGuard {
     fn drop(&mut self) {
         self.site.leave_client(&self.key, &self.link);
     }
 }
 
-impl<B: Backend> Door<B> {
+impl<B: SessionBackend> MqttListener<B> {
     /// Serves a client until its connection ends.
     pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        mut wire: Wire<S>,
-        client: Client,
+        mut wire: PacketStream<S>,
+        client: AwsClient,
         peer: SocketAddr,
     ) {
-        let Some(_place) = self.places.take() else { return wire.deny(Denial::Unavailable).await };
+        let Some(_place) = self.places.take() else { return wire.deny(ConnackFailure::Unavailable).await };
         let id = client.key.id.clone();
         let entered = match self.enter_client(&client, peer).await {
             Ok(entered) => entered,
             Err(refusal) => {
                 tracing::info!(client = %id, %peer, %refusal, "an AWS client was not let in");
-                self.count(Denial::Unavailable);
-                return wire.deny(Denial::Unavailable).await;
+                self.count(ConnackFailure::Unavailable);
+                return wire.deny(ConnackFailure::Unavailable).await;
             }
         };
         let (site, link) = (entered.site.clone(), entered.link.clone());
-        let mut session = Session::new(wire, self, client, site, link);
+        let mut session = AwsClientSession::new(wire, self, client, site, link);
         let resumed = match session.begin().await {
             Ok(resumed) => resumed,
             Err(ended) => {
-                if matches!(ended, Ended::NotTaken(_)) {
-                    self.count(Denial::Unavailable);
+                if matches!(ended, DisconnectReason::NotTaken(_)) {
+                    self.count(ConnackFailure::Unavailable);
                 }
                 return tracing::info!(client = %id, %peer, %ended, "an AWS client was not let in, or left meanwhile");
             }
@@ -126,7 +126,7 @@ impl<B: Backend> Door<B> {
         tracing::info!(client = %id, %peer, %ended, "AWS client disconnected");
     }
 
-    async fn enter_client(&self, client: &Client, peer: SocketAddr) -> Result<Entered, Refusal> {
+    async fn enter_client(&self, client: &AwsClient, peer: SocketAddr) -> Result<SiteClientGuard, Refusal> {
         let site = self.sites.open(&client.site, self.addr).await?;
         let key = client.key.clone();
         let (link, before) = site.enter_client(&key, peer)?;
@@ -134,28 +134,28 @@ impl<B: Backend> Door<B> {
             before.end(REPLACED);
             if link.take_over(&before) {
                 let device = format!("AWS client {}", key.id);
-                (self.options.on_happened)(Happened::Replaced { device, peer, standing: before.peer });
+                (self.options.on_happened)(MqttIncident::Replaced { device, peer, standing: before.peer });
             }
         }
-        Ok(Entered { site, key, link })
+        Ok(SiteClientGuard { site, key, link })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use mqtt_proto::Protocol;
-    use twin_core::credentials::Credentials;
+    use twin_core::credentials::DeviceCredentials;
     use twin_core::ids::TwinId;
     use twin_core::numbers::WallTime;
     use twin_transports::auth::Thumbprints;
 
     use super::*;
-    use crate::options::Certificates;
+    use crate::options::CredentialLookup;
 
     struct OneSite;
 
-    impl Certificates for OneSite {
-        fn of_device(&self, _: &TwinId) -> Option<Credentials> {
+    impl CredentialLookup for OneSite {
+        fn of_device(&self, _: &TwinId) -> Option<DeviceCredentials> {
             None
         }
 
@@ -172,9 +172,9 @@ mod tests {
     fn a_keep_alive_below_30_s_counts_as_30_s_as_at_aws() {
         let thumbprints = Thumbprints { sha1: [1; 20], sha256: [1; 32] };
         let certificate = CertificateKey { sha256: [1; 32], ends_at: None, thumbprints };
-        let known = Known { keys: None, certificates: &OneSite, now: WallTime::new(0) };
+        let known = LoginContext { keys: None, certificates: &OneSite, now: WallTime::new(0) };
         for (keep_alive_seconds, silence_max) in [(1, 45), (30, 45), (60, 90)] {
-            let connect = Connect {
+            let connect = ConnectPacket {
                 protocol: Protocol::V311,
                 client_id: "app".into(),
                 user: None,

@@ -9,20 +9,20 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use super::client::Client;
-use super::session::Session;
-use super::thing::Thing;
+use super::client::AwsClient;
+use super::session::AwsClientSession;
+use super::thing::SubscribedThing;
 use super::topic;
-use crate::ended::Ended;
+use crate::ended::DisconnectReason;
 use crate::limits::{CLIENT_SESSION_LIFE, CLIENT_SESSION_LIFE_MAX, CLIENT_SESSION_PUT_OFF, CLIENT_SESSIONS_SWEPT};
 use crate::options::{ClientSession, ClientSessions, SessionKey};
-use crate::packet::{Denial, SessionState, Terms, Version};
-use crate::serve::Door;
+use crate::packet::{ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
+use crate::serve::MqttListener;
 
 /// The life of a session beyond its connection.
-pub(crate) struct Keeping {
+pub(crate) struct SessionPersistence {
     sessions: Arc<dyn ClientSessions>,
     /// Time for which the session outlives the connection; `None`: it ends with it.
     life: Option<Duration>,
@@ -30,7 +30,7 @@ pub(crate) struct Keeping {
     put_off_at: Instant,
 }
 
-impl Keeping {
+impl SessionPersistence {
     pub(super) fn new(sessions: Arc<dyn ClientSessions>) -> Self {
         Self { sessions, life: None, put_off_at: Instant::now() }
     }
@@ -45,21 +45,21 @@ impl Keeping {
 }
 
 /// Time for which a client's CONNECT, or its DISCONNECT, asks to keep the session.
-fn life(terms: &Terms) -> Option<Duration> {
+fn life(terms: &ConnectionParameters) -> Option<Duration> {
     match terms.version {
         _ if terms.session_seconds == 0 => None,
-        Version::Three => Some(CLIENT_SESSION_LIFE),
-        Version::Five => Some(Duration::from_secs(terms.session_seconds.into()).min(CLIENT_SESSION_LIFE_MAX)),
+        MqttVersion::Three => Some(CLIENT_SESSION_LIFE),
+        MqttVersion::Five => Some(Duration::from_secs(terms.session_seconds.into()).min(CLIENT_SESSION_LIFE_MAX)),
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
     /// Lets the client in. Gives whether it goes on with an earlier session.
-    pub(super) async fn begin(&mut self) -> Result<bool, Ended> {
+    pub(super) async fn begin(&mut self) -> Result<bool, DisconnectReason> {
         let differing = match self.prepare().await {
             Ok(differing) => differing,
             Err(ended) => {
-                self.wire.deny(Denial::Unavailable).await;
+                self.wire.deny(ConnackFailure::Unavailable).await;
                 return Err(ended);
             }
         };
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
 
     /// Takes over the earlier session, and keeps the one that there is now. Gives the things whose differences the client listens to; `None`: there
     /// was no session.
-    async fn prepare(&mut self) -> Result<Option<Vec<TwinId>>, Ended> {
+    async fn prepare(&mut self) -> Result<Option<Vec<TwinId>>, DisconnectReason> {
         if !self.client.may_be_kept {
             return Ok(None);
         }
@@ -98,20 +98,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     fn session_key(&self) -> SessionKey {
-        let Client { site, key, .. } = &self.client;
+        let AwsClient { site, key, .. } = &self.client;
         SessionKey { site: site.clone(), certificate: key.certificate, client_id: key.id.clone() }
     }
 
-    async fn find(&mut self) -> Result<Option<ClientSession>, Ended> {
-        self.keeping.sessions.find(self.session_key()).await.map_err(Ended::NotTaken)
+    async fn find(&mut self) -> Result<Option<ClientSession>, DisconnectReason> {
+        self.keeping.sessions.find(self.session_key()).await.map_err(DisconnectReason::NotTaken)
     }
 
-    async fn forget(&mut self) -> Result<(), Ended> {
-        self.keeping.sessions.forget(self.session_key()).await.map_err(Ended::NotTaken)
+    async fn forget(&mut self) -> Result<(), DisconnectReason> {
+        self.keeping.sessions.forget(self.session_key()).await.map_err(DisconnectReason::NotTaken)
     }
 
     /// Subscribes to what the session has. `None`: the client may not have all of it any more, and begins anew.
-    async fn resume(&mut self, session: ClientSession) -> Result<Option<Vec<TwinId>>, Ended> {
+    async fn resume(&mut self, session: ClientSession) -> Result<Option<Vec<TwinId>>, DisconnectReason> {
         let (mut differing, mut is_whole) = (Vec::new(), true);
         for filter in &session.filters {
             if !is_whole {
@@ -133,9 +133,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Keeps the session with the present subscriptions, if it outlives the connection.
-    pub(super) async fn keep(&mut self) -> Result<(), Ended> {
+    pub(super) async fn keep(&mut self) -> Result<(), DisconnectReason> {
         let Some(life) = self.keeping.life else { return Ok(()) };
-        let topics = |(id, thing): (&TwinId, &Thing)| {
+        let topics = |(id, thing): (&TwinId, &SubscribedThing)| {
             let topics = thing.filters().map(|rest| topic::of(id, rest));
             topics.collect::<Vec<_>>()
         };
@@ -144,7 +144,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             filters: self.things.iter().flat_map(topics).collect(),
         };
         let kept = self.keeping.sessions.keep(self.session_key(), session).await;
-        if kept.map_err(Ended::NotTaken)? {
+        if kept.map_err(DisconnectReason::NotTaken)? {
             self.keeping.put_off_at = Instant::now() + CLIENT_SESSION_PUT_OFF;
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
 }
 
 /// Removes sessions that have ended, until the server stops.
-pub(crate) async fn sweep<B: Backend>(door: Arc<Door<B>>, stop: CancellationToken) {
+pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
     loop {
         if let Err(refusal) = door.options.client_sessions.sweep().await {
             tracing::debug!(%refusal, "sessions of AWS clients that have ended are still there");

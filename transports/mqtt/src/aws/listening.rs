@@ -5,25 +5,31 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::view::TwinView;
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
 use super::body::{self, Shadow};
-use super::request::Token;
-use super::session::{Session, unreadable};
-use super::thing::Heard;
+use super::request::ClientToken;
+use super::session::{AwsClientSession, unreadable};
+use super::thing::LastSentShadow;
 use super::topic;
-use crate::ended::Ended;
+use crate::ended::DisconnectReason;
 use crate::limits::{CLIENT_FILTERS_MAX, FILTERS_MAX};
-use crate::packet::Wanted;
+use crate::packet::SubscriptionRequest;
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
-    pub(super) async fn subscribe(&mut self, packet: Pid, filters: &[Wanted]) -> Result<(), Ended> {
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    pub(super) async fn subscribe(
+        &mut self,
+        packet: Pid,
+        filters: &[SubscriptionRequest],
+    ) -> Result<(), DisconnectReason> {
         if filters.len() > FILTERS_MAX {
             let many = filters.len();
-            return Err(Ended::Forbidden(format!("{many} topic filters in one packet, the limit is {FILTERS_MAX}")));
+            return Err(DisconnectReason::Forbidden(format!(
+                "{many} topic filters in one packet, the limit is {FILTERS_MAX}"
+            )));
         }
         let (mut granted, mut differing, before) = (Vec::with_capacity(filters.len()), Vec::new(), self.filters);
-        for Wanted { filter, qos, .. } in filters {
+        for SubscriptionRequest { filter, qos, .. } in filters {
             match self.listen(filter).await? {
                 Ok(thing) => {
                     granted.push(Some((*qos).min(QoS::Level1)));
@@ -46,7 +52,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Gives the thing whose differences it listens to from now on, if it does. What is refused is said for people.
-    pub(super) async fn listen(&mut self, filter: &str) -> Result<Result<Option<TwinId>, String>, Ended> {
+    pub(super) async fn listen(&mut self, filter: &str) -> Result<Result<Option<TwinId>, String>, DisconnectReason> {
         let known = topic::split(filter).filter(|(_, rest)| topic::is_filter(rest));
         let Some((id, rest)) = known else { return Ok(Err("it is no topic of a classic shadow".to_owned())) };
         if !self.may_touch(&id).await? {
@@ -64,7 +70,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             // First watched, then read: no change falls between the two.
             thing.watching = self.backend.watch(&id, self.changes.clone());
             let view = if thing.watching.is_some() { self.view(&id).await?.ok() } else { None };
-            thing.known = view.as_ref().and_then(|view| Heard::new(view, &self.room));
+            thing.known = view.as_ref().and_then(|view| LastSentShadow::new(view, &self.room));
             if thing.watching.is_none() || thing.known.is_some() != view.is_some() {
                 thing.watching = None;
                 refused = Some("this node has clients listen to as many things as it can".to_owned());
@@ -95,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// The thing has changed, by this client or another.
-    pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), Ended> {
+    pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.touches(id) {
             // Since it subscribed.
             let gone = self.things.remove(id);
@@ -104,7 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             if self.may_touch_anything() {
                 return Ok(());
             }
-            return Err(Ended::Closed("its certificate may touch no thing any more".to_owned()));
+            return Err(DisconnectReason::Closed("its certificate may touch no thing any more".to_owned()));
         }
         match self.view(id).await? {
             Ok(view) => self.tell(id, view, None).await,
@@ -114,15 +120,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Sends the client what became of a thing, as far as it listens. `own`: its own request led there, with this token, from this version.
-    pub(super) async fn tell(&mut self, id: &TwinId, view: TwinView, own: Option<(&Token, u64)>) -> Result<(), Ended> {
+    pub(super) async fn tell(
+        &mut self,
+        id: &TwinId,
+        view: TwinView,
+        own: Option<(&ClientToken, u64)>,
+    ) -> Result<(), DisconnectReason> {
         let Some(thing) = self.things.get_mut(id).filter(|thing| thing.watching.is_some()) else { return Ok(()) };
         let current = Shadow::of(&view).map_err(unreadable)?;
         let previous = thing.known.take().map(|known| Shadow::of(&known.view)).transpose().map_err(unreadable)?;
-        thing.known = Heard::new(&view, &self.room);
+        thing.known = LastSentShadow::new(&view, &self.room);
         if thing.known.is_none() {
             // It grew. On its next connection the client learns what it may listen to.
             let what = "the room for what clients of shadows heard last".to_owned();
-            return Err(Ended::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
+            return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }
         let is_new = previous.is_none();
         let (documents, accepted) = (thing.hears("update/documents"), thing.hears("update/accepted"));
@@ -150,7 +161,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// Sends the delta of what is known, if there is one.
-    pub(super) async fn tell_difference(&mut self, id: &TwinId, token: Option<&str>) -> Result<(), Ended> {
+    pub(super) async fn tell_difference(&mut self, id: &TwinId, token: Option<&str>) -> Result<(), DisconnectReason> {
         let thing = self.things.get(id).filter(|thing| thing.hears("update/delta"));
         let Some(known) = thing.and_then(|thing| thing.known.as_ref()) else { return Ok(()) };
         let shadow = Shadow::of(&known.view).map_err(unreadable)?;

@@ -19,5 +19,5 @@ mod session;
 mod thing;
 mod topic;
 
-pub(crate) use client::{Client, is_client, sign_in};
+pub(crate) use client::{AwsClient, is_client, sign_in};
 pub(crate) use kept::sweep;

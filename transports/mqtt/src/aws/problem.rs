@@ -9,12 +9,12 @@ use super::body::{object, seconds, text};
 
 /// Why a request is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub(crate) struct ShadowError {
     pub(crate) code: u16,
     pub(crate) message: String,
 }
 
-impl Problem {
+impl ShadowError {
     pub(crate) fn bad(message: impl Into<String>) -> Self {
         Self { code: 400, message: message.into() }
     }

@@ -5,15 +5,15 @@ use twin_core::json::parse;
 use twin_core::path::Path;
 use twin_core::value::{Members, Value};
 
-use super::problem::Problem;
+use super::problem::ShadowError;
 use crate::limits::CLIENT_TOKEN_BYTES_MAX;
 
 /// The client's own mark of a request, which stands in the answer.
-pub(crate) type Token = Option<Box<str>>;
+pub(crate) type ClientToken = Option<Box<str>>;
 
 /// An update of a shadow.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Update {
+pub(crate) struct ShadowUpdate {
     /// As it was sent: `null` removes a member, or the whole section.
     pub(crate) desired: Option<Value>,
     pub(crate) reported: Option<Value>,
@@ -22,50 +22,52 @@ pub(crate) struct Update {
 }
 
 /// Parses a request's payload into its members. A valid client token is returned even if the request is refused.
-pub(crate) fn open(payload: &[u8]) -> (Token, Result<Members, Problem>) {
+pub(crate) fn open(payload: &[u8]) -> (ClientToken, Result<Members, ShadowError>) {
     if payload.is_empty() {
         return (None, Ok(Members::new()));
     }
     let members = match parse(payload, "the payload") {
         Ok(Value::Object(members)) => members,
-        Ok(_) => return (None, Err(Problem::bad("Invalid JSON: the payload is no object"))),
-        Err(error) => return (None, Err(Problem::bad(format!("Invalid JSON: {error}")))),
+        Ok(_) => return (None, Err(ShadowError::bad("Invalid JSON: the payload is no object"))),
+        Err(error) => return (None, Err(ShadowError::bad(format!("Invalid JSON: {error}")))),
     };
     match members.get("clientToken") {
         None => (None, Ok(members)),
         Some(Value::String(token)) if token.len() <= CLIENT_TOKEN_BYTES_MAX => (Some(token.clone()), Ok(members)),
         Some(_) => {
             let message = format!("Invalid clientToken: it is a string of {CLIENT_TOKEN_BYTES_MAX} bytes at most");
-            (None, Err(Problem::bad(message)))
+            (None, Err(ShadowError::bad(message)))
         }
     }
 }
 
 /// An update, from what stands in the request.
-pub(crate) fn update(mut members: Members) -> Result<Update, Problem> {
+pub(crate) fn update(mut members: Members) -> Result<ShadowUpdate, ShadowError> {
     let version = match members.remove("version") {
         None => None,
         Some(Value::Number(twin_core::value::Number::Integer(version))) if version >= 0 => {
             Some(version.cast_unsigned())
         }
-        Some(_) => return Err(Problem::bad("Invalid version: it is a whole number")),
+        Some(_) => return Err(ShadowError::bad("Invalid version: it is a whole number")),
     };
     let mut state = match members.remove("state") {
         Some(Value::Object(state)) => state,
-        Some(_) => return Err(Problem::bad("State node must be an object")),
-        None => return Err(Problem::bad("Missing required node: state")),
+        Some(_) => return Err(ShadowError::bad("State node must be an object")),
+        None => return Err(ShadowError::bad("Missing required node: state")),
     };
     let mut section = |name: &str, words: &str| match state.remove(name) {
         Some(value @ (Value::Object(_) | Value::Null)) if !has_null_in_array(&value) => Ok(Some(value)),
-        Some(Value::Object(_)) => Err(Problem::bad(format!("{name} contains an invalid node: an array holds null"))),
-        Some(_) => Err(Problem::bad(words)),
+        Some(Value::Object(_)) => {
+            Err(ShadowError::bad(format!("{name} contains an invalid node: an array holds null")))
+        }
+        Some(_) => Err(ShadowError::bad(words)),
         None => Ok(None),
     };
     let desired = section("desired", "Desired node must be an object")?;
     let reported = section("reported", "Reported node must be an object")?;
     match state.keys().next() {
-        Some(other) => Err(Problem::bad(format!("State contains an invalid node: '{other}'"))),
-        None => Ok(Update { desired, reported, version }),
+        Some(other) => Err(ShadowError::bad(format!("State contains an invalid node: '{other}'"))),
+        None => Ok(ShadowUpdate { desired, reported, version }),
     }
 }
 
@@ -87,7 +89,7 @@ pub(crate) fn change(section: &Value) -> SectionChange {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> (Token, Result<Update, String>) {
+    fn read(text: &str) -> (ClientToken, Result<ShadowUpdate, String>) {
         let (token, members) = open(text.as_bytes());
         (token, members.and_then(update).map_err(|problem| problem.message))
     }
@@ -96,7 +98,7 @@ mod tests {
     fn an_update_is_read_with_its_token_and_what_is_wrong_has_awss_words() {
         let (token, update) = read(r#"{"state":{"desired":null,"reported":{"a":1}},"clientToken":"t","version":3}"#);
         let reported = parse(br#"{"a":1}"#, "test").unwrap();
-        let expected = Update { desired: Some(Value::Null), reported: Some(reported), version: Some(3) };
+        let expected = ShadowUpdate { desired: Some(Value::Null), reported: Some(reported), version: Some(3) };
         assert_eq!((token.as_deref(), update), (Some("t"), Ok(expected)));
         for (text, words) in [
             ("{", "Invalid JSON"),

@@ -8,53 +8,59 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use twin_core::clock::Clock;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::{Audience, TwinView, ViewError};
-use twin_transports::server::Backend;
+use twin_transports::server::SessionBackend;
 
-use super::client::Client;
-use super::kept::Keeping;
-use super::thing::{Changes, Thing};
+use super::client::AwsClient;
+use super::kept::SessionPersistence;
+use super::thing::{ChangedThings, SubscribedThing};
 use super::topic;
-use crate::asking::{Asking, unexpected};
-use crate::ended::Ended;
-use crate::link::Link;
-use crate::options::{Certificates, Nodes, Whose};
-use crate::packet::Packet;
-use crate::serve::Door;
-use crate::site::Site;
-use crate::wire::Wire;
+use crate::asking::{TwinCommandSender, unexpected};
+use crate::ended::DisconnectReason;
+use crate::link::DeviceMailbox;
+use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};
+use crate::packet::ClientPacket;
+use crate::serve::MqttListener;
+use crate::site::SiteGateway;
+use crate::wire::PacketStream;
 
 /// A signed-in client.
-pub(crate) struct Session<S, B> {
-    pub(super) wire: Wire<S>,
+pub(crate) struct AwsClientSession<S, B> {
+    pub(super) wire: PacketStream<S>,
     pub(super) backend: Arc<B>,
-    certificates: Arc<dyn Certificates>,
-    nodes: Arc<dyn Nodes>,
+    certificates: Arc<dyn CredentialLookup>,
+    nodes: Arc<dyn DeviceRouting>,
     pub(super) clock: Arc<dyn Clock>,
     /// For what clients heard last, in bytes and shared by all of them.
     pub(super) room: Arc<Semaphore>,
-    pub(super) client: Client,
-    site: Arc<Site>,
-    link: Arc<Link>,
+    pub(super) client: AwsClient,
+    site: Arc<SiteGateway>,
+    link: Arc<DeviceMailbox>,
     heard: Instant,
     /// The things that the client subscribes to.
-    pub(super) things: HashMap<TwinId, Thing>,
+    pub(super) things: HashMap<TwinId, SubscribedThing>,
     /// Filters of all of them.
     pub(super) filters: usize,
-    pub(super) changes: Arc<Changes>,
+    pub(super) changes: Arc<ChangedThings>,
     /// The client has published to a topic that is not a shadow's.
     pub(super) publishes_elsewhere: bool,
-    pub(super) keeping: Keeping,
+    pub(super) keeping: SessionPersistence,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
-    pub(crate) fn new(wire: Wire<S>, door: &Door<B>, client: Client, site: Arc<Site>, link: Arc<Link>) -> Self {
-        let whose = Whose::Client(client.key.certificate);
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    pub(crate) fn new(
+        wire: PacketStream<S>,
+        door: &MqttListener<B>,
+        client: AwsClient,
+        site: Arc<SiteGateway>,
+        link: Arc<DeviceMailbox>,
+    ) -> Self {
+        let whose = ClaimedIdentity::Client(client.key.certificate);
         Self {
             wire,
             backend: door.backend.serving(&client.site).unwrap_or_else(|| door.backend.clone()),
@@ -74,18 +80,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             filters: 0,
             changes: Arc::default(),
             publishes_elsewhere: false,
-            keeping: Keeping::new(door.options.client_sessions.clone()),
+            keeping: SessionPersistence::new(door.options.client_sessions.clone()),
         }
     }
 
     /// Serves the client until something ends that, and closes the connection.
-    pub(crate) async fn run(mut self) -> Ended {
+    pub(crate) async fn run(mut self) -> DisconnectReason {
         let ended = loop {
             if let Err(ended) = self.turn().await {
                 break ended;
             }
         };
-        if matches!(ended, Ended::Forbidden(_) | Ended::QoS2) {
+        if matches!(ended, DisconnectReason::Forbidden(_) | DisconnectReason::QoS2) {
             self.refused(&ended.to_string());
         }
         self.leave().await;
@@ -99,9 +105,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
         self.backend.device_message_refused(self.site.gateway(), &client, how);
     }
 
-    async fn turn(&mut self) -> Result<(), Ended> {
+    async fn turn(&mut self) -> Result<(), DisconnectReason> {
         if let Some(why) = self.link.why_ended() {
-            return Err(Ended::Closed(why));
+            return Err(DisconnectReason::Closed(why));
         }
         // One of each in turn: a thing that changes all the time keeps no packet waiting, nor the other way round.
         if let Some(thing) = self.changes.next() {
@@ -119,17 +125,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
             read = self.wire.fill() => read,
             () = self.changes.some() => Ok(()),
             () = self.keeping.due() => self.keep().await,
-            () = sleep_until(self.heard + silence_max) => Err(Ended::Silent(silence_max)),
+            () = sleep_until(self.heard + silence_max) => Err(DisconnectReason::Silent(silence_max)),
         }
     }
 
-    async fn handle(&mut self, packet: Packet) -> Result<(), Ended> {
+    async fn handle(&mut self, packet: ClientPacket) -> Result<(), DisconnectReason> {
         match packet {
-            Packet::Publish(publish) => self.publish(publish).await,
+            ClientPacket::Publish(publish) => self.publish(publish).await,
             // It is sent nothing that it would have to confirm.
-            Packet::Puback(_) => Ok(()),
-            Packet::Subscribe { packet, filters } => self.subscribe(packet, &filters).await,
-            Packet::Unsubscribe { packet, filters } => {
+            ClientPacket::Puback(_) => Ok(()),
+            ClientPacket::Subscribe { packet, filters } => self.subscribe(packet, &filters).await,
+            ClientPacket::Unsubscribe { packet, filters } => {
                 let before = self.filters;
                 for filter in &filters {
                     self.unsubscribe(filter);
@@ -139,33 +145,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
                 }
                 self.wire.unsuback(packet, filters.len()).await
             }
-            Packet::Pingreq => self.wire.pingresp().await,
-            Packet::Disconnect | Packet::DisconnectWithWill => Err(Ended::Left),
-            Packet::Connect(_) => Err(Ended::Forbidden("a second CONNECT".to_owned())),
+            ClientPacket::Pingreq => self.wire.pingresp().await,
+            ClientPacket::Disconnect | ClientPacket::DisconnectWithWill => Err(DisconnectReason::Left),
+            ClientPacket::Connect(_) => Err(DisconnectReason::Forbidden("a second CONNECT".to_owned())),
         }
     }
 
-    pub(super) async fn view(&mut self, thing: &TwinId) -> Result<Result<TwinView, Refusal>, Ended> {
+    pub(super) async fn view(&mut self, thing: &TwinId) -> Result<Result<TwinView, Refusal>, DisconnectReason> {
         let audience = Audience::Site(self.client.site.clone());
-        match self.asking(thing).ask(Command::View { audience }, 0).await? {
-            Ok(Answer::View { view, .. }) => Ok(Ok(view)),
-            Ok(other) => Err(Ended::NotTaken(unexpected(&other))),
+        match self.asking(thing).ask(TwinCommand::View { audience }, 0).await? {
+            Ok(CommandAnswer::View { view, .. }) => Ok(Ok(view)),
+            Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 
-    pub(super) fn asking(&self, thing: &TwinId) -> Asking<B> {
+    pub(super) fn asking(&self, thing: &TwinId) -> TwinCommandSender<B> {
         let (backend, link) = (self.backend.clone(), self.link.clone());
-        Asking { backend, device: thing.clone(), sender: self.site.sender(&link), link }
+        TwinCommandSender { backend, device: thing.clone(), sender: self.site.sender(&link), link }
     }
 
     /// May the client read and change this thing? **Invariant:** "no" is said only by what was registered when it asked: this node may have lost
     /// the lead without knowing it.
-    pub(super) async fn may_touch(&mut self, thing: &TwinId) -> Result<bool, Ended> {
+    pub(super) async fn may_touch(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         if self.touches(thing) {
             return Ok(true);
         }
-        self.nodes.committed_before().await.map_err(Ended::NotTaken)?;
+        self.nodes.committed_before().await.map_err(DisconnectReason::NotTaken)?;
         Ok(self.touches(thing))
     }
 
@@ -179,7 +185,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
     }
 
     /// If the client listens. With QoS 0: what is lost with a connection is sent again on the next.
-    pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), Ended> {
+    pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), DisconnectReason> {
         if !self.things.get(thing).is_some_and(|thing| thing.hears(heard)) {
             return Ok(());
         }
@@ -192,12 +198,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<S, B> {
 }
 
 /// The connection of a client that asks for another's thing ends.
-pub(super) fn not_its_own(thing: &TwinId) -> Ended {
-    Ended::Forbidden(format!("its certificate may not touch thing {thing}"))
+pub(super) fn not_its_own(thing: &TwinId) -> DisconnectReason {
+    DisconnectReason::Forbidden(format!("its certificate may not touch thing {thing}"))
 }
 
-pub(super) fn unreadable(error: ViewError) -> Ended {
-    Ended::NotTaken(Refusal::Invalid { message: error.to_string() })
+pub(super) fn unreadable(error: ViewError) -> DisconnectReason {
+    DisconnectReason::NotTaken(Refusal::Invalid { message: error.to_string() })
 }
 
 #[cfg(test)]
@@ -208,13 +214,15 @@ mod tests {
 
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
     use twin_core::clock::ManualClock;
-    use twin_core::credentials::Credentials;
+    use twin_core::credentials::DeviceCredentials;
     use twin_core::ids::{GatewayId, GatewayName, SiteId};
     use twin_core::numbers::{OutboxId, WallTime};
 
     use super::*;
-    use crate::options::{Client as Shown, ClientSession, ClientSessions, Later, SentOn, SessionKey};
-    use crate::scripted::Scripted;
+    use crate::options::{
+        BoxedFuture, ClientSession, ClientSessions, ForwardingConnection, SessionKey, TlsClient as Shown,
+    };
+    use crate::scripted::ScriptedBackend;
     use crate::site::ClientKey;
 
     /// A test node's knowledge of a certificate.
@@ -231,12 +239,12 @@ mod tests {
         }
     }
 
-    impl Nodes for Node {
+    impl DeviceRouting for Node {
         fn serves(&self) -> bool {
             true
         }
 
-        fn committed_before(&self) -> Later<Result<(), Refusal>> {
+        fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
             let proven = match self.committed {
                 Some(touches) => {
                     self.touches.store(touches, Ordering::Relaxed);
@@ -247,7 +255,7 @@ mod tests {
             Box::pin(async move { proven })
         }
 
-        fn open(&self, _: Shown) -> Later<io::Result<SentOn>> {
+        fn open(&self, _: Shown) -> BoxedFuture<io::Result<ForwardingConnection>> {
             Box::pin(async { Err(io::Error::from(io::ErrorKind::NotConnected)) })
         }
     }
@@ -256,8 +264,8 @@ mod tests {
         Refusal::Unavailable { message: "no leader".to_owned(), retry_after_ms: 50 }
     }
 
-    impl Certificates for Node {
-        fn of_device(&self, _: &TwinId) -> Option<Credentials> {
+    impl CredentialLookup for Node {
+        fn of_device(&self, _: &TwinId) -> Option<DeviceCredentials> {
             None
         }
 
@@ -274,19 +282,19 @@ mod tests {
     struct NoSessions;
 
     impl ClientSessions for NoSessions {
-        fn find(&self, _: SessionKey) -> Later<Result<Option<ClientSession>, Refusal>> {
+        fn find(&self, _: SessionKey) -> BoxedFuture<Result<Option<ClientSession>, Refusal>> {
             unreachable!()
         }
 
-        fn keep(&self, _: SessionKey, _: ClientSession) -> Later<Result<bool, Refusal>> {
+        fn keep(&self, _: SessionKey, _: ClientSession) -> BoxedFuture<Result<bool, Refusal>> {
             unreachable!()
         }
 
-        fn forget(&self, _: SessionKey) -> Later<Result<(), Refusal>> {
+        fn forget(&self, _: SessionKey) -> BoxedFuture<Result<(), Refusal>> {
             unreachable!()
         }
 
-        fn sweep(&self) -> Later<Result<(), Refusal>> {
+        fn sweep(&self) -> BoxedFuture<Result<(), Refusal>> {
             unreachable!()
         }
     }
@@ -297,23 +305,23 @@ mod tests {
     }
 
     /// Serves such a client at `node`, and returns how the session ended and the bytes sent.
-    async fn served(node: Arc<Node>, answer: Refusal) -> (Ended, Vec<u8>) {
+    async fn served(node: Arc<Node>, answer: Refusal) -> (DisconnectReason, Vec<u8>) {
         let (stream, mut device) = duplex(4096);
-        let mut wire = Wire::new(stream);
+        let mut wire = PacketStream::new(stream);
         wire.signed_in();
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
         let (room, peer) = (Arc::new(Semaphore::new(0)), ([10, 0, 0, 1], 1).into());
-        let site = Arc::new(Site::new(gateway, OutboxId([7; 16]), room.clone()));
+        let site = Arc::new(SiteGateway::new(gateway, OutboxId([7; 16]), room.clone()));
         let key = ClientKey { certificate: [7; 32], id: "app".into() };
         let (link, _) = site.enter_client(&key, peer).unwrap();
-        let session = Session {
+        let session = AwsClientSession {
             wire,
-            backend: Arc::new(Scripted(move |_| Err(answer.clone()))),
+            backend: Arc::new(ScriptedBackend(move |_| Err(answer.clone()))),
             certificates: node.clone(),
             nodes: node,
             clock: Arc::new(ManualClock::new(WallTime::new(0))),
             room,
-            client: Client {
+            client: AwsClient {
                 key,
                 site: SiteId::default_site(),
                 silence_max: Duration::from_secs(60),
@@ -327,7 +335,7 @@ mod tests {
             filters: 0,
             changes: Arc::default(),
             publishes_elsewhere: false,
-            keeping: Keeping::new(Arc::new(NoSessions)),
+            keeping: SessionPersistence::new(Arc::new(NoSessions)),
         };
         let topic = "$aws/things/lamp/shadow/update";
         let body = [&[0, topic.len() as u8], topic.as_bytes(), &[0, 9], br#"{"state":{"desired":{"a":1}}}"#].concat();
@@ -358,10 +366,13 @@ mod tests {
             served(Node::knowing(false, committed), refusal).await
         };
         let (ended, sent) = asks(Some(true)).await;
-        assert!(matches!(ended, Ended::Left) && sent == [0x40, 2, 0, 9], "its twin answers: {ended}, {sent:?}");
+        assert!(
+            matches!(ended, DisconnectReason::Left) && sent == [0x40, 2, 0, 9],
+            "its twin answers: {ended}, {sent:?}"
+        );
         let (ended, sent) = asks(Some(false)).await;
-        assert!(matches!(ended, Ended::Forbidden(_)) && sent.is_empty(), "{ended}, {sent:?}");
+        assert!(matches!(ended, DisconnectReason::Forbidden(_)) && sent.is_empty(), "{ended}, {sent:?}");
         let (ended, sent) = asks(None).await;
-        assert!(matches!(ended, Ended::NotTaken(_)) && sent.is_empty(), "it comes again: {ended}, {sent:?}");
+        assert!(matches!(ended, DisconnectReason::NotTaken(_)) && sent.is_empty(), "it comes again: {ended}, {sent:?}");
     }
 }

@@ -8,28 +8,28 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use twin_core::ids::TwinId;
 use twin_core::view::TwinView;
-use twin_transports::server::{Watcher, Watching};
+use twin_transports::server::{TwinWatcher, WatchGuard};
 
 use super::topic;
 
 /// A thing that the client listens to.
 #[derive(Default)]
-pub(crate) struct Thing {
+pub(crate) struct SubscribedThing {
     /// The part after `shadow/` of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
     /// While it listens to what happens to the shadow, and not only to answers.
-    pub(crate) watching: Option<Watching>,
+    pub(crate) watching: Option<WatchGuard>,
     /// As the client heard it last; `None`: there was no twin.
-    pub(crate) known: Option<Heard>,
+    pub(crate) known: Option<LastSentShadow>,
 }
 
 /// A thing as a client heard it last, with its share of the room for that.
-pub(crate) struct Heard {
+pub(crate) struct LastSentShadow {
     pub(crate) view: TwinView,
     _room: OwnedSemaphorePermit,
 }
 
-impl Heard {
+impl LastSentShadow {
     /// `None`: there is no room for it.
     pub(crate) fn new(view: &TwinView, room: &Arc<Semaphore>) -> Option<Self> {
         let bytes = view.packed().len() as u32;
@@ -38,7 +38,7 @@ impl Heard {
     }
 }
 
-impl Thing {
+impl SubscribedThing {
     /// `false`: it had this filter.
     pub(crate) fn listen(&mut self, filter: &str) -> bool {
         self.filters.insert(filter.into())
@@ -72,25 +72,25 @@ impl Thing {
 
 /// The things that changed. Each is noted once, however often it did, and the client hears of them in turn.
 #[derive(Default)]
-pub(crate) struct Changes {
-    noted: Mutex<Noted>,
+pub(crate) struct ChangedThings {
+    noted: Mutex<ChangedThingsState>,
     wake: Notify,
 }
 
 #[derive(Default)]
-struct Noted {
+struct ChangedThingsState {
     things: BTreeSet<TwinId>,
     last_told: Option<TwinId>,
 }
 
-impl Watcher for Changes {
+impl TwinWatcher for ChangedThings {
     fn changed(&self, thing: &TwinId) {
         self.noted.lock().things.insert(thing.clone());
         self.wake.notify_one();
     }
 }
 
-impl Changes {
+impl ChangedThings {
     pub(crate) fn next(&self) -> Option<TwinId> {
         let mut noted = self.noted.lock();
         let behind = noted.last_told.take().and_then(|last| {
@@ -116,7 +116,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_thing_that_changes_all_the_time_keeps_no_other_from_being_told() {
-        let (changes, [a, b]) = (Changes::default(), ["a", "b"].map(|id| TwinId::new(id).unwrap()));
+        let (changes, [a, b]) = (ChangedThings::default(), ["a", "b"].map(|id| TwinId::new(id).unwrap()));
         changes.changed(&b);
         for _ in 0..2 {
             changes.changed(&a);

@@ -4,13 +4,13 @@ use twin_core::ids::TwinId;
 
 /// The kinds of shadow requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum ShadowRequestKind {
     Get,
     Update,
     Delete,
 }
 
-impl Request {
+impl ShadowRequestKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -41,10 +41,11 @@ pub(crate) fn split(topic: &str) -> Option<(TwinId, &str)> {
 }
 
 /// Parses a topic into its thing and request; `None` if a client may not publish to it.
-pub(crate) fn request(topic: &str) -> Option<(TwinId, Request)> {
+pub(crate) fn request(topic: &str) -> Option<(TwinId, ShadowRequestKind)> {
     let (thing, rest) = split(topic)?;
-    let request =
-        [Request::Get, Request::Update, Request::Delete].into_iter().find(|request| request.name() == rest)?;
+    let request = [ShadowRequestKind::Get, ShadowRequestKind::Update, ShadowRequestKind::Delete]
+        .into_iter()
+        .find(|request| request.name() == rest)?;
     Some((thing, request))
 }
 
@@ -78,7 +79,7 @@ mod tests {
     #[test]
     fn requests_are_told_from_all_else() {
         let lamp = TwinId::new("lamp-8").unwrap();
-        assert_eq!(request("$aws/things/lamp-8/shadow/update"), Some((lamp, Request::Update)));
+        assert_eq!(request("$aws/things/lamp-8/shadow/update"), Some((lamp, ShadowRequestKind::Update)));
         for other in [
             "$aws/things/lamp-8/shadow/update/accepted",
             "$aws/things/lamp-8/shadow/name/x/update",

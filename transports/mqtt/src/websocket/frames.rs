@@ -20,7 +20,7 @@ pub(super) enum Opcode {
 
 /// Reason to close a connection from this side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Violation {
+pub(super) enum ProtocolViolation {
     #[error("a frame is not masked")]
     Unmasked,
     #[error("a frame uses an extension that was not agreed on")]
@@ -35,7 +35,7 @@ pub(super) enum Violation {
     Text,
 }
 
-impl Violation {
+impl ProtocolViolation {
     /// Status code of the close frame.
     pub(super) fn code(self) -> u16 {
         match self {
@@ -47,19 +47,19 @@ impl Violation {
 
 /// Meaning of a piece of a client's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum WebSocketEvent {
     /// A part of a frame, of which there is nothing to tell yet.
     Nothing,
     /// Bytes of a message, so many: the last ones of the piece, unmasked.
     Data(usize),
-    /// To be answered with [`Frames::control`].
+    /// To be answered with [`WebSocketDecoder::control`].
     Ping,
-    /// The client leaves; [`Frames::control`] begins with its status code, if it gives one.
+    /// The client leaves; [`WebSocketDecoder::control`] begins with its status code, if it gives one.
     Close,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum WebSocketFrameKind {
     Data,
     Ping,
     Pong,
@@ -68,8 +68,8 @@ enum Kind {
 
 /// The payload that is being read.
 #[derive(Debug)]
-struct Payload {
-    kind: Kind,
+struct PayloadProgress {
+    kind: WebSocketFrameKind,
     remaining: u64,
     mask: [u8; 4],
     /// Index of the mask's next byte.
@@ -78,27 +78,27 @@ struct Payload {
 
 /// Reads a client's frames.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
+pub(super) struct WebSocketDecoder {
     head: [u8; HEAD_BYTES_MAX],
     head_bytes: usize,
-    payload: Option<Payload>,
+    payload: Option<PayloadProgress>,
     /// A message has begun whose last frame has yet to come.
     in_message: bool,
     control: Vec<u8>,
 }
 
-impl Frames {
+impl WebSocketDecoder {
     /// Reads on: how many bytes were used, and what they were. With bytes given, some are used.
-    pub(super) fn read(&mut self, came: &mut [u8]) -> Result<(usize, Said), Violation> {
+    pub(super) fn read(&mut self, came: &mut [u8]) -> Result<(usize, WebSocketEvent), ProtocolViolation> {
         let mut used = 0;
         while self.payload.is_none() {
-            let Some(byte) = came.get(used) else { return Ok((used, Said::Nothing)) };
+            let Some(byte) = came.get(used) else { return Ok((used, WebSocketEvent::Nothing)) };
             self.head[self.head_bytes] = *byte;
             self.head_bytes += 1;
             used += 1;
             self.payload = self.begin()?;
         }
-        let Some(payload) = &mut self.payload else { return Ok((used, Said::Nothing)) };
+        let Some(payload) = &mut self.payload else { return Ok((used, WebSocketEvent::Nothing)) };
         let here = came.len() - used;
         let bytes = usize::try_from(payload.remaining).map_or(here, |remaining| remaining.min(here));
         let piece = &mut came[used..used + bytes];
@@ -108,7 +108,7 @@ impl Frames {
         }
         payload.remaining -= bytes as u64;
         let (kind, is_whole) = (payload.kind, payload.remaining == 0);
-        if kind != Kind::Data {
+        if kind != WebSocketFrameKind::Data {
             self.control.extend_from_slice(piece);
         }
         if is_whole {
@@ -116,10 +116,10 @@ impl Frames {
             self.head_bytes = 0;
         }
         let said = match kind {
-            Kind::Data => Said::Data(bytes),
-            Kind::Ping if is_whole => Said::Ping,
-            Kind::Close if is_whole => Said::Close,
-            Kind::Ping | Kind::Close | Kind::Pong => Said::Nothing,
+            WebSocketFrameKind::Data => WebSocketEvent::Data(bytes),
+            WebSocketFrameKind::Ping if is_whole => WebSocketEvent::Ping,
+            WebSocketFrameKind::Close if is_whole => WebSocketEvent::Close,
+            WebSocketFrameKind::Ping | WebSocketFrameKind::Close | WebSocketFrameKind::Pong => WebSocketEvent::Nothing,
         };
         Ok((used + bytes, said))
     }
@@ -130,17 +130,17 @@ impl Frames {
     }
 
     /// The payload that the head announces, once all of the head is here.
-    fn begin(&mut self) -> Result<Option<Payload>, Violation> {
+    fn begin(&mut self) -> Result<Option<PayloadProgress>, ProtocolViolation> {
         let [first, second, ..] = self.head;
         if self.head_bytes < 2 {
             return Ok(None);
         }
         let (length, is_masked) = (second & !MASKED, second & MASKED != 0);
         if first & RESERVED != 0 {
-            return Err(Violation::Extension);
+            return Err(ProtocolViolation::Extension);
         }
         if !is_masked {
-            return Err(Violation::Unmasked);
+            return Err(ProtocolViolation::Unmasked);
         }
         let length_bytes = match length {
             126 => 2,
@@ -156,29 +156,29 @@ impl Frames {
             _ => self.head[2..mask_at].iter().fold(0, |length, byte| length << 8 | u64::from(*byte)),
         };
         let kind = self.kind(first & 0x0F, first & FINAL != 0)?;
-        if kind != Kind::Data {
+        if kind != WebSocketFrameKind::Data {
             if first & FINAL == 0 || remaining > CONTROL_BYTES_MAX {
-                return Err(Violation::Control);
+                return Err(ProtocolViolation::Control);
             }
             self.control.clear();
         }
         let mut mask = [0; 4];
         mask.copy_from_slice(&self.head[mask_at..mask_at + 4]);
-        Ok(Some(Payload { kind, remaining, mask, at: 0 }))
+        Ok(Some(PayloadProgress { kind, remaining, mask, at: 0 }))
     }
 
-    fn kind(&mut self, opcode: u8, is_final: bool) -> Result<Kind, Violation> {
+    fn kind(&mut self, opcode: u8, is_final: bool) -> Result<WebSocketFrameKind, ProtocolViolation> {
         match (opcode, self.in_message) {
             (0, true) | (2, false) => {
                 self.in_message = !is_final;
-                Ok(Kind::Data)
+                Ok(WebSocketFrameKind::Data)
             }
-            (0, false) | (1 | 2, true) => Err(Violation::Order),
-            (1, false) => Err(Violation::Text),
-            (8, _) => Ok(Kind::Close),
-            (9, _) => Ok(Kind::Ping),
-            (10, _) => Ok(Kind::Pong),
-            _ => Err(Violation::Opcode),
+            (0, false) | (1 | 2, true) => Err(ProtocolViolation::Order),
+            (1, false) => Err(ProtocolViolation::Text),
+            (8, _) => Ok(WebSocketFrameKind::Close),
+            (9, _) => Ok(WebSocketFrameKind::Ping),
+            (10, _) => Ok(WebSocketFrameKind::Pong),
+            _ => Err(ProtocolViolation::Opcode),
         }
     }
 }
@@ -217,8 +217,8 @@ pub(super) mod tests {
     }
 
     /// Data, and the payloads of pings, of bytes that come in pieces of this size.
-    fn read(bytes: &[u8], piece_bytes: usize) -> Result<(Vec<u8>, Vec<Vec<u8>>), Violation> {
-        let (mut frames, mut data, mut pings) = (Frames::default(), Vec::new(), Vec::new());
+    fn read(bytes: &[u8], piece_bytes: usize) -> Result<(Vec<u8>, Vec<Vec<u8>>), ProtocolViolation> {
+        let (mut frames, mut data, mut pings) = (WebSocketDecoder::default(), Vec::new(), Vec::new());
         for piece in bytes.chunks(piece_bytes) {
             let (mut piece, mut at) = (piece.to_vec(), 0);
             while at < piece.len() {
@@ -226,9 +226,9 @@ pub(super) mod tests {
                 assert!(used > 0, "it would be asked for ever");
                 at += used;
                 match said {
-                    Said::Data(bytes) => data.extend_from_slice(&piece[at - bytes..at]),
-                    Said::Ping => pings.push(frames.control().to_vec()),
-                    Said::Nothing | Said::Close => {}
+                    WebSocketEvent::Data(bytes) => data.extend_from_slice(&piece[at - bytes..at]),
+                    WebSocketEvent::Ping => pings.push(frames.control().to_vec()),
+                    WebSocketEvent::Nothing | WebSocketEvent::Close => {}
                 }
             }
         }
@@ -260,15 +260,15 @@ pub(super) mod tests {
         let twice = [frame(0x02, b"a"), frame(0x82, b"b")].concat();
         let huge = vec![0x89, MASKED | 127, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
         for (bytes, violation) in [
-            (unmasked, Violation::Unmasked),
-            (frame(0xC2, b"deflated"), Violation::Extension),
-            (frame(0x83, b""), Violation::Opcode),
-            (frame(0x80, b"of nothing"), Violation::Order),
-            (twice, Violation::Order),
-            (frame(0x09, b"in pieces"), Violation::Control),
-            (frame(0x88, &[0; 126]), Violation::Control),
-            (huge, Violation::Control),
-            (frame(0x81, b"text"), Violation::Text),
+            (unmasked, ProtocolViolation::Unmasked),
+            (frame(0xC2, b"deflated"), ProtocolViolation::Extension),
+            (frame(0x83, b""), ProtocolViolation::Opcode),
+            (frame(0x80, b"of nothing"), ProtocolViolation::Order),
+            (twice, ProtocolViolation::Order),
+            (frame(0x09, b"in pieces"), ProtocolViolation::Control),
+            (frame(0x88, &[0; 126]), ProtocolViolation::Control),
+            (huge, ProtocolViolation::Control),
+            (frame(0x81, b"text"), ProtocolViolation::Text),
         ] {
             assert_eq!(read(&bytes, bytes.len()), Err(violation), "{bytes:02x?}");
         }

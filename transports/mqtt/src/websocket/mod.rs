@@ -11,5 +11,5 @@ mod opening;
 mod read_ahead;
 mod stream;
 
-pub(crate) use opening::{Opened, open};
+pub(crate) use opening::{SniffedConnection, open};
 pub use read_ahead::ReadAhead;

@@ -25,7 +25,7 @@ const CONNECT: u8 = 0x10;
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// A connection whose first request was looked at.
-pub(crate) enum Opened<S> {
+pub(crate) enum SniffedConnection<S> {
     /// MQTT in a WebSocket that is open.
     Mqtt(WebSocket<S>),
     /// MQTT by itself, of a client that named no protocol in TLS.
@@ -38,7 +38,7 @@ pub(crate) enum Opened<S> {
 
 /// Reason why no WebSocket is opened.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Refused {
+enum UpgradeRefusal {
     #[error(
         "AWS's Signature 4 is not served: a client of device shadows signs in with its certificate over MQTT, at this port or that of --mqtt \
          (mtls_from_path in AWS's SDKs), and not over WebSockets"
@@ -62,7 +62,7 @@ enum Refused {
     Head,
 }
 
-impl Refused {
+impl UpgradeRefusal {
     /// Status line, and the code that programs know it by.
     fn status(&self) -> (&'static str, &'static str) {
         match self {
@@ -90,19 +90,19 @@ impl Refused {
 }
 
 /// Reads the first request as far as that is needed to know what it is, and opens the WebSocket that it asks for.
-pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io::Result<Opened<S>> {
+pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io::Result<SniffedConnection<S>> {
     let mut came = BytesMut::with_capacity(READ_BYTES);
     let opening = loop {
         if came.first() == Some(&CONNECT) {
-            return Ok(Opened::Bare(ReadAhead::new(came, stream)));
+            return Ok(SniffedConnection::Bare(ReadAhead::new(came, stream)));
         }
         if !may_open(&came) {
-            return Ok(Opened::Http(ReadAhead::new(came, stream)));
+            return Ok(SniffedConnection::Http(ReadAhead::new(came, stream)));
         }
         match read_head(&came) {
             Ok(Some(opening)) => break Ok(opening),
             Ok(None) if came.len() < HTTP_HEAD_BYTES_MAX => {}
-            Ok(None) => break Err(Refused::Head),
+            Ok(None) => break Err(UpgradeRefusal::Head),
             Err(refused) => break Err(refused),
         }
         if stream.read_buf(&mut came).await? == 0 {
@@ -110,16 +110,16 @@ pub(crate) async fn open<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) -> io
         }
     };
     match opening {
-        Ok(Opening { head_bytes, answer }) => {
+        Ok(UpgradeHandshake { head_bytes, answer }) => {
             stream.write_all(answer.as_bytes()).await?;
             stream.flush().await?;
             came.advance(head_bytes);
-            Ok(Opened::Mqtt(WebSocket::new(stream, came)))
+            Ok(SniffedConnection::Mqtt(WebSocket::new(stream, came)))
         }
         Err(refused) => {
             stream.write_all(refused.answer().as_bytes()).await?;
             stream.shutdown().await?;
-            Ok(Opened::Refused(refused.to_string()))
+            Ok(SniffedConnection::Refused(refused.to_string()))
         }
     }
 }
@@ -133,20 +133,20 @@ fn may_open(came: &[u8]) -> bool {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Opening {
+struct UpgradeHandshake {
     head_bytes: usize,
     answer: String,
 }
 
 /// The answer to a request whose head is here; `None`: something of it is missing.
-fn read_head(came: &[u8]) -> Result<Option<Opening>, Refused> {
+fn read_head(came: &[u8]) -> Result<Option<UpgradeHandshake>, UpgradeRefusal> {
     let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
     let mut request = Request::new(&mut headers);
-    let Status::Complete(head_bytes) = request.parse(came).map_err(|_| Refused::Head)? else { return Ok(None) };
+    let Status::Complete(head_bytes) = request.parse(came).map_err(|_| UpgradeRefusal::Head)? else { return Ok(None) };
     let (path, query) =
         request.path.unwrap_or_default().split_once('?').unwrap_or((request.path.unwrap_or_default(), ""));
     if path == AWS {
-        return Err(if query.contains("X-Amz-") { Refused::Signature4 } else { Refused::Elsewhere });
+        return Err(if query.contains("X-Amz-") { UpgradeRefusal::Signature4 } else { UpgradeRefusal::Elsewhere });
     }
     let header = |name: &str| {
         let header = request.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
@@ -156,19 +156,19 @@ fn read_head(came: &[u8]) -> Result<Option<Opening>, Refused> {
         |name: &str, wanted: &str| header(name).split(',').map(str::trim).find(|is| is.eq_ignore_ascii_case(wanted));
     let is_websocket = has("Connection", "upgrade").is_some() && has("Upgrade", "websocket").is_some();
     if !is_websocket || header("Sec-WebSocket-Version") != "13" {
-        return Err(Refused::NoWebSocket);
+        return Err(UpgradeRefusal::NoWebSocket);
     }
     let key = header("Sec-WebSocket-Key");
     if BASE64_STANDARD.decode(key).map_or(0, |key| key.len()) != 16 {
-        return Err(Refused::Key);
+        return Err(UpgradeRefusal::Key);
     }
-    let protocol = has("Sec-WebSocket-Protocol", "mqtt").ok_or(Refused::Protocol)?;
+    let protocol = has("Sec-WebSocket-Protocol", "mqtt").ok_or(UpgradeRefusal::Protocol)?;
     let accept = BASE64_STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, [key, KEY_SUFFIX].concat().as_bytes()));
     let answer = format!(
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: {accept}\r\n\
          Sec-WebSocket-Protocol: {protocol}\r\n\r\n"
     );
-    Ok(Some(Opening { head_bytes, answer }))
+    Ok(Some(UpgradeHandshake { head_bytes, answer }))
 }
 
 #[cfg(test)]
@@ -186,7 +186,7 @@ mod tests {
     }
 
     /// Sends a request in pieces. Gives the answer, and what became of the connection.
-    async fn opened(request: &str, piece_bytes: usize) -> (String, Opened<tokio::io::DuplexStream>) {
+    async fn opened(request: &str, piece_bytes: usize) -> (String, SniffedConnection<tokio::io::DuplexStream>) {
         let (stream, mut client) = duplex(64 * 1024);
         let says = async {
             for piece in request.as_bytes().chunks(piece_bytes) {
@@ -198,7 +198,7 @@ mod tests {
         let (mut client, opened) = tokio::join!(says, open(stream));
         let mut heard = vec![0; 4096];
         let bytes = match opened {
-            Ok(Opened::Http(_)) => 0,
+            Ok(SniffedConnection::Http(_)) => 0,
             _ => client.read(&mut heard).await.unwrap(),
         };
         (String::from_utf8(heard[..bytes].to_vec()).unwrap(), opened.unwrap())
@@ -210,7 +210,7 @@ mod tests {
             for protocol in ["mqtt", "MQTT", "amqp, mqtt"] {
                 let headers = format!("{KEY}Sec-Websocket-Version: 13\r\nSec-Websocket-Protocol: {protocol}\r\n");
                 let (heard, opened) = opened(&request(path, &headers), 50).await;
-                assert!(matches!(opened, Opened::Mqtt(_)), "{heard}");
+                assert!(matches!(opened, SniffedConnection::Mqtt(_)), "{heard}");
                 assert!(
                     heard.starts_with("HTTP/1.1 101 ") && heard.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo="),
                     "{heard}"
@@ -229,7 +229,7 @@ mod tests {
             for piece_bytes in [1, 1000] {
                 let request = request(path, "");
                 let (_, opened) = opened(&request, piece_bytes).await;
-                let Opened::Http(mut stream) = opened else { panic!("{path}") };
+                let SniffedConnection::Http(mut stream) = opened else { panic!("{path}") };
                 let mut said = String::new();
                 stream.read_to_string(&mut said).await.unwrap();
                 assert_eq!(said, request);
@@ -254,7 +254,7 @@ mod tests {
         ] {
             let (heard, opened) = opened(&request(path, headers), 100_000).await;
             assert!(heard.starts_with(&format!("HTTP/1.1 {status} ")) && heard.contains(why), "{heard}");
-            assert!(matches!(opened, Opened::Refused(refused) if refused.contains(why)));
+            assert!(matches!(opened, SniffedConnection::Refused(refused) if refused.contains(why)));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::frames::{self, Frames, Opcode, Said};
+use super::frames::{self, Opcode, WebSocketDecoder, WebSocketEvent};
 use crate::limits::{PONGS_MAX, READ_BYTES, WRITTEN_FRAME_BYTES_MAX};
 
 /// Status code of a close for no other reason than that all is said.
@@ -18,7 +18,7 @@ const DONE: u16 = 1000;
 /// Both directions belong to one task: who waits for the one is woken by the other as well.
 pub(crate) struct WebSocket<S> {
     stream: S,
-    frames: Frames,
+    frames: WebSocketDecoder,
     /// Bytes that have come and were not looked at.
     came: BytesMut,
     /// Payload that was not taken.
@@ -37,7 +37,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     /// `came` is what the client said behind its request.
     pub(super) fn new(stream: S, came: BytesMut) -> Self {
         let (data, out) = (BytesMut::new(), BytesMut::new());
-        Self { stream, frames: Frames::default(), came, data, out, pongs: 0, is_over: false, is_closed: false }
+        Self {
+            stream,
+            frames: WebSocketDecoder::default(),
+            came,
+            data,
+            out,
+            pongs: 0,
+            is_over: false,
+            is_closed: false,
+        }
     }
 
     fn say(&mut self, opcode: Opcode, payload: &[u8]) {
@@ -79,17 +88,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         };
         let mut used = self.came.split_to(used);
         match said {
-            Said::Nothing => {}
-            Said::Data(bytes) => {
+            WebSocketEvent::Nothing => {}
+            WebSocketEvent::Data(bytes) => {
                 used.advance(used.len() - bytes);
                 self.data = used;
             }
-            Said::Ping => {
+            WebSocketEvent::Ping => {
                 let payload = self.frames.control().to_vec();
                 self.say(Opcode::Pong, &payload);
                 self.pongs += 1;
             }
-            Said::Close => {
+            WebSocketEvent::Close => {
                 // Its status code, without the words behind it.
                 let code: Vec<u8> = self.frames.control().iter().take(2).copied().collect();
                 self.is_over = true;

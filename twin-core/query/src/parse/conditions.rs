@@ -3,16 +3,16 @@
 use twin_core::time_text::parse_time;
 use twin_core::value::Value;
 
-use super::{Parser, is_word};
+use super::{QueryParser, is_word};
 use crate::condition::{Comparison, Condition, TextTest};
-use crate::error::QuestionError;
+use crate::error::QueryParseError;
 use crate::limits::NESTING_MAX;
-use crate::list::List;
+use crate::list::ValueList;
 use crate::operand::Operand;
-use crate::token::{Segment, Token};
+use crate::token::{FieldPathSegment, QueryToken};
 
-impl Parser {
-    pub(super) fn condition(&mut self) -> Result<Condition, QuestionError> {
+impl QueryParser {
+    pub(super) fn condition(&mut self) -> Result<Condition, QueryParseError> {
         let mut conditions = vec![self.all()?];
         while self.keyword("OR") {
             conditions.push(self.all()?);
@@ -20,7 +20,7 @@ impl Parser {
         Ok(one_or(conditions, Condition::Any))
     }
 
-    fn all(&mut self) -> Result<Condition, QuestionError> {
+    fn all(&mut self) -> Result<Condition, QueryParseError> {
         let mut conditions = vec![self.negated()?];
         while self.keyword("AND") {
             conditions.push(self.negated()?);
@@ -28,7 +28,7 @@ impl Parser {
         Ok(one_or(conditions, Condition::All))
     }
 
-    fn negated(&mut self) -> Result<Condition, QuestionError> {
+    fn negated(&mut self) -> Result<Condition, QueryParseError> {
         let position = self.position();
         let is_negated = self.keyword("NOT");
         if !is_negated && !self.symbol("(") {
@@ -36,7 +36,7 @@ impl Parser {
         }
         if self.depth == NESTING_MAX {
             let why = format!("brackets and NOT nest at most {NESTING_MAX} deep");
-            return Err(QuestionError::new(position, why).with_limit(NESTING_MAX));
+            return Err(QueryParseError::new(position, why).with_limit(NESTING_MAX));
         }
         self.depth += 1;
         let condition = if is_negated {
@@ -50,9 +50,9 @@ impl Parser {
         Ok(condition)
     }
 
-    fn comparison(&mut self) -> Result<Condition, QuestionError> {
-        if let Token::Name(segments) = self.peek().clone()
-            && matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(Token::Symbol("(")))
+    fn comparison(&mut self) -> Result<Condition, QueryParseError> {
+        if let QueryToken::Name(segments) = self.peek().clone()
+            && matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
         {
             return self.function(&segments);
         }
@@ -66,19 +66,19 @@ impl Parser {
         }
         let comparison =
             match self.peek() {
-                Token::Symbol("=") => Comparison::Equal,
-                Token::Symbol("!=" | "<>") => Comparison::NotEqual,
-                Token::Symbol("<") => Comparison::Less,
-                Token::Symbol("<=") => Comparison::LessOrEqual,
-                Token::Symbol(">") => Comparison::Greater,
-                Token::Symbol(">=") => Comparison::GreaterOrEqual,
-                Token::Name(segments) if is_word(segments, "LIKE") => {
+                QueryToken::Symbol("=") => Comparison::Equal,
+                QueryToken::Symbol("!=" | "<>") => Comparison::NotEqual,
+                QueryToken::Symbol("<") => Comparison::Less,
+                QueryToken::Symbol("<=") => Comparison::LessOrEqual,
+                QueryToken::Symbol(">") => Comparison::Greater,
+                QueryToken::Symbol(">=") => Comparison::GreaterOrEqual,
+                QueryToken::Name(segments) if is_word(segments, "LIKE") => {
                     return Err(self.wrong("LIKE is not served: there are STARTSWITH, ENDSWITH and CONTAINS"));
                 }
-                Token::Name(segments) if is_word(segments, "IS") => {
+                QueryToken::Name(segments) if is_word(segments, "IS") => {
                     return Err(self.wrong("IS is not served: there is IS_DEFINED(field)"));
                 }
-                Token::Name(segments) if is_word(segments, "BETWEEN") => {
+                QueryToken::Name(segments) if is_word(segments, "BETWEEN") => {
                     return Err(self.wrong("BETWEEN is not served: write >= and <="));
                 }
                 _ => return Err(self.wrong(
@@ -92,7 +92,7 @@ impl Parser {
         Ok(Condition::Compare { left: left_timed, comparison, right: self.timed(right, &left, right_position)? })
     }
 
-    fn operand(&mut self) -> Result<Operand, QuestionError> {
+    fn operand(&mut self) -> Result<Operand, QueryParseError> {
         match self.literal()? {
             Some(value) => Ok(Operand::Literal(value)),
             None => Ok(Operand::Field(self.field()?)),
@@ -100,13 +100,13 @@ impl Parser {
     }
 
     /// A constant, if one comes next.
-    fn literal(&mut self) -> Result<Option<Value>, QuestionError> {
+    fn literal(&mut self) -> Result<Option<Value>, QueryParseError> {
         let value = match self.peek() {
-            Token::Number(number) => Value::Number(*number),
-            Token::Text(text) => Value::from(text.as_str()),
-            Token::Name(segments) if is_word(segments, "true") => true.into(),
-            Token::Name(segments) if is_word(segments, "false") => false.into(),
-            Token::Name(segments) if is_word(segments, "null") || is_word(segments, "undefined") => {
+            QueryToken::Number(number) => Value::Number(*number),
+            QueryToken::Text(text) => Value::from(text.as_str()),
+            QueryToken::Name(segments) if is_word(segments, "true") => true.into(),
+            QueryToken::Name(segments) if is_word(segments, "false") => false.into(),
+            QueryToken::Name(segments) if is_word(segments, "null") || is_word(segments, "undefined") => {
                 return Err(
                     self.wrong("null and undefined are not served, as nothing equals them: there is IS_DEFINED(field)")
                 );
@@ -117,7 +117,7 @@ impl Parser {
         Ok(Some(value))
     }
 
-    fn list(&mut self, operand: &Operand) -> Result<List, QuestionError> {
+    fn list(&mut self, operand: &Operand) -> Result<ValueList, QueryParseError> {
         self.expect_symbol("[", "behind IN stands a list in square brackets: IN ['a', 'b']")?;
         let (mut values, mut times) = (Vec::new(), Vec::new());
         loop {
@@ -133,25 +133,25 @@ impl Parser {
             }
         }
         self.expect_symbol("]", "the list is not closed by ], or a comma is missing")?;
-        Ok(List::new(values, times))
+        Ok(ValueList::new(values, times))
     }
 
     /// A constant that is compared with a time is one.
-    fn timed(&self, operand: Operand, beside: &Operand, position: usize) -> Result<Operand, QuestionError> {
+    fn timed(&self, operand: Operand, beside: &Operand, position: usize) -> Result<Operand, QueryParseError> {
         match (operand, beside) {
             (Operand::Literal(value), Operand::Field(slot)) if self.fields[*slot].is_time() => {
                 let why = "this is compared with a time, such as '2026-12-24T18:00:00Z' or '2026-12-24'";
                 let time = value.as_str().and_then(parse_time);
-                time.map(Operand::Time).ok_or_else(|| QuestionError::new(position, why))
+                time.map(Operand::Time).ok_or_else(|| QueryParseError::new(position, why))
             }
             (operand, _) => Ok(operand),
         }
     }
 
-    fn function(&mut self, segments: &[Segment]) -> Result<Condition, QuestionError> {
+    fn function(&mut self, segments: &[FieldPathSegment]) -> Result<Condition, QueryParseError> {
         let position = self.position();
         let name = match segments {
-            [Segment::Key(name)] => name.to_ascii_uppercase(),
+            [FieldPathSegment::Key(name)] => name.to_ascii_uppercase(),
             _ => String::new(),
         };
         // Azure writes them in both ways.
@@ -164,7 +164,7 @@ impl Parser {
                 let why = format!(
                     "{name} is not served; in conditions there are IS_DEFINED, STARTSWITH, ENDSWITH and CONTAINS"
                 );
-                return Err(QuestionError::new(position, why));
+                return Err(QueryParseError::new(position, why));
             }
         };
         self.at += 2;
@@ -173,7 +173,7 @@ impl Parser {
             None => Condition::IsDefined(slot),
             Some(test) => {
                 self.expect_symbol(",", "behind the field stand a comma and a text: STARTSWITH(deviceId, 'shelf-')")?;
-                let Token::Text(text) = self.peek().clone() else {
+                let QueryToken::Text(text) = self.peek().clone() else {
                     return Err(self.wrong("here stands a text in quotes"));
                 };
                 self.at += 1;

@@ -1,42 +1,42 @@
 //! Parser of the items behind `SELECT`.
 
-use super::Parser;
-use crate::error::QuestionError;
+use super::QueryParser;
+use crate::error::QueryParseError;
 use crate::field::field;
-use crate::question::{Function, Item, Selection, Source};
-use crate::token::{Segment, Token};
+use crate::question::{AggregateFunction, ColumnSource, SelectItem, Selection};
+use crate::token::{FieldPathSegment, QueryToken};
 
 /// The position of a selected item in the query text.
-pub(super) struct Named {
+pub(super) struct ItemPosition {
     pub(super) position: usize,
 }
 
-impl Parser {
+impl QueryParser {
     /// The selected items, and where each stands.
-    pub(super) fn selection(&mut self) -> Result<(Selection, Vec<Named>), QuestionError> {
+    pub(super) fn selection(&mut self) -> Result<(Selection, Vec<ItemPosition>), QueryParseError> {
         let position = self.position();
         if self.symbol("*") {
-            return Ok((Selection::Whole, vec![Named { position }]));
+            return Ok((Selection::Whole, vec![ItemPosition { position }]));
         }
-        let (mut items, mut named): (Vec<Item>, Vec<Named>) = (Vec::new(), Vec::new());
+        let (mut items, mut named): (Vec<SelectItem>, Vec<ItemPosition>) = (Vec::new(), Vec::new());
         loop {
             let position = self.position();
             let item = self.item()?;
             if items.iter().any(|other| other.name == item.name) {
                 let why = format!("two items are named {:?}: give one another name with AS", item.name);
-                return Err(QuestionError::new(position, why));
+                return Err(QueryParseError::new(position, why));
             }
             items.push(item);
-            named.push(Named { position });
+            named.push(ItemPosition { position });
             if !self.symbol(",") {
                 return Ok((Selection::Items(items), named));
             }
         }
     }
 
-    fn item(&mut self) -> Result<Item, QuestionError> {
+    fn item(&mut self) -> Result<SelectItem, QueryParseError> {
         let position = self.position();
-        let Token::Name(segments) = self.peek().clone() else {
+        let QueryToken::Name(segments) = self.peek().clone() else {
             return Err(self.wrong("here stands what is selected: *, a field, or COUNT()"));
         };
         if let Some(error) = self.not_served() {
@@ -46,17 +46,21 @@ impl Parser {
         let (source, name) = if self.symbol("(") {
             self.aggregate(&segments, position)?
         } else {
-            let (field, name) = field(self.collection, &segments).map_err(|why| QuestionError::new(position, why))?;
-            (Source::Field(self.slot(field, position)?), name)
+            let (field, name) = field(self.collection, &segments).map_err(|why| QueryParseError::new(position, why))?;
+            (ColumnSource::Field(self.slot(field, position)?), name)
         };
         let name = if self.keyword("AS") { self.alias()? } else { name };
-        Ok(Item { name, source })
+        Ok(SelectItem { name, source })
     }
 
     /// Behind the bracket that opens.
-    fn aggregate(&mut self, segments: &[Segment], position: usize) -> Result<(Source, String), QuestionError> {
+    fn aggregate(
+        &mut self,
+        segments: &[FieldPathSegment],
+        position: usize,
+    ) -> Result<(ColumnSource, String), QueryParseError> {
         let name = match segments {
-            [Segment::Key(name)] => name.to_ascii_lowercase(),
+            [FieldPathSegment::Key(name)] => name.to_ascii_lowercase(),
             _ => String::new(),
         };
         let function = match name.as_str() {
@@ -65,26 +69,26 @@ impl Parser {
                     ")",
                     "COUNT takes nothing: write COUNT(), and WHERE IS_DEFINED(…) to count what has a field",
                 )?;
-                return Ok((Source::Count, name));
+                return Ok((ColumnSource::Count, name));
             }
-            "sum" => Function::Sum,
-            "avg" => Function::Avg,
-            "min" => Function::Min,
-            "max" => Function::Max,
+            "sum" => AggregateFunction::Sum,
+            "avg" => AggregateFunction::Avg,
+            "min" => AggregateFunction::Min,
+            "max" => AggregateFunction::Max,
             _ => {
                 let why = "this function is not served here; behind SELECT there are COUNT, SUM, AVG, MIN and MAX";
-                return Err(QuestionError::new(position, why));
+                return Err(QueryParseError::new(position, why));
             }
         };
         let slot = self.field()?;
         self.expect_symbol(")", "the bracket is not closed: it holds one field")?;
-        Ok((Source::Aggregate(function, slot), name))
+        Ok((ColumnSource::Aggregate(function, slot), name))
     }
 
-    fn alias(&mut self) -> Result<String, QuestionError> {
+    fn alias(&mut self) -> Result<String, QueryParseError> {
         let name = match self.peek() {
-            Token::Name(segments) => match &segments[..] {
-                [Segment::Key(name)] => Some(name.clone()),
+            QueryToken::Name(segments) => match &segments[..] {
+                [FieldPathSegment::Key(name)] => Some(name.clone()),
                 _ => None,
             },
             _ => None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use twin_query::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
-use twin_query::{AnswerError, Question, Reach};
+use twin_query::{ParsedQuery, QueryResultError, ScanScope};
 
 use crate::fleet::{Twin, answer, fleet, json, shown};
 
@@ -77,31 +77,31 @@ fn numbered(count: usize, text: &str) -> Vec<Twin> {
 fn an_answer_past_a_bound_is_an_error_and_none_is_cut() {
     let by_id = "SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId";
     assert_eq!(answer(&numbered(GROUPS_MAX, ""), by_id).map(|rows| rows.len()), Ok(GROUPS_MAX));
-    assert_eq!(answer(&numbered(GROUPS_MAX + 1, ""), by_id), Err(AnswerError::Groups));
+    assert_eq!(answer(&numbered(GROUPS_MAX + 1, ""), by_id), Err(QueryResultError::Groups));
     let long = "x".repeat(8000);
     let by_text = "SELECT tags.text FROM devices GROUP BY tags.text";
-    assert_eq!(answer(&numbered(ANSWER_BYTES_MAX / 8000, &long), by_text), Err(AnswerError::Bytes));
+    assert_eq!(answer(&numbered(ANSWER_BYTES_MAX / 8000, &long), by_text), Err(QueryResultError::Bytes));
     let largest = fleet("{\"id\": \"a\", \"tags\": {\"n\": 1e308}}\n{\"id\": \"b\", \"tags\": {\"n\": 1e308}}");
     let sum = answer(&largest, "SELECT SUM(tags.n) AS total FROM devices");
-    assert_eq!(sum, Err(AnswerError::Sum { name: "total".to_owned() }));
+    assert_eq!(sum, Err(QueryResultError::Sum { name: "total".to_owned() }));
 }
 
 #[test]
 fn only_twins_that_can_count_are_looked_at() {
-    let twins = |ids: &[&str]| Reach::Twins(ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
+    let twins = |ids: &[&str]| ScanScope::Twins(ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
     for (condition, reach) in [
-        ("tags.a = 1", Reach::All),
-        ("site = 'store-1'", Reach::Site("store-1".to_owned())),
-        ("tags.a = 1 AND 'store-1' = site AND STARTSWITH(deviceId, 'x')", Reach::Site("store-1".to_owned())),
-        ("STARTSWITH(devices.deviceId, 'shelf-')", Reach::Prefix("shelf-".to_owned())),
+        ("tags.a = 1", ScanScope::All),
+        ("site = 'store-1'", ScanScope::Site("store-1".to_owned())),
+        ("tags.a = 1 AND 'store-1' = site AND STARTSWITH(deviceId, 'x')", ScanScope::Site("store-1".to_owned())),
+        ("STARTSWITH(devices.deviceId, 'shelf-')", ScanScope::Prefix("shelf-".to_owned())),
         ("deviceId IN ['b', 'a'] AND site = 'store-1'", twins(&["a", "b"])),
         ("deviceId = 'a'", twins(&["a"])),
-        ("deviceId != 'a'", Reach::All),
-        ("NOT deviceId = 'a'", Reach::All),
-        ("deviceId NIN ['a']", Reach::All),
-        ("deviceId = 'a' OR site = 'store-1'", Reach::All),
-        ("site > 'store-1'", Reach::All),
+        ("deviceId != 'a'", ScanScope::All),
+        ("NOT deviceId = 'a'", ScanScope::All),
+        ("deviceId NIN ['a']", ScanScope::All),
+        ("deviceId = 'a' OR site = 'store-1'", ScanScope::All),
+        ("site > 'store-1'", ScanScope::All),
     ] {
-        assert_eq!(Question::parse_condition(condition).unwrap().reach(), reach, "{condition}");
+        assert_eq!(ParsedQuery::parse_condition(condition).unwrap().reach(), reach, "{condition}");
     }
 }

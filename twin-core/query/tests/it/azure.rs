@@ -1,6 +1,6 @@
 //! Questions of Azure's own tools, and its manual's examples.
 
-use twin_query::{Collection, Question, Wants};
+use twin_query::{Collection, ParsedQuery, ResultShape};
 
 #[test]
 fn azures_tools_are_understood() {
@@ -16,25 +16,25 @@ fn azures_tools_are_understood() {
     modelId as ModelId
     FROM devices";
     for (text, wants) in [
-        (explorer.to_owned(), Wants::Fields),
-        (format!("{explorer} WHERE STARTSWITH(devices.deviceId, 'device1')"), Wants::Fields),
-        (format!("{explorer} WHERE (capabilities.iotEdge=false AND status='enabled')"), Wants::Fields),
-        ("select * from devices where capabilities.iotEdge = true".to_owned(), Wants::Twins),
-        ("SELECT deviceId, deviceScope FROM devices".to_owned(), Wants::Fields),
-        ("select * from devices where deviceId in ['a','b']".to_owned(), Wants::Twins),
-        ("SELECT deviceId FROM devices WHERE configurations.[[firmware-285]].status='Applied'".to_owned(), Wants::Fields),
-        ("select count() AS numberOfDevices from devices".to_owned(), Wants::Groups),
+        (explorer.to_owned(), ResultShape::Fields),
+        (format!("{explorer} WHERE STARTSWITH(devices.deviceId, 'device1')"), ResultShape::Fields),
+        (format!("{explorer} WHERE (capabilities.iotEdge=false AND status='enabled')"), ResultShape::Fields),
+        ("select * from devices where capabilities.iotEdge = true".to_owned(), ResultShape::Twins),
+        ("SELECT deviceId, deviceScope FROM devices".to_owned(), ResultShape::Fields),
+        ("select * from devices where deviceId in ['a','b']".to_owned(), ResultShape::Twins),
+        ("SELECT deviceId FROM devices WHERE configurations.[[firmware-285]].status='Applied'".to_owned(), ResultShape::Fields),
+        ("select count() AS numberOfDevices from devices".to_owned(), ResultShape::Groups),
         (
             "SELECT properties.reported.telemetryConfig.status AS status, COUNT() AS numberOfDevices FROM devices \
              GROUP BY properties.reported.telemetryConfig.status"
                 .to_owned(),
-            Wants::Groups,
+            ResultShape::Groups,
         ),
-        ("SELECT DeviceId, LastActivityTime FROM devices WHERE status = 'enabled' AND connectionState = 'Disconnected'".to_owned(), Wants::Fields),
-        ("SELECT * FROM devices WHERE properties.desired.$version = properties.reported.lastDesiredVersion".to_owned(), Wants::Twins),
-        ("SELECT * FROM devices WHERE properties.reported.$metadata.$lastUpdated > '2026-12-24'".to_owned(), Wants::Twins),
+        ("SELECT DeviceId, LastActivityTime FROM devices WHERE status = 'enabled' AND connectionState = 'Disconnected'".to_owned(), ResultShape::Fields),
+        ("SELECT * FROM devices WHERE properties.desired.$version = properties.reported.lastDesiredVersion".to_owned(), ResultShape::Twins),
+        ("SELECT * FROM devices WHERE properties.reported.$metadata.$lastUpdated > '2026-12-24'".to_owned(), ResultShape::Twins),
     ] {
-        let question = Question::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let question = ParsedQuery::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!((question.collection(), question.wants()), (Collection::Devices, wants), "{text}");
     }
 }
@@ -47,7 +47,7 @@ fn modules_and_jobs_are_collections_of_their_own() {
         ("SELECT * FROM devices.jobs WHERE devices.jobs.jobId = 'j' AND devices.jobs.deviceId = 'a'", Collection::Jobs),
         ("SELECT * FROM devices.jobs", Collection::Jobs),
     ] {
-        let question = Question::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        let question = ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(question.collection(), collection, "{text}");
     }
 }

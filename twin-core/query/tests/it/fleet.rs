@@ -6,20 +6,22 @@ use twin_core::json::parse;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
 use twin_core::view::Scalar;
-use twin_query::{AnswerError, Field, Groups, Part, Question, Ranking, Record, Wants};
+use twin_query::{
+    FieldSource, GroupAggregator, ParsedQuery, QueryResultError, ResultShape, SectionPart, TopRows, TwinField,
+};
 
 /// A twin: `{"id", "site", "tags", "desired", "reported", "convergence"}`.
 pub(crate) struct Twin(pub(crate) Value);
 
 impl Twin {
-    fn find(&self, field: &Field) -> Option<&Value> {
+    fn find(&self, field: &TwinField) -> Option<&Value> {
         let member = |name: &str| self.0.as_object()?.get(name);
         match field {
-            Field::DeviceId => member("id"),
-            Field::Site => member("site"),
-            Field::LastActivityTime => member("heard"),
-            Field::Convergence(path) => member("convergence")?.as_object()?.get(path.to_string().as_str()),
-            Field::Section(kind, Part::Value(path)) => {
+            TwinField::DeviceId => member("id"),
+            TwinField::Site => member("site"),
+            TwinField::LastActivityTime => member("heard"),
+            TwinField::Convergence(path) => member("convergence")?.as_object()?.get(path.to_string().as_str()),
+            TwinField::Section(kind, SectionPart::Value(path)) => {
                 path.keys().iter().try_fold(member(kind.name())?, |value, key| value.as_object()?.get(key))
             }
             _ => None,
@@ -27,12 +29,12 @@ impl Twin {
     }
 }
 
-impl Record for Twin {
+impl FieldSource for Twin {
     type Error = Infallible;
 
-    fn scalar(&self, field: &Field) -> Result<Option<Scalar<'_>>, Infallible> {
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Infallible> {
         Ok(self.find(field).map(|value| match value {
-            Value::String(text) if *field == Field::LastActivityTime => Scalar::Time(parse_time(text).unwrap()),
+            Value::String(text) if *field == TwinField::LastActivityTime => Scalar::Time(parse_time(text).unwrap()),
             Value::Bool(value) => Scalar::Bool(*value),
             Value::Number(Number::Integer(value)) => Scalar::Integer(*value),
             Value::Number(Number::Float(value)) => Scalar::Float(*value),
@@ -41,7 +43,7 @@ impl Record for Twin {
         }))
     }
 
-    fn value(&self, field: &Field) -> Result<Option<Value>, Infallible> {
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Infallible> {
         Ok(self.find(field).cloned())
     }
 }
@@ -55,35 +57,35 @@ pub(crate) fn fleet(lines: &str) -> Vec<Twin> {
     lines.lines().filter(|line| !line.trim().is_empty()).map(|line| Twin(json(line))).collect()
 }
 
-pub(crate) fn question(text: &str) -> Question {
-    Question::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+pub(crate) fn question(text: &str) -> ParsedQuery {
+    ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 /// Ids of the twins for which a condition holds, separated by spaces.
 pub(crate) fn those(fleet: &[Twin], condition: &str) -> String {
-    let question = Question::parse_condition(condition).unwrap_or_else(|error| panic!("{condition}: {error}"));
+    let question = ParsedQuery::parse_condition(condition).unwrap_or_else(|error| panic!("{condition}: {error}"));
     let ids = fleet.iter().filter(|twin| question.holds(*twin).unwrap());
-    ids.filter_map(|twin| twin.find(&Field::DeviceId)?.as_str()).collect::<Vec<_>>().join(" ")
+    ids.filter_map(|twin| twin.find(&TwinField::DeviceId)?.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 /// The answer to a question that does not want whole twins.
-pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, AnswerError> {
+pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let question = question(text);
     let found = fleet.iter().filter(|twin| question.holds(*twin).unwrap());
     match question.wants() {
-        Wants::Twins => panic!("{text} wants whole twins"),
-        Wants::Fields if question.is_ordered() => {
-            let mut ranking = Ranking::new(&question);
+        ResultShape::Twins => panic!("{text} wants whole twins"),
+        ResultShape::Fields if question.is_ordered() => {
+            let mut ranking = TopRows::new(&question);
             for twin in found {
                 ranking.add(&question, twin, || Ok::<_, Infallible>((question.fields_of(twin)?, 100))).unwrap()?;
             }
             Ok(ranking.finish())
         }
-        Wants::Fields => {
+        ResultShape::Fields => {
             Ok(found.take(question.top().unwrap_or(usize::MAX)).map(|twin| question.fields_of(twin).unwrap()).collect())
         }
-        Wants::Groups => {
-            let mut groups = Groups::new(&question);
+        ResultShape::Groups => {
+            let mut groups = GroupAggregator::new(&question);
             for twin in found {
                 groups.add(twin).unwrap()?;
             }

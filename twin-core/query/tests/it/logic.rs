@@ -142,7 +142,7 @@ proptest! {
 
     #[test]
     fn no_text_is_too_odd(text in "([ .,()\\[\\]'\"=<>!*/\\\\a1-]|SELECT |FROM |devices|WHERE |AND |NOT |IN |tags|TOP |GROUP BY |ORDER BY |COUNT\\(\\)|\\PC){0,40}") {
-        for read in [twin_query::Question::parse, twin_query::Question::parse_condition] {
+        for read in [twin_query::ParsedQuery::parse, twin_query::ParsedQuery::parse_condition] {
             if let Err(error) = read(&text) {
                 prop_assert!((1..=text.chars().count() + 1).contains(&error.position), "{text:?}: {error}");
             }

@@ -4,30 +4,30 @@ use std::convert::Infallible;
 
 use proptest::prelude::*;
 use twin_core::value::Members;
-use twin_query::{AnswerError, GroupPart, Groups, Maybe, Ranking, Wants};
+use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError, ResultShape, TopRows};
 
 use crate::fleet::{Twin, answer, json, question};
 
 /// The answer that cells give together, each with some of the twins. What travels is encoded and read again.
-fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, AnswerError> {
+fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let question = question(text);
-    if question.wants() == Wants::Groups {
-        let mut all = Groups::new(&question);
+    if question.wants() == ResultShape::Groups {
+        let mut all = GroupAggregator::new(&question);
         for cell in cells {
-            let mut groups = Groups::new(&question);
+            let mut groups = GroupAggregator::new(&question);
             for twin in cell.iter().filter(|twin| question.holds(**twin).unwrap()) {
                 groups.add(*twin).unwrap()?;
             }
             let sent = rmp_serde::to_vec(&groups.into_parts()).unwrap();
-            for part in rmp_serde::from_slice::<Vec<GroupPart>>(&sent).unwrap() {
+            for part in rmp_serde::from_slice::<Vec<PartialGroup>>(&sent).unwrap() {
                 all.add_part(part)?;
             }
         }
         return all.finish();
     }
-    let mut rows: Vec<(String, Vec<Maybe>, Members)> = Vec::new();
+    let mut rows: Vec<(String, Vec<OptionalValue>, Members)> = Vec::new();
     for cell in cells {
-        let mut ranking = Ranking::new(&question);
+        let mut ranking = TopRows::new(&question);
         for twin in cell.iter().filter(|twin| question.holds(**twin).unwrap()) {
             let id = twin.0.as_object().unwrap()["id"].as_str().unwrap().to_owned();
             let row = || Ok::<_, Infallible>(((id, question.fields_of(*twin)?), 100));
@@ -36,7 +36,7 @@ fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, AnswerErro
         rows.extend(ranking.finish_ranked().into_iter().map(|(values, (id, row))| (id, values, row)));
     }
     rows.sort_by(|a, b| a.0.cmp(&b.0));
-    let mut all = Ranking::new(&question);
+    let mut all = TopRows::new(&question);
     for (_, values, row) in rows {
         all.add_ranked(values, row, 100)?;
     }
@@ -80,18 +80,18 @@ proptest! {
 fn bounds_hold_for_all_cells_together_and_another_questions_part_is_refused() {
     let by_id = question("SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId");
     let count = |range: std::ops::Range<usize>| {
-        let mut groups = Groups::new(&by_id);
+        let mut groups = GroupAggregator::new(&by_id);
         for at in range {
             groups.add(&Twin(json(&format!(r#"{{"id": "{at}"}}"#)))).unwrap().unwrap();
         }
         groups.into_parts()
     };
-    let mut all = Groups::new(&by_id);
+    let mut all = GroupAggregator::new(&by_id);
     let parts = count(0..6000).into_iter().chain(count(6000..12_000));
-    assert_eq!(parts.map(|part| all.add_part(part)).find(Result::is_err), Some(Err(AnswerError::Groups)));
+    assert_eq!(parts.map(|part| all.add_part(part)).find(Result::is_err), Some(Err(QueryResultError::Groups)));
     let other = question("SELECT deviceId, COUNT() AS n, MAX(site) FROM devices GROUP BY deviceId");
     assert_eq!(
-        count(0..1).into_iter().map(|part| Groups::new(&other).add_part(part)).next(),
-        Some(Err(AnswerError::Part))
+        count(0..1).into_iter().map(|part| GroupAggregator::new(&other).add_part(part)).next(),
+        Some(Err(QueryResultError::Part))
     );
 }

@@ -1,6 +1,6 @@
 //! Texts that are no question, or not served: named, with their position.
 
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use twin_query::limits::{FIELDS_MAX, NESTING_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
 
 #[test]
@@ -38,17 +38,17 @@ fn what_is_wrong_is_named_with_its_position() {
         ("SELECT * FROM devices.jobs WHERE devices.jobs.status = 'completed'", 34, "jobId"),
         ("SELECT COUNT() FROM devices.jobs", 8, "SELECT *"),
     ] {
-        let error = Question::parse(text).expect_err(text);
+        let error = ParsedQuery::parse(text).expect_err(text);
         assert_eq!(error.position, position, "{text}: {error}");
         assert!(error.message.contains(word), "{text}: {error}");
     }
-    let error = Question::parse_condition("SELECT * FROM devices").unwrap_err();
+    let error = ParsedQuery::parse_condition("SELECT * FROM devices").unwrap_err();
     assert!(error.message.contains("condition alone"), "{error}");
 }
 
 #[test]
 fn past_a_bound_nothing_is_read_and_the_stack_is_safe() {
-    let limit = |text: &str| Question::parse_condition(text).err().and_then(|error| error.limit);
+    let limit = |text: &str| ParsedQuery::parse_condition(text).err().and_then(|error| error.limit);
     let nested = |open: &str, depth: usize, close: &str| format!("{}1=1{}", open.repeat(depth), close.repeat(depth));
     assert_eq!(limit(&nested("(", NESTING_MAX, ")")), None);
     assert_eq!(limit(&nested("NOT ", NESTING_MAX, "")), None);
@@ -61,5 +61,5 @@ fn past_a_bound_nothing_is_read_and_the_stack_is_safe() {
     assert_eq!((limit(&fields(FIELDS_MAX)), limit(&fields(FIELDS_MAX + 1))), (None, Some(FIELDS_MAX)));
     let longest = format!("deviceId = '{}'", "\u{e9}".repeat(QUESTION_CHARACTERS_MAX - 13));
     assert_eq!((limit(&longest), limit(&(longest.clone() + " "))), (None, Some(QUESTION_CHARACTERS_MAX)));
-    assert_eq!(Question::parse("SELECT TOP 10001 * FROM devices").unwrap_err().limit, Some(TOP_MAX));
+    assert_eq!(ParsedQuery::parse("SELECT TOP 10001 * FROM devices").unwrap_err().limit, Some(TOP_MAX));
 }

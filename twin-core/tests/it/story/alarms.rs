@@ -1,14 +1,14 @@
 //! Alarms: numbered per stay, taken whichever gateway serves the device, kept for reading.
 
 use twin_core::alarm::{Alarm, Severity, TakenAlarm};
-use twin_core::command::{Answer, Command, Precondition, Sender};
-use twin_core::event::OutboundKind;
+use twin_core::command::{CommandAnswer, MessageSender, Precondition, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, ALARMS_BYTES_MAX, ALARMS_MAX};
 use twin_core::numbers::{AlarmNo, Seq, WallTime};
-use twin_core::recovery::{LINEAGE_SPAN, Raise};
+use twin_core::recovery::{CounterRaise, LINEAGE_SPAN};
 use twin_core::refusal::Refusal;
 use twin_core::rows::RowKind;
-use twin_core::twin::{Step, Twin};
+use twin_core::twin::{StepResult, Twin};
 use twin_core::value::Value;
 
 use super::{Stored, gateway, sender, set};
@@ -18,20 +18,20 @@ fn warm(payload: Value) -> Alarm {
 }
 
 impl Stored {
-    fn raise(&mut self, sender: &Sender, number: u64, alarm: Alarm) -> Step {
+    fn raise(&mut self, sender: &MessageSender, number: u64, alarm: Alarm) -> StepResult {
         let number = Seq::new(number);
         let alarm = Some(Box::new(alarm));
-        self.step(Command::Alarm { sender: sender.clone(), first: number, last: number, alarm })
+        self.step(TwinCommand::Alarm { sender: sender.clone(), first: number, last: number, alarm })
     }
 
-    fn lose(&mut self, sender: &Sender, first: u64, last: u64) -> Result<Answer, Refusal> {
+    fn lose(&mut self, sender: &MessageSender, first: u64, last: u64) -> Result<CommandAnswer, Refusal> {
         let (first, last) = (Seq::new(first), Seq::new(last));
-        self.step(Command::Alarm { sender: sender.clone(), first, last, alarm: None }).answer
+        self.step(TwinCommand::Alarm { sender: sender.clone(), first, last, alarm: None }).answer
     }
 
     fn alarms(&mut self) -> Vec<TakenAlarm> {
-        match self.step(Command::ReadAlarms).answer {
-            Ok(Answer::Alarms(alarms)) => alarms,
+        match self.step(TwinCommand::ReadAlarms).answer {
+            Ok(CommandAnswer::Alarms(alarms)) => alarms,
             other => panic!("{other:?}"),
         }
     }
@@ -46,15 +46,15 @@ fn an_alarm_takes_effect_once_in_order_and_beside_state() {
     twin.report(&bs1, 1, vec![set("/a", 1)]).unwrap();
     let before = twin.document();
     let step = twin.raise(&bs1, 1, warm(4.into()));
-    assert_eq!(step.answer, Ok(Answer::Done));
+    assert_eq!(step.answer, Ok(CommandAnswer::Done));
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot, RowKind::Alarms]);
-    let [OutboundKind::Alarm { alarm }] = &step.events.iter().map(|event| event.kind.clone()).collect::<Vec<_>>()[..]
+    let [TwinEventKind::Alarm { alarm }] = &step.events.iter().map(|event| event.kind.clone()).collect::<Vec<_>>()[..]
     else {
         panic!("{step:?}")
     };
     assert_eq!((alarm.number, &alarm.gateway, &alarm.alarm), (AlarmNo::new(1), &gateway("bs1"), &warm(4.into())));
     assert_eq!(alarm.taken_at, WallTime::new(twin.now));
-    assert_eq!(twin.raise(&bs1, 1, warm(4.into())).answer, Ok(Answer::Duplicate));
+    assert_eq!(twin.raise(&bs1, 1, warm(4.into())).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.raise(&bs1, 3, warm(4.into())).answer, Err(Refusal::Gap { next: Seq::new(2) }));
     // Nothing of the document changed, so no ETag did.
     let after = twin.document();
@@ -66,8 +66,8 @@ fn an_alarm_takes_effect_once_in_order_and_beside_state() {
     let step = twin.state(&bs1, 2, 2, twin_core::command::StateBody::Report(vec![set("/a", 2)]));
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot]);
     // What the gateway lost holds up nothing.
-    assert_eq!(twin.lose(&bs1, 2, 4), Ok(Answer::Done));
-    assert_eq!(twin.raise(&bs1, 5, warm(5.into())).answer, Ok(Answer::Done));
+    assert_eq!(twin.lose(&bs1, 2, 4), Ok(CommandAnswer::Done));
+    assert_eq!(twin.raise(&bs1, 5, warm(5.into())).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>(), [1, 2]);
 }
 
@@ -78,11 +78,11 @@ fn an_alarm_of_the_gateway_that_the_device_left_is_still_an_alarm() {
     twin.attach(&bs1, 0).unwrap();
     twin.attach(&bs2, 1).unwrap();
     let step = twin.raise(&bs1, 1, warm(1.into()));
-    assert_eq!(step.answer, Ok(Answer::Done));
+    assert_eq!(step.answer, Ok(CommandAnswer::Done));
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Marks, RowKind::Alarms]);
-    assert_eq!(twin.raise(&bs1, 1, warm(1.into())).answer, Ok(Answer::Duplicate));
+    assert_eq!(twin.raise(&bs1, 1, warm(1.into())).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.report(&bs1, 1, vec![]), Err(Refusal::Superseded), "state is another matter");
-    assert_eq!(twin.raise(&bs2, 1, warm(2.into())).answer, Ok(Answer::Done));
+    assert_eq!(twin.raise(&bs2, 1, warm(2.into())).answer, Ok(CommandAnswer::Done));
     let raised = twin.alarms().into_iter().map(|taken| (taken.number.get(), taken.gateway)).collect::<Vec<_>>();
     assert_eq!(raised, [(1, gateway("bs1")), (2, gateway("bs2"))]);
     // A newer stay of the same gateway ends the older one, for alarms too.
@@ -122,7 +122,7 @@ fn what_is_no_alarm_changes_nothing_and_says_why() {
     let nameless = Alarm { name: String::new(), ..warm(Value::Null) };
     assert!(matches!(twin.raise(&bs1, 1, nameless).answer, Err(Refusal::Invalid { .. })));
     assert!(matches!(twin.lose(&bs1, 0, 1), Err(Refusal::Invalid { .. })));
-    let two = Command::Alarm {
+    let two = TwinCommand::Alarm {
         sender: bs1.clone(),
         first: Seq::new(1),
         last: Seq::new(2),
@@ -141,7 +141,7 @@ fn numbers_of_alarms_never_come_again_in_a_later_life_or_lineage() {
         twin.raise(&bs1, number, warm(Value::Null)).answer.unwrap();
     }
     // Restored: what is kept has the numbers that it was sent under, what comes is above.
-    let raise = Raise::past(1).unwrap();
+    let raise = CounterRaise::past(1).unwrap();
     let mut rows = twin.rows.clone();
     for kind in RowKind::ALL {
         rows.set(kind, twin.rows.get(kind).map(|row| raise.row(kind, row).unwrap()));
@@ -153,7 +153,7 @@ fn numbers_of_alarms_never_come_again_in_a_later_life_or_lineage() {
     let numbers = restored.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>();
     assert_eq!((numbers[0], numbers[9]), (1, LINEAGE_SPAN + 10));
     // Deleted and made again.
-    twin.step(Command::Delete { precondition: Precondition::None }).answer.unwrap();
+    twin.step(TwinCommand::Delete { precondition: Precondition::None }).answer.unwrap();
     assert_eq!(twin.rows.alarms, None);
     twin.put("{}", "{}").answer.unwrap();
     assert!(twin.alarms().is_empty(), "they were of another life");

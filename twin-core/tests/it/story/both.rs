@@ -1,7 +1,7 @@
 //! Desired and reported changed at once.
 
-use twin_core::command::{Answer, ChangeKind, Command, SectionChange};
-use twin_core::event::OutboundKind;
+use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -13,18 +13,18 @@ fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
 }
 
-fn change(desired: Option<&str>, reported: Option<&str>, state_version: Option<u64>) -> Command {
+fn change(desired: Option<&str>, reported: Option<&str>, state_version: Option<u64>) -> TwinCommand {
     let merge = |text| SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(text)) };
     let (desired, reported) = (desired.map(merge), reported.map(merge));
-    Command::ChangeBoth { site: site("store-1"), may_create: false, desired, reported, state_version }
+    TwinCommand::ChangeBoth { site: site("store-1"), may_create: false, desired, reported, state_version }
 }
 
 #[test]
 fn a_twin_that_such_a_change_makes_has_it_from_its_first_entry_on() {
     let mut twin = Stored::new();
     let making = |command| match command {
-        Command::ChangeBoth { desired, reported, state_version, .. } => {
-            Command::ChangeBoth { site: site("store-1"), may_create: true, desired, reported, state_version }
+        TwinCommand::ChangeBoth { desired, reported, state_version, .. } => {
+            TwinCommand::ChangeBoth { site: site("store-1"), may_create: true, desired, reported, state_version }
         }
         other => other,
     };
@@ -35,9 +35,9 @@ fn a_twin_that_such_a_change_makes_has_it_from_its_first_entry_on() {
         assert!(step.answer.is_err() && !twin.twin.exists(), "{step:?}");
     }
     let step = twin.step(making(given()));
-    let Ok(Answer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
+    let Ok(CommandAnswer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
     assert_eq!((view.desired(), view.reported()), (Ok(json(r#"{"a": 1}"#)), Ok(json(r#"{"a": 0}"#))));
-    assert_eq!((step.changed, &step.events[0].kind), (ChangedRows::BORN, &OutboundKind::Created));
+    assert_eq!((step.changed, &step.events[0].kind), (ChangedRows::BORN, &TwinEventKind::Created));
     // Another one was quicker.
     assert_eq!(twin.step(making(change(Some(r#"{"b": 2}"#), None, None))).changed, RowKind::Desired.into());
 }
@@ -48,7 +48,7 @@ fn a_twin_of_another_site_is_refused_whether_one_may_be_made_or_not() {
     for may_create in [false, true] {
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(r#"{"a": 1}"#)) });
         let command =
-            Command::ChangeBoth { site: site("store-2"), may_create, desired, reported: None, state_version: None };
+            TwinCommand::ChangeBoth { site: site("store-2"), may_create, desired, reported: None, state_version: None };
         assert_eq!(twin.step(command).answer.unwrap_err(), Refusal::OtherSite { site: site("store-1") });
     }
 }
@@ -57,13 +57,13 @@ fn a_twin_of_another_site_is_refused_whether_one_may_be_made_or_not() {
 fn both_sections_change_or_neither() {
     let mut twin = Stored::registered();
     let step = twin.step(change(Some(r#"{"a": 1, "b": 2}"#), Some(r#"{"a": 0}"#), Some(0)));
-    let Ok(Answer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
+    let Ok(CommandAnswer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
     assert_eq!(
         (view.state_version(), view.desired(), view.reported()),
         (Ok(2), Ok(json(r#"{"a": 1, "b": 2}"#)), Ok(json(r#"{"a": 0}"#)))
     );
     let kinds: Vec<_> = step.events.iter().map(|event| &event.kind).collect();
-    assert!(matches!(kinds[..], [OutboundKind::Desired { .. }, OutboundKind::Reported { .. }]), "{kinds:?}");
+    assert!(matches!(kinds[..], [TwinEventKind::Desired { .. }, TwinEventKind::Reported { .. }]), "{kinds:?}");
     let before = twin.twin.clone();
     // The one that is right goes with the one that is not, whichever it is; and an old version stops both.
     let bad = r#"{"bad.key": 1}"#;
@@ -75,7 +75,7 @@ fn both_sections_change_or_neither() {
     assert!(matches!(old.answer, Err(Refusal::PreconditionFailed { .. })) && twin.twin == before);
     // What changes nothing leaves the version, one section raises it by one.
     let version = |twin: &mut Stored, command| match twin.step(command).answer {
-        Ok(Answer::BothChanged { view, .. }) => view.state_version().unwrap(),
+        Ok(CommandAnswer::BothChanged { view, .. }) => view.state_version().unwrap(),
         other => panic!("{other:?}"),
     };
     assert_eq!(version(&mut twin, change(Some(r#"{"a": 1}"#), None, None)), 2);

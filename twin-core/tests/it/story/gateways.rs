@@ -1,7 +1,7 @@
 //! Stays, attachments, events and calls.
 
-use twin_core::command::{Answer, CallEnd, Command, Precondition, Sender, StateBody};
-use twin_core::event::OutboundKind;
+use twin_core::command::{CommandAnswer, MessageSender, MethodCallOutcome, Precondition, StateBody, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
 use twin_core::limits::{MARKS_MAX, OPEN_CALLS_MAX};
 use twin_core::numbers::{AttachmentNo, CallNo, OutboxId, Seq, Version};
@@ -18,12 +18,13 @@ fn a_report_never_creates_a_twin_and_attach_does_only_where_enrolment_is_open() 
     assert!(matches!(twin.report(&bs1, 1, vec![]), Err(Refusal::NotFound { .. })));
     assert!(matches!(twin.attach(&bs1, 0), Err(Refusal::NotFound { .. })));
     assert!(matches!(twin.event(&bs1, 1, 1), Err(Refusal::NotFound { .. })));
-    let step = twin.step(Command::Attach { sender: bs1, saw: AttachmentNo::new(0), may_create: true, is_new: true });
+    let step =
+        twin.step(TwinCommand::Attach { sender: bs1, saw: AttachmentNo::new(0), may_create: true, is_new: true });
     assert!(
-        matches!(step.answer, Ok(Answer::Attached { attachment, desired_version, .. }) if attachment.get() == 1 && desired_version.get() == 1)
+        matches!(step.answer, Ok(CommandAnswer::Attached { attachment, desired_version, .. }) if attachment.get() == 1 && desired_version.get() == 1)
     );
     assert!(
-        matches!(step.events[..], [ref a, ref b] if a.kind == OutboundKind::Created && matches!(b.kind, OutboundKind::Attached { .. }))
+        matches!(step.events[..], [ref a, ref b] if a.kind == TwinEventKind::Created && matches!(b.kind, TwinEventKind::Attached { .. }))
     );
     assert_eq!(twin.document().site, SiteId::new("store-1").unwrap());
 }
@@ -38,10 +39,14 @@ fn a_roamed_devices_old_gateway_cannot_overwrite() {
     assert_eq!(twin.report(&bs2, 1, vec![set("/a", 2)]), Err(Refusal::NotAttached));
     assert_eq!(twin.attach(&bs2, 1), Ok(2));
     assert_eq!(twin.report(&bs1, 2, vec![set("/a", 9)]), Err(Refusal::Superseded));
-    assert_eq!(twin.report(&bs1, 1, vec![set("/a", 1)]), Ok(Answer::Duplicate), "its ack was lost, not its effect");
+    assert_eq!(
+        twin.report(&bs1, 1, vec![set("/a", 1)]),
+        Ok(CommandAnswer::Duplicate),
+        "its ack was lost, not its effect"
+    );
     assert_eq!(twin.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(1))).answer, Err(Refusal::Superseded));
-    assert_eq!(twin.state(&bs1, 2, 2, StateBody::Lost).answer, Ok(Answer::Done));
-    assert_eq!(twin.report(&bs2, 1, vec![set("/a", 2)]), Ok(Answer::Done));
+    assert_eq!(twin.state(&bs1, 2, 2, StateBody::Lost).answer, Ok(CommandAnswer::Done));
+    assert_eq!(twin.report(&bs2, 1, vec![set("/a", 2)]), Ok(CommandAnswer::Done));
     // Its attach, sent again, gets its number again but not the device.
     assert_eq!(twin.attach(&bs1, 0), Ok(1));
     assert_eq!(twin.document().gateway, Some(gateway("bs2")));
@@ -50,7 +55,7 @@ fn a_roamed_devices_old_gateway_cannot_overwrite() {
     assert_eq!(twin.attach(&again, 2), Ok(3));
     assert_eq!(twin.attach(&bs1, 3), Err(Refusal::Superseded));
     assert_eq!(twin.report(&bs1, 3, vec![]), Err(Refusal::Superseded));
-    assert_eq!(twin.report(&again, 1, vec![set("/a", 3)]), Ok(Answer::Done));
+    assert_eq!(twin.report(&again, 1, vec![set("/a", 3)]), Ok(CommandAnswer::Done));
     assert_eq!(twin.report(&sender("bs1", 2, 1), 1, vec![]), Err(Refusal::NotAttached), "a newer stay attaches first");
 }
 
@@ -60,10 +65,10 @@ fn a_new_outbox_of_a_gateway_replaces_its_mark_by_attaching() {
     let old = sender("bs1", 5, 7);
     twin.attach(&old, 0).unwrap();
     twin.report(&old, 1, vec![set("/a", 1)]).unwrap();
-    let new = Sender { outbox: OutboxId([2; 16]), ..sender("bs1", 1, 1) };
+    let new = MessageSender { outbox: OutboxId([2; 16]), ..sender("bs1", 1, 1) };
     assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Err(Refusal::NotAttached));
     assert_eq!(twin.attach(&new, 1), Ok(2));
-    assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Ok(Answer::Done));
+    assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Ok(CommandAnswer::Done));
     assert_eq!(twin.report(&old, 2, vec![set("/a", 1)]), Err(Refusal::NotAttached));
 }
 
@@ -72,11 +77,11 @@ fn a_gateway_that_lost_its_state_takes_its_devices_over_at_once() {
     let mut twin = Stored::registered();
     let old = sender("bs1", 5, 7);
     twin.attach(&old, 0).unwrap();
-    let new = Sender { outbox: OutboxId([2; 16]), ..sender("bs1", 1, 1) };
+    let new = MessageSender { outbox: OutboxId([2; 16]), ..sender("bs1", 1, 1) };
     assert_eq!(twin.attach(&new, 0), Ok(2), "it has seen no number");
-    assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Ok(Answer::Done));
+    assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Ok(CommandAnswer::Done));
     // What a copy of its disk held from before is not said again.
-    let copied = Sender { outbox: OutboxId([3; 16]), ..sender("bs1", 1, 1) };
+    let copied = MessageSender { outbox: OutboxId([3; 16]), ..sender("bs1", 1, 1) };
     assert_eq!(twin.attach_as(&copied, 0, false), Err(Refusal::Superseded));
 }
 
@@ -90,7 +95,7 @@ fn another_gateway_takes_a_device_over_that_nobody_serves_any_more() {
     assert_eq!(twin.attach(&bs2, 0), Ok(2));
     twin.gateway_away = false;
     assert_eq!(twin.attach(&bs3, 1), Err(Refusal::Conflict { last: AttachmentNo::new(2) }));
-    twin.step(Command::Detach { sender: bs2 }).answer.unwrap();
+    twin.step(TwinCommand::Detach { sender: bs2 }).answer.unwrap();
     assert_eq!(twin.attach(&bs3, 1), Ok(3), "its gateway let go of it");
 }
 
@@ -115,17 +120,17 @@ fn a_detached_stay_gets_no_downlinks_but_its_reports_still_count() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
-    let detach = Command::Detach { sender: bs1.clone() };
+    let detach = TwinCommand::Detach { sender: bs1.clone() };
     let step = twin.step(detach.clone());
-    assert_eq!(step.events[0].kind, OutboundKind::Detached { gateway: gateway("bs1") });
+    assert_eq!(step.events[0].kind, TwinEventKind::Detached { gateway: gateway("bs1") });
     assert_eq!(twin.document().gateway, None);
-    assert_eq!(twin.step(detach).answer, Ok(Answer::Duplicate));
-    assert_eq!(twin.report(&bs1, 1, vec![set("/a", 1)]), Ok(Answer::Done));
+    assert_eq!(twin.step(detach).answer, Ok(CommandAnswer::Duplicate));
+    assert_eq!(twin.report(&bs1, 1, vec![set("/a", 1)]), Ok(CommandAnswer::Done));
     assert_eq!(twin.document().gateway, None);
-    let call = Command::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1 };
+    let call = TwinCommand::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1 };
     assert!(matches!(twin.step(call).answer, Err(Refusal::NotConnected { .. })));
     assert_eq!(twin.attach(&sender("bs2", 1, 1), 1), Ok(2));
-    assert_eq!(twin.step(Command::Detach { sender: bs1 }).answer, Err(Refusal::Superseded));
+    assert_eq!(twin.step(TwinCommand::Detach { sender: bs1 }).answer, Err(Refusal::Superseded));
 }
 
 #[test]
@@ -134,9 +139,9 @@ fn another_sites_gateway_is_refused() {
     let mut other = sender("bs1", 1, 1);
     other.gateway.site = SiteId::new("store-2").unwrap();
     let refusal = Err(Refusal::OtherSite { site: SiteId::new("store-1").unwrap() });
-    assert_eq!(twin.attach(&other, 0), refusal.clone().map(|_: Answer| 0));
+    assert_eq!(twin.attach(&other, 0), refusal.clone().map(|_: CommandAnswer| 0));
     assert_eq!(twin.event(&other, 1, 1), refusal);
-    let put = Command::Put {
+    let put = TwinCommand::Put {
         site: Some(SiteId::new("store-2").unwrap()),
         tags: json("{}"),
         desired: json("{}"),
@@ -150,16 +155,16 @@ fn events_are_numbered_per_boot_and_need_no_attachment() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     assert_eq!(twin.event(&bs1, 1, 2), Err(Refusal::Gap { next: Seq::new(1) }));
-    assert_eq!(twin.event(&bs1, 1, 1), Ok(Answer::Done));
-    assert_eq!(twin.event(&bs1, 1, 1), Ok(Answer::Duplicate));
+    assert_eq!(twin.event(&bs1, 1, 1), Ok(CommandAnswer::Done));
+    assert_eq!(twin.event(&bs1, 1, 1), Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.event(&bs1, 1, 3), Err(Refusal::Gap { next: Seq::new(2) }));
     // They go on over attach and roam, and begin anew with a boot.
     twin.attach(&bs1, 0).unwrap();
-    assert_eq!(twin.event(&bs1, 1, 2), Ok(Answer::Done));
+    assert_eq!(twin.event(&bs1, 1, 2), Ok(CommandAnswer::Done));
     twin.attach(&sender("bs2", 1, 1), 1).unwrap();
-    assert_eq!(twin.event(&bs1, 1, 2), Ok(Answer::Duplicate));
-    assert_eq!(twin.event(&bs1, 1, 3), Ok(Answer::Done));
-    assert_eq!(twin.event(&bs1, 2, 1), Ok(Answer::Done));
+    assert_eq!(twin.event(&bs1, 1, 2), Ok(CommandAnswer::Duplicate));
+    assert_eq!(twin.event(&bs1, 1, 3), Ok(CommandAnswer::Done));
+    assert_eq!(twin.event(&bs1, 2, 1), Ok(CommandAnswer::Done));
     assert_eq!(twin.event(&bs1, 1, 4), Err(Refusal::Superseded));
     // A stay that was never attached stays unknown to the twin-state class.
     assert_eq!(twin.report(&sender("bs3", 0, 0), 1, vec![]), Err(Refusal::NotAttached));
@@ -185,28 +190,28 @@ fn a_gateway_whose_mark_was_evicted_comes_back_only_by_attach() {
         "the next oldest is still known"
     );
     assert_eq!(twin.attach(&sender("bs0", 1, 2), 17), Ok(18));
-    assert_eq!(twin.event(&first, 1, 6), Ok(Answer::Done));
-    assert_eq!(twin.event(&first, 1, 6), Ok(Answer::Duplicate));
+    assert_eq!(twin.event(&first, 1, 6), Ok(CommandAnswer::Done));
+    assert_eq!(twin.event(&first, 1, 6), Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.event(&first, 1, 8), Err(Refusal::Gap { next: Seq::new(7) }));
 }
 
 #[test]
 fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
     let mut twin = Stored::registered();
-    let call = || Command::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1000 };
+    let call = || TwinCommand::CallMethod { method: "blink".into(), payload: Value::Null.into(), timeout_ms: 1000 };
     assert!(matches!(twin.step(call()).answer, Err(Refusal::NotConnected { .. })));
     twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     for number in 1..=OPEN_CALLS_MAX as u64 {
         assert_eq!(
             twin.step(call()).answer,
-            Ok(Answer::CallOpened { call: CallNo::new(number), gateway: gateway("bs1") })
+            Ok(CommandAnswer::CallOpened { call: CallNo::new(number), gateway: gateway("bs1") })
         );
     }
     assert!(matches!(twin.step(call()).answer, Err(Refusal::Busy { .. })));
     let loaded = Twin::load(twin.twin.id().clone(), twin.rows.clone()).unwrap();
     assert_eq!(loaded.stale_calls().len(), OPEN_CALLS_MAX);
-    let close = Command::CloseCall { call: CallNo::new(3), end: CallEnd::Unknown };
-    assert_eq!(twin.step(close.clone()).answer, Ok(Answer::Done));
-    assert_eq!(twin.step(close).answer, Ok(Answer::Duplicate));
-    assert!(matches!(twin.step(call()).answer, Ok(Answer::CallOpened { call, .. }) if call.get() == 9));
+    let close = TwinCommand::CloseCall { call: CallNo::new(3), end: MethodCallOutcome::Unknown };
+    assert_eq!(twin.step(close.clone()).answer, Ok(CommandAnswer::Done));
+    assert_eq!(twin.step(close).answer, Ok(CommandAnswer::Duplicate));
+    assert!(matches!(twin.step(call()).answer, Ok(CommandAnswer::CallOpened { call, .. }) if call.get() == 9));
 }

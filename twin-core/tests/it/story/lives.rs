@@ -1,10 +1,10 @@
 //! Deletes and stored rows.
 
-use twin_core::command::{Answer, Command, Precondition};
-use twin_core::event::OutboundKind;
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::numbers::{Floor, Incarnation, Version};
 use twin_core::refusal::Refusal;
-use twin_core::rows::{RowKind, Rows};
+use twin_core::rows::{RowKind, TwinRows};
 use twin_core::twin::Twin;
 
 use super::{Stored, sender, set};
@@ -18,10 +18,10 @@ fn a_re_created_twin_starts_above_everything_of_its_earlier_life() {
         twin.report(&bs1, seq, vec![set("/a", seq.cast_signed())]).unwrap();
     }
     let old = twin.document();
-    let step = twin.step(Command::Delete { precondition: Precondition::None });
+    let step = twin.step(TwinCommand::Delete { precondition: Precondition::None });
     assert_eq!(step.delete_floor, Some(Floor::new(21)));
-    assert_eq!(step.events[0].kind, OutboundKind::Deleted { gateway: Some(bs1.gateway.clone()) });
-    assert_eq!(twin.rows, Rows::default());
+    assert_eq!(step.events[0].kind, TwinEventKind::Deleted { gateway: Some(bs1.gateway.clone()) });
+    assert_eq!(twin.rows, TwinRows::default());
     twin.put("{}", r#"{"x": 1}"#).answer.unwrap();
     let new = twin.document();
     assert_eq!(new.incarnation, Incarnation::new(22));
@@ -32,7 +32,9 @@ fn a_re_created_twin_starts_above_everything_of_its_earlier_life() {
     );
     // What the gateway knew is no use, in numbers or in desired.
     assert_eq!(twin.report(&bs1, 21, vec![]), Err(Refusal::NotAttached));
-    let Ok(Answer::Delta(delta)) = twin.step(Command::ReadDelta { since: Version::new(1) }).answer else { panic!() };
+    let Ok(CommandAnswer::Delta(delta)) = twin.step(TwinCommand::ReadDelta { since: Version::new(1) }).answer else {
+        panic!()
+    };
     assert!(delta.snapshot);
     // It attaches anew whatever it saw, as nobody else did.
     assert_eq!(twin.attach(&sender("bs1", 1, 2), 1), Ok(22));
@@ -42,14 +44,14 @@ fn a_re_created_twin_starts_above_everything_of_its_earlier_life() {
 fn a_delete_never_lowers_the_floor_that_others_raised() {
     let mut twin = Stored::registered();
     twin.floor = Floor::new(1000);
-    let step = twin.step(Command::Delete { precondition: Precondition::None });
+    let step = twin.step(TwinCommand::Delete { precondition: Precondition::None });
     assert_eq!(step.delete_floor, Some(Floor::new(1000)));
 }
 
 #[test]
 fn rows_of_another_format_or_damaged_or_missing_are_refused_by_name() {
     let twin = Stored::registered();
-    let load = |change: &dyn Fn(&mut Rows)| {
+    let load = |change: &dyn Fn(&mut TwinRows)| {
         let mut rows = twin.rows.clone();
         change(&mut rows);
         Twin::load(twin.twin.id().clone(), rows).unwrap_err().to_string()

@@ -9,7 +9,9 @@ mod reporting;
 mod steering;
 mod wills;
 
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange, Sender, StateBody};
+use twin_core::command::{
+    ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, StateBody, TwinCommand,
+};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::json::parse;
@@ -17,8 +19,8 @@ use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay, WallTim
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::rows::Rows;
-use twin_core::twin::{Step, StepContext, Twin};
+use twin_core::rows::TwinRows;
+use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_core::value::Value;
 
 pub(crate) fn json(text: &str) -> Value {
@@ -37,14 +39,14 @@ pub(crate) fn gateway(name: &str) -> GatewayId {
     GatewayId { site: SiteId::new("store-1").unwrap(), name: GatewayName::new(name).unwrap() }
 }
 
-pub(crate) fn sender(name: &str, boot: u64, counter: u32) -> Sender {
-    Sender { gateway: gateway(name), outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(boot), counter } }
+pub(crate) fn sender(name: &str, boot: u64, counter: u32) -> MessageSender {
+    MessageSender { gateway: gateway(name), outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(boot), counter } }
 }
 
 /// A twin whose rows are stored after each step, and compared to what a load of them gives.
 pub(crate) struct Stored {
     pub(crate) twin: Twin,
-    pub(crate) rows: Rows,
+    pub(crate) rows: TwinRows,
     pub(crate) floor: Floor,
     pub(crate) now: i64,
     /// The gateway that serves the device is away.
@@ -55,7 +57,7 @@ impl Stored {
     pub(crate) fn new() -> Self {
         Self {
             twin: Twin::absent(TwinId::new("label-7").unwrap()),
-            rows: Rows::default(),
+            rows: TwinRows::default(),
             floor: Floor::new(0),
             now: 1_700_000_000_000,
             gateway_away: false,
@@ -68,7 +70,7 @@ impl Stored {
         stored
     }
 
-    pub(crate) fn step(&mut self, command: Command) -> Step {
+    pub(crate) fn step(&mut self, command: TwinCommand) -> StepResult {
         self.now += 1000;
         let before = self.twin.clone();
         let (now, gateway_away) = (WallTime::new(self.now), self.gateway_away);
@@ -82,8 +84,8 @@ impl Stored {
         step
     }
 
-    pub(crate) fn put(&mut self, tags: &str, desired: &str) -> Step {
-        self.step(Command::Put {
+    pub(crate) fn put(&mut self, tags: &str, desired: &str) -> StepResult {
+        self.step(TwinCommand::Put {
             site: Some(SiteId::new("store-1").unwrap()),
             tags: json(tags),
             desired: json(desired),
@@ -91,36 +93,36 @@ impl Stored {
         })
     }
 
-    pub(crate) fn patch(&mut self, pointer: &str, kind: ChangeKind) -> Step {
+    pub(crate) fn patch(&mut self, pointer: &str, kind: ChangeKind) -> StepResult {
         let desired = Some(SectionChange { at: path(pointer), kind });
-        self.step(Command::Steer { tags: None, desired, precondition: Precondition::None })
+        self.step(TwinCommand::Steer { tags: None, desired, precondition: Precondition::None })
     }
 
-    pub(crate) fn attach(&mut self, sender: &Sender, saw: u64) -> Result<u64, Refusal> {
+    pub(crate) fn attach(&mut self, sender: &MessageSender, saw: u64) -> Result<u64, Refusal> {
         self.attach_as(sender, saw, true)
     }
 
-    pub(crate) fn attach_as(&mut self, sender: &Sender, saw: u64, is_new: bool) -> Result<u64, Refusal> {
+    pub(crate) fn attach_as(&mut self, sender: &MessageSender, saw: u64, is_new: bool) -> Result<u64, Refusal> {
         let saw = AttachmentNo::new(saw);
-        let command = Command::Attach { sender: sender.clone(), saw, may_create: false, is_new };
+        let command = TwinCommand::Attach { sender: sender.clone(), saw, may_create: false, is_new };
         match self.step(command).answer {
-            Ok(Answer::Attached { attachment, .. }) => Ok(attachment.get()),
-            Ok(Answer::Held(held)) => Err(Refusal::Conflict { last: held.last }),
+            Ok(CommandAnswer::Attached { attachment, .. }) => Ok(attachment.get()),
+            Ok(CommandAnswer::Held(held)) => Err(Refusal::Conflict { last: held.last }),
             Ok(other) => panic!("{other:?}"),
             Err(refusal) => Err(refusal),
         }
     }
 
-    pub(crate) fn state(&mut self, sender: &Sender, first: u64, last: u64, body: StateBody) -> Step {
-        self.step(Command::State { sender: sender.clone(), first: Seq::new(first), last: Seq::new(last), body })
+    pub(crate) fn state(&mut self, sender: &MessageSender, first: u64, last: u64, body: StateBody) -> StepResult {
+        self.step(TwinCommand::State { sender: sender.clone(), first: Seq::new(first), last: Seq::new(last), body })
     }
 
-    pub(crate) fn report(&mut self, sender: &Sender, seq: u64, ops: Vec<Op>) -> Result<Answer, Refusal> {
+    pub(crate) fn report(&mut self, sender: &MessageSender, seq: u64, ops: Vec<Op>) -> Result<CommandAnswer, Refusal> {
         self.state(sender, seq, seq, StateBody::Report(ops)).answer
     }
 
-    pub(crate) fn event(&mut self, sender: &Sender, boot: u64, seq: u64) -> Result<Answer, Refusal> {
-        let command = Command::Event {
+    pub(crate) fn event(&mut self, sender: &MessageSender, boot: u64, seq: u64) -> Result<CommandAnswer, Refusal> {
+        let command = TwinCommand::Event {
             sender: sender.clone(),
             boot: Boot::new(boot),
             seq: Seq::new(seq),

@@ -1,10 +1,10 @@
 //! A twin that was restored from a backup meets gateways that know more than it.
 
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, StateBody};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, StateBody, TwinCommand};
 use twin_core::numbers::{Floor, OutboxId, Seq, Version};
-use twin_core::recovery::{LINEAGE_SPAN, Raise};
+use twin_core::recovery::{CounterRaise, LINEAGE_SPAN};
 use twin_core::refusal::Refusal;
-use twin_core::rows::{RowKind, Rows};
+use twin_core::rows::{RowKind, TwinRows};
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 
@@ -12,8 +12,8 @@ use super::{Stored, json, sender, set};
 
 /// The twin as it was, in the next lineage.
 fn restored(backup: &Stored) -> Stored {
-    let raise = Raise::past(1).unwrap();
-    let mut rows = Rows::default();
+    let raise = CounterRaise::past(1).unwrap();
+    let mut rows = TwinRows::default();
     for kind in RowKind::ALL {
         rows.set(kind, backup.rows.get(kind).map(|row| raise.row(kind, row).unwrap()));
     }
@@ -59,7 +59,7 @@ fn no_number_of_the_older_lineage_comes_again_and_the_content_stays() {
     assert!(now.incarnation > lost.incarnation && now.attachment > lost.attachment);
     // Deleted and made again, too.
     let mut again = restored(&backup);
-    again.step(Command::Delete { precondition: Precondition::None }).answer.unwrap();
+    again.step(TwinCommand::Delete { precondition: Precondition::None }).answer.unwrap();
     again.put("{}", "{}").answer.unwrap();
     assert!(again.document().desired_version > now.desired_version);
 }
@@ -71,13 +71,14 @@ fn whoever_knows_desired_of_the_older_lineage_gets_a_snapshot() {
     let mut now = restored(&live);
     let version = now.document().desired_version;
     for since in [0, 1, 2, 3, 1_000_000, LINEAGE_SPAN - 1] {
-        let Ok(Answer::Delta(delta)) = now.step(Command::ReadDelta { since: Version::new(since) }).answer else {
+        let Ok(CommandAnswer::Delta(delta)) = now.step(TwinCommand::ReadDelta { since: Version::new(since) }).answer
+        else {
             panic!()
         };
         assert!(delta.snapshot && delta.to == version, "{since}: {delta:?}");
     }
     now.patch("", merge(r#"{"b": 2}"#)).answer.unwrap();
-    let Ok(Answer::Delta(delta)) = now.step(Command::ReadDelta { since: version }).answer else { panic!() };
+    let Ok(CommandAnswer::Delta(delta)) = now.step(TwinCommand::ReadDelta { since: version }).answer else { panic!() };
     assert!(!delta.snapshot && delta.ops == [set("/b", 2)], "{delta:?}");
 }
 
@@ -109,9 +110,9 @@ fn a_gateway_goes_on_after_the_numbers_that_were_lost() {
     // The same stay: its number is another, it is the device's gateway still.
     assert_eq!(now.attach(&bs1, 1), Ok(LINEAGE_SPAN + 1));
     assert_eq!(now.report(&bs1, 9, vec![set("/a", 9)]), Err(Refusal::Gap { next: Seq::new(2) }));
-    assert_eq!(now.state(&bs1, 2, 8, StateBody::Lost).answer, Ok(Answer::Done));
-    assert_eq!(now.report(&bs1, 9, vec![set("/a", 9)]), Ok(Answer::Done));
-    assert_eq!(now.report(&bs1, 1, vec![set("/a", 1)]), Ok(Answer::Duplicate));
+    assert_eq!(now.state(&bs1, 2, 8, StateBody::Lost).answer, Ok(CommandAnswer::Done));
+    assert_eq!(now.report(&bs1, 9, vec![set("/a", 9)]), Ok(CommandAnswer::Done));
+    assert_eq!(now.report(&bs1, 1, vec![set("/a", 1)]), Ok(CommandAnswer::Duplicate));
 }
 
 #[test]
@@ -124,8 +125,8 @@ fn a_stay_that_attached_after_the_backup_is_taken_and_not_thrown_away() {
     // In the older lineage it was attached as number 2, and still has something to say.
     assert_eq!(now.attach(&after, 2), Ok(LINEAGE_SPAN + 3));
     assert_eq!(now.report(&after, 4, vec![]), Err(Refusal::Gap { next: Seq::new(1) }));
-    assert_eq!(now.state(&after, 1, 3, StateBody::Lost).answer, Ok(Answer::Done));
-    assert_eq!(now.report(&after, 4, vec![set("/a", 4)]), Ok(Answer::Done));
+    assert_eq!(now.state(&after, 1, 3, StateBody::Lost).answer, Ok(CommandAnswer::Done));
+    assert_eq!(now.report(&after, 4, vec![set("/a", 4)]), Ok(CommandAnswer::Done));
 }
 
 #[test]
@@ -155,10 +156,10 @@ fn the_same_holds_for_a_twin_that_was_made_after_the_backup() {
     let (earlier, later) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     for order in [[(&earlier, 1), (&later, 2)], [(&later, 2), (&earlier, 1)]] {
         let mut now = Stored::new();
-        now.floor = Raise::past(1).unwrap().floor(Floor::default());
+        now.floor = CounterRaise::past(1).unwrap().floor(Floor::default());
         for (sender, saw) in order {
             let (sender, saw) = (sender.clone(), twin_core::numbers::AttachmentNo::new(saw));
-            let _ = now.step(Command::Attach { sender, saw, may_create: true, is_new: true });
+            let _ = now.step(TwinCommand::Attach { sender, saw, may_create: true, is_new: true });
         }
         assert_eq!(now.document().gateway, Some(later.gateway.clone()));
         assert!(now.document().desired_version.get() > LINEAGE_SPAN);
@@ -172,13 +173,13 @@ fn the_first_event_after_a_recovery_is_taken_whatever_its_number_and_no_event_tw
     live.event(&bs1, 1, 1).unwrap();
     live.event(&bs1, 1, 2).unwrap();
     let mut now = restored(&live);
-    assert_eq!(now.event(&bs1, 1, 2), Ok(Answer::Duplicate), "its ack was lost, not its effect");
-    assert_eq!(now.event(&bs1, 1, 9), Ok(Answer::Done), "3 to 8 are lost");
-    assert_eq!(now.event(&bs1, 1, 9), Ok(Answer::Duplicate));
+    assert_eq!(now.event(&bs1, 1, 2), Ok(CommandAnswer::Duplicate), "its ack was lost, not its effect");
+    assert_eq!(now.event(&bs1, 1, 9), Ok(CommandAnswer::Done), "3 to 8 are lost");
+    assert_eq!(now.event(&bs1, 1, 9), Ok(CommandAnswer::Duplicate));
     assert_eq!(now.event(&bs1, 1, 11), Err(Refusal::Gap { next: Seq::new(10) }), "and no more");
     // The same where the gateway was started again since.
     let mut now = restored(&live);
-    assert_eq!(now.event(&bs1, 3, 5), Ok(Answer::Done));
+    assert_eq!(now.event(&bs1, 3, 5), Ok(CommandAnswer::Done));
     assert_eq!(now.event(&bs1, 3, 7), Err(Refusal::Gap { next: Seq::new(6) }));
     // And one that the twin does not know attaches first.
     let mut unknown = sender("bs9", 1, 1);
@@ -191,7 +192,7 @@ fn two_recoveries_in_a_row_are_two_lineages() {
     let live = Stored::registered();
     let twice = restored(&restored(&live));
     assert_eq!(twice.document().desired_version.get(), 2 * LINEAGE_SPAN + 1);
-    let past = Raise::past(2).unwrap();
+    let past = CounterRaise::past(2).unwrap();
     let row = past.row(RowKind::Head, live.rows.get(RowKind::Head).unwrap()).unwrap();
     assert_eq!(Some(&row), twice.rows.get(RowKind::Head));
 }

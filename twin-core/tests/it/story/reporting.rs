@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use twin_core::command::{Answer, Command, StateBody};
-use twin_core::event::OutboundKind;
+use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::numbers::{Seq, Version};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -17,8 +17,8 @@ use super::{Stored, gateway, json, path, sender, set};
 fn a_registered_device_attaches_reports_and_is_read() {
     let mut twin = Stored::new();
     let step = twin.put(r#"{"aisle": 4}"#, r#"{"price": 9.5}"#);
-    assert!(matches!(step.answer, Ok(Answer::Document { created: true, .. })));
-    assert_eq!(step.events.iter().map(|e| &e.kind).collect::<Vec<_>>(), [&OutboundKind::Created]);
+    assert!(matches!(step.answer, Ok(CommandAnswer::Document { created: true, .. })));
+    assert_eq!(step.events.iter().map(|e| &e.kind).collect::<Vec<_>>(), [&TwinEventKind::Created]);
     let document = twin.document();
     assert_eq!(document.steering_etag, "1-1-1");
     assert_eq!(
@@ -29,9 +29,9 @@ fn a_registered_device_attaches_reports_and_is_read() {
     let bs1 = sender("bs1", 1, 1);
     assert_eq!(twin.attach(&bs1, 0), Ok(1));
     let step = twin.state(&bs1, 1, 1, StateBody::Report(vec![set("/battery", 97), set("/screen/on", true)]));
-    assert_eq!(step.answer, Ok(Answer::Done));
+    assert_eq!(step.answer, Ok(CommandAnswer::Done));
     assert!(
-        matches!(&step.events[0].kind, OutboundKind::Reported { version, ops } if version.get() == 2 && ops.paths().count() == 2)
+        matches!(&step.events[0].kind, TwinEventKind::Reported { version, ops } if version.get() == 2 && ops.paths().count() == 2)
     );
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot], "a report writes the hot row only");
     let document = twin.document();
@@ -64,10 +64,10 @@ fn a_report_that_changes_nothing_takes_its_number_and_raises_no_version() {
     twin.attach(&bs1, 0).unwrap();
     twin.report(&bs1, 1, vec![set("/a", 3)]).unwrap();
     let step = twin.state(&bs1, 2, 2, StateBody::Report(vec![set("/a", 3.0)]));
-    assert_eq!((step.answer, step.events.len()), (Ok(Answer::Done), 0));
+    assert_eq!((step.answer, step.events.len()), (Ok(CommandAnswer::Done), 0));
     assert!(step.changed.contains(RowKind::Hot), "the number is taken");
     assert_eq!(twin.document().reported_version, Version::new(2));
-    assert_eq!(twin.report(&bs1, 2, vec![set("/a", 4)]), Ok(Answer::Duplicate));
+    assert_eq!(twin.report(&bs1, 2, vec![set("/a", 4)]), Ok(CommandAnswer::Duplicate));
 }
 
 #[test]
@@ -77,10 +77,10 @@ fn numbers_take_effect_once_and_in_order_and_ranges_may_overlap_what_was_seen() 
     twin.attach(&bs1, 0).unwrap();
     let report = |value: i64| StateBody::Report(vec![set("/a", value)]);
     assert_eq!(twin.state(&bs1, 2, 2, report(2)).answer, Err(Refusal::Gap { next: Seq::new(1) }));
-    assert_eq!(twin.state(&bs1, 1, 3, report(3)).answer, Ok(Answer::Done));
-    assert_eq!(twin.state(&bs1, 2, 3, report(9)).answer, Ok(Answer::Duplicate));
+    assert_eq!(twin.state(&bs1, 1, 3, report(3)).answer, Ok(CommandAnswer::Done));
+    assert_eq!(twin.state(&bs1, 2, 3, report(9)).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.state(&bs1, 5, 5, report(5)).answer, Err(Refusal::Gap { next: Seq::new(4) }));
-    assert_eq!(twin.state(&bs1, 2, 5, report(5)).answer, Ok(Answer::Done));
+    assert_eq!(twin.state(&bs1, 2, 5, report(5)).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.document().reported.as_object().unwrap()["a"], 5.into());
     for (first, last) in [(0, 1), (7, 6), (1, u64::MAX)] {
         assert!(matches!(twin.state(&bs1, first, last, report(0)).answer, Err(Refusal::Invalid { .. })));
@@ -94,8 +94,8 @@ fn a_refused_report_moves_no_number_until_the_gateway_declares_it_lost() {
     twin.attach(&bs1, 0).unwrap();
     assert!(matches!(twin.report(&bs1, 1, vec![set("/a.b", 1)]), Err(Refusal::Rule(_))));
     assert_eq!(twin.report(&bs1, 2, vec![set("/a", 1)]), Err(Refusal::Gap { next: Seq::new(1) }));
-    assert_eq!(twin.state(&bs1, 1, 1, StateBody::Lost).answer, Ok(Answer::Done));
-    assert_eq!(twin.report(&bs1, 2, vec![set("/a", 1)]), Ok(Answer::Done));
+    assert_eq!(twin.state(&bs1, 1, 1, StateBody::Lost).answer, Ok(CommandAnswer::Done));
+    assert_eq!(twin.report(&bs1, 2, vec![set("/a", 1)]), Ok(CommandAnswer::Done));
 }
 
 #[test]
@@ -125,9 +125,9 @@ fn an_event_keeps_neither_the_frame_that_its_report_came_in_nor_the_table_of_its
         let frame = Bytes::from(frame);
         let report = PackedReport::new(Arc::clone(&table), &frame.slice(1000..1000 + report.len())).unwrap();
         let (first, last) = (Seq::new(seq), Seq::new(seq));
-        let step = twin.step(Command::Report { sender: g1.clone(), first, last, report });
+        let step = twin.step(TwinCommand::Report { sender: g1.clone(), first, last, report });
         let [event] = &step.events[..] else { panic!("{step:?}") };
-        let OutboundKind::Reported { ops, .. } = &event.kind else { panic!("{event:?}") };
+        let TwinEventKind::Reported { ops, .. } = &event.kind else { panic!("{event:?}") };
         assert_eq!(ops.unpack(), [set("/b", i64::from(value))]);
         assert!(frame.try_into_mut().is_ok(), "report {seq}: somebody keeps the frame");
         assert_eq!(Arc::strong_count(&table), 1, "report {seq}: somebody keeps the table");

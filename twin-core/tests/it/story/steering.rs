@@ -1,7 +1,7 @@
 //! The back office steers, the device follows.
 
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange, StateBody};
-use twin_core::event::OutboundKind;
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, StateBody, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::ids::SiteId;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
@@ -18,15 +18,17 @@ fn a_desired_price_is_pending_delivered_and_applied() {
     twin.attach(&bs1, 0).unwrap();
     let step = twin.patch("", ChangeKind::Merge(json(r#"{"price": 5, "led": {"on": true}, "empty": {}}"#)));
     assert!(
-        matches!(&step.events[0].kind, OutboundKind::Desired { version, gateway: Some(to), .. } if version.get() == 2 && *to == gateway("bs1"))
+        matches!(&step.events[0].kind, TwinEventKind::Desired { version, gateway: Some(to), .. } if version.get() == 2 && *to == gateway("bs1"))
     );
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Desired]);
     assert_eq!(twin.convergence("/price"), "pending");
-    let delivered =
-        |version: u64, name: &str| Command::DesiredDelivered { gateway: gateway(name), version: Version::new(version) };
+    let delivered = |version: u64, name: &str| TwinCommand::DesiredDelivered {
+        gateway: gateway(name),
+        version: Version::new(version),
+    };
     assert_eq!(twin.step(delivered(2, "bs9")).answer, Err(Refusal::NotAttached));
-    assert_eq!(twin.step(delivered(99, "bs1")).events[0].kind, OutboundKind::Delivered { version: Version::new(2) });
-    assert_eq!(twin.step(delivered(1, "bs1")).answer, Ok(Answer::Duplicate));
+    assert_eq!(twin.step(delivered(99, "bs1")).events[0].kind, TwinEventKind::Delivered { version: Version::new(2) });
+    assert_eq!(twin.step(delivered(1, "bs1")).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.convergence("/price"), "delivered");
     // By showing the same value at the same path.
     twin.report(&bs1, 1, vec![set("/price", 5.0), set("/empty/inside", 1)]).unwrap();
@@ -35,7 +37,7 @@ fn a_desired_price_is_pending_delivered_and_applied() {
     assert_eq!(twin.convergence("/led/on"), "delivered");
     // By saying so.
     let step = twin.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(2)));
-    assert_eq!(step.events[0].kind, OutboundKind::Applied { version: Version::new(2) });
+    assert_eq!(step.events[0].kind, TwinEventKind::Applied { version: Version::new(2) });
     assert_eq!(twin.convergence("/led/on"), "applied");
     twin.patch("/price", ChangeKind::Replace(6.into())).answer.unwrap();
     assert_eq!(twin.convergence("/price"), "pending");
@@ -50,12 +52,13 @@ fn a_desired_price_is_pending_delivered_and_applied() {
 fn what_a_device_listens_for_is_kept_with_its_twin() {
     let mut twin = Stored::registered();
     twin.attach(&sender("bs1", 1, 1), 0).unwrap();
-    let listens = |listens: u32, name: &str| Command::Listens { gateway: gateway(name), listens };
+    let listens = |listens: u32, name: &str| TwinCommand::Listens { gateway: gateway(name), listens };
     assert_eq!(twin.step(listens(5, "bs9")).answer, Err(Refusal::NotAttached));
     let step = twin.step(listens(5, "bs1"));
     assert_eq!((step.changed.iter().collect::<Vec<_>>(), step.events.len()), (vec![RowKind::Head], 0));
-    assert_eq!(twin.step(listens(5, "bs1")).answer, Ok(Answer::Duplicate));
-    let Ok(Answer::View { view, .. }) = twin.step(Command::View { audience: Audience::BackOffice }).answer else {
+    assert_eq!(twin.step(listens(5, "bs1")).answer, Ok(CommandAnswer::Duplicate));
+    let Ok(CommandAnswer::View { view, .. }) = twin.step(TwinCommand::View { audience: Audience::BackOffice }).answer
+    else {
         panic!("no view")
     };
     assert_eq!(view.office().unwrap().unwrap().listens, 5);
@@ -73,7 +76,7 @@ fn a_rejection_stands_against_acknowledgements_until_the_property_is_set_anew_or
         reason: "negative".into(),
     };
     let step = twin.state(&bs1, 1, 1, reject(2));
-    assert!(matches!(&step.events[0].kind, OutboundKind::Rejected { reason, .. } if reason == "negative"));
+    assert!(matches!(&step.events[0].kind, TwinEventKind::Rejected { reason, .. } if reason == "negative"));
     assert_eq!(
         twin.document().convergence,
         json(
@@ -86,7 +89,7 @@ fn a_rejection_stands_against_acknowledgements_until_the_property_is_set_anew_or
     assert_eq!(twin.convergence("/price"), "pending");
     // A rejection of what is not desired any more takes its number, and nothing else.
     let step = twin.state(&bs1, 3, 3, reject(2));
-    assert_eq!((step.answer, step.events.len()), (Ok(Answer::Done), 0));
+    assert_eq!((step.answer, step.events.len()), (Ok(CommandAnswer::Done), 0));
     assert_eq!(twin.convergence("/price"), "pending");
     twin.state(&bs1, 4, 4, reject(3)).answer.unwrap();
     assert_eq!(twin.convergence("/price"), "rejected");
@@ -99,16 +102,16 @@ fn a_rejection_stands_against_acknowledgements_until_the_property_is_set_anew_or
 #[test]
 fn preconditions_compare_the_steering_etag() {
     let mut twin = Stored::new();
-    let steer = |etag: &str| Command::Steer {
+    let steer = |etag: &str| TwinCommand::Steer {
         tags: Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(r#"{"a": 1}"#)) }),
         desired: None,
         precondition: Precondition::AnyOf(vec![etag.into(), "x".into()]),
     };
     assert!(matches!(twin.step(steer("1-1-1")).answer, Err(Refusal::PreconditionFailed { .. })));
-    let delete = |precondition| Command::Delete { precondition };
+    let delete = |precondition| TwinCommand::Delete { precondition };
     assert!(matches!(twin.step(delete(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. })));
     assert!(matches!(twin.step(delete(Precondition::None)).answer, Err(Refusal::NotFound { .. })));
-    let put = |precondition| Command::Put { site: None, tags: json("{}"), desired: json("{}"), precondition };
+    let put = |precondition| TwinCommand::Put { site: None, tags: json("{}"), desired: json("{}"), precondition };
     assert!(matches!(twin.step(put(Precondition::Exists)).answer, Err(Refusal::PreconditionFailed { .. })));
     assert!(twin.step(put(Precondition::Absent)).answer.is_ok());
     assert!(matches!(twin.step(put(Precondition::Absent)).answer, Err(Refusal::PreconditionFailed { .. })));
@@ -128,7 +131,7 @@ fn preconditions_compare_the_steering_etag() {
 
 #[test]
 fn a_twin_goes_with_the_gateway_that_served_it_last_and_with_no_other() {
-    let delete = |name| Command::Delete { precondition: Precondition::LastServedBy(gateway(name)) };
+    let delete = |name| TwinCommand::Delete { precondition: Precondition::LastServedBy(gateway(name)) };
     let mut twin = Stored::registered();
     assert!(matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. })), "none ever did");
     let first = twin.attach(&sender("bs1", 1, 1), 0).unwrap();
@@ -150,16 +153,16 @@ fn steered_briefly_a_twin_changes_as_it_does_otherwise() {
     ] {
         let precondition = etag.map_or(Precondition::None, |etag| Precondition::AnyOf(vec![etag.to_owned()]));
         let (tags, desired) = (tags.and_then(change), desired.and_then(change));
-        let told = brief.step(Command::SteerBriefly {
+        let told = brief.step(TwinCommand::SteerBriefly {
             tags: tags.clone(),
             desired: desired.clone(),
             precondition: precondition.clone(),
         });
-        let whole = long.step(Command::Steer { tags, desired, precondition });
+        let whole = long.step(TwinCommand::Steer { tags, desired, precondition });
         assert_eq!((told.changed, &told.events), (whole.changed, &whole.events));
         assert_eq!(brief.twin, long.twin);
         let whole = whole.answer.map(|answer| match answer {
-            Answer::Document { document, created: false } => Answer::Steered {
+            CommandAnswer::Document { document, created: false } => CommandAnswer::Steered {
                 created: false,
                 version: document.version,
                 desired_version: document.desired_version,
@@ -185,7 +188,7 @@ fn put_briefly_a_twin_is_made_and_replaced_as_it_is_otherwise() {
         let site = site.map(|site| SiteId::new(site).unwrap());
         let (tags, desired) = (json(tags), json(desired));
         let (tags_again, desired_again, site_again) = (tags.clone(), desired.clone(), site.clone());
-        let told = brief.step(Command::PutBriefly {
+        let told = brief.step(TwinCommand::PutBriefly {
             site,
             tags: Some(tags),
             desired: Some(desired),
@@ -193,11 +196,11 @@ fn put_briefly_a_twin_is_made_and_replaced_as_it_is_otherwise() {
             credentials: None,
         });
         let (site, tags, desired) = (site_again, tags_again, desired_again);
-        let whole = long.step(Command::Put { site, tags, desired, precondition: no_condition() });
+        let whole = long.step(TwinCommand::Put { site, tags, desired, precondition: no_condition() });
         assert_eq!((told.changed, &told.events), (whole.changed, &whole.events));
         assert_eq!(brief.twin, long.twin);
         let whole = whole.answer.map(|answer| match answer {
-            Answer::Document { document, created } => Answer::Steered {
+            CommandAnswer::Document { document, created } => CommandAnswer::Steered {
                 created,
                 version: document.version,
                 desired_version: document.desired_version,
@@ -214,7 +217,7 @@ fn a_section_that_a_brief_put_lacks_stays_as_it_is() {
     let mut twin = Stored::new();
     let mut put = |tags: Option<&str>, desired: Option<&str>| {
         let (tags, desired) = (tags.map(json), desired.map(json));
-        let step = twin.step(Command::PutBriefly {
+        let step = twin.step(TwinCommand::PutBriefly {
             site: None,
             tags,
             desired,
@@ -252,13 +255,13 @@ fn a_put_of_what_was_read_changes_nothing() {
     let mut twin = Stored::new();
     twin.put(r#"{"t": 1}"#, r#"{"a": {"b": 1, "gone": null}, "c": [null, {"d": null}]}"#).answer.unwrap();
     let document = twin.document();
-    let step = twin.step(Command::Put {
+    let step = twin.step(TwinCommand::Put {
         site: None,
         tags: document.tags,
         desired: document.desired,
         precondition: Precondition::None,
     });
-    assert!(matches!(step.answer, Ok(Answer::Document { created: false, .. })));
+    assert!(matches!(step.answer, Ok(CommandAnswer::Document { created: false, .. })));
     assert!(step.changed.is_empty() && step.events.is_empty());
     assert_eq!(twin.document().steering_etag, "1-1-1");
 }

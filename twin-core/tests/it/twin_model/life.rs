@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use twin_core::command::{Answer, Sender};
+use twin_core::command::{CommandAnswer, MessageSender};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::merge::apply_ops;
 use twin_core::numbers::{Boot, OutboxId, Stay};
@@ -45,8 +45,8 @@ pub(super) fn gateway(index: usize) -> GatewayId {
 }
 
 impl Who {
-    pub(super) fn sender(self) -> Sender {
-        Sender {
+    pub(super) fn sender(self) -> MessageSender {
+        MessageSender {
             gateway: gateway(self.gateway),
             outbox: OutboxId([self.outbox; 16]),
             stay: Stay { boot: Boot::new(self.boot), counter: self.counter },
@@ -70,19 +70,26 @@ pub(super) enum Expected {
     Conflict(u64),
 }
 
-pub(super) fn outcome(answer: &Result<Answer, Refusal>) -> Expected {
+pub(super) fn outcome(answer: &Result<CommandAnswer, Refusal>) -> Expected {
     match answer {
-        Ok(Answer::Done) => Expected::Done,
-        Ok(Answer::Duplicate) => Expected::Duplicate,
-        Ok(Answer::Attached { attachment, .. }) => Expected::Attached(attachment.get()),
-        Ok(Answer::Document { .. } | Answer::View { .. } | Answer::BothChanged { .. }) => Expected::Document,
-        Ok(Answer::Delta(_)) => Expected::Delta,
-        Ok(Answer::Alarms(_)) => panic!("nobody reads them here"),
-        Ok(Answer::CallOpened { .. } | Answer::CallKnown { .. } | Answer::Steered { .. } | Answer::Once(_)) => {
+        Ok(CommandAnswer::Done) => Expected::Done,
+        Ok(CommandAnswer::Duplicate) => Expected::Duplicate,
+        Ok(CommandAnswer::Attached { attachment, .. }) => Expected::Attached(attachment.get()),
+        Ok(CommandAnswer::Document { .. } | CommandAnswer::View { .. } | CommandAnswer::BothChanged { .. }) => {
+            Expected::Document
+        }
+        Ok(CommandAnswer::Delta(_)) => Expected::Delta,
+        Ok(CommandAnswer::Alarms(_)) => panic!("nobody reads them here"),
+        Ok(
+            CommandAnswer::CallOpened { .. }
+            | CommandAnswer::CallKnown { .. }
+            | CommandAnswer::Steered { .. }
+            | CommandAnswer::Once(_),
+        ) => {
             panic!("no calls, no brief steering and no keys here")
         }
         Err(Refusal::Gap { next }) => Expected::Gap(next.get()),
-        Ok(Answer::Held(held)) => Expected::Conflict(held.last.get()),
+        Ok(CommandAnswer::Held(held)) => Expected::Conflict(held.last.get()),
         Err(refusal) => Expected::Refused(refusal.code()),
     }
 }

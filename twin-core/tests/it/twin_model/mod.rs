@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use twin_core::alarm::{Alarm, Severity};
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange, StateBody};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, StateBody, TwinCommand};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::limits::ALARMS_MAX;
 use twin_core::merge::{apply_ops, merge_patch};
 use twin_core::numbers::{AttachmentNo, Boot, Floor, Seq, Version, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
-use twin_core::rows::Rows;
+use twin_core::rows::TwinRows;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::Value;
 
@@ -32,7 +32,7 @@ fn alarm(name: &str, at: i64) -> Alarm {
 /// The twin, its stored rows, and the model, side by side.
 struct Bench {
     twin: Twin,
-    rows: Rows,
+    rows: TwinRows,
     floor: u64,
     model: Option<Life>,
     /// The highest versions that were ever shown.
@@ -43,22 +43,24 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let id = TwinId::new("label").unwrap();
-        Self { twin: Twin::absent(id), rows: Rows::default(), floor: 0, model: None, shown: [0; 6], now: 0 }
+        Self { twin: Twin::absent(id), rows: TwinRows::default(), floor: 0, model: None, shown: [0; 6], now: 0 }
     }
 
-    fn command(&self, act: &Act) -> Option<Command> {
+    fn command(&self, act: &Act) -> Option<TwinCommand> {
         let life = self.model.as_ref();
         let base = life.map_or(0, |life| life.base);
         Some(match act.clone() {
-            Act::Put { tags, desired } => Command::Put { site: None, tags, desired, precondition: Precondition::None },
-            Act::Patch { patch } => Command::Steer {
+            Act::Put { tags, desired } => {
+                TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }
+            }
+            Act::Patch { patch } => TwinCommand::Steer {
                 tags: None,
                 desired: Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) }),
                 precondition: Precondition::None,
             },
             Act::Both { desired, reported } => {
                 let merge = |patch| Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
-                Command::ChangeBoth {
+                TwinCommand::ChangeBoth {
                     site: SiteId::default_site(),
                     may_create: false,
                     desired: merge(desired),
@@ -66,18 +68,18 @@ impl Bench {
                     state_version: None,
                 }
             }
-            Act::Delete => Command::Delete { precondition: Precondition::None },
+            Act::Delete => TwinCommand::Delete { precondition: Precondition::None },
             Act::Attach { who, saw, may_create, is_new, .. } => {
                 let saw = match saw {
                     Saw::Last => life.map_or(0, |life| life.attachment),
                     Saw::Raw(raw) => raw,
                 };
-                Command::Attach { sender: who.sender(), saw: AttachmentNo::new(saw), may_create, is_new }
+                TwinCommand::Attach { sender: who.sender(), saw: AttachmentNo::new(saw), may_create, is_new }
             }
-            Act::Detach { who } => Command::Detach { sender: who.sender() },
+            Act::Detach { who } => TwinCommand::Detach { sender: who.sender() },
             Act::State { who, from, length, body } => {
                 let first = relative(life.map_or(0, |life| life.next_number(who)), from);
-                Command::State {
+                TwinCommand::State {
                     sender: who.sender(),
                     first: Seq::new(first),
                     last: Seq::new(first + length),
@@ -93,7 +95,7 @@ impl Bench {
                 let number = life.and_then(|life| life.stays.get(&who.gateway)).map_or(0, |(_, number)| *number);
                 let seen = life.and_then(|life| life.alarm_marks.get(&number)).copied().unwrap_or(0);
                 let first = relative(seen, from);
-                Command::Alarm {
+                TwinCommand::Alarm {
                     sender: who.sender(),
                     first: Seq::new(first),
                     last: Seq::new(first + length),
@@ -103,7 +105,7 @@ impl Bench {
             Act::Event { who, boot, ahead } => {
                 let seen =
                     life.and_then(|life| life.events.get(&(who.gateway, who.outbox, boot))).copied().unwrap_or(0);
-                Command::Event {
+                TwinCommand::Event {
                     sender: who.sender(),
                     boot: Boot::new(boot),
                     seq: Seq::new(relative(seen, ahead)),
@@ -112,14 +114,14 @@ impl Bench {
                 }
             }
             Act::Delivered { gateway: index, version } => {
-                Command::DesiredDelivered { gateway: gateway(index), version: Version::new(base + version) }
+                TwinCommand::DesiredDelivered { gateway: gateway(index), version: Version::new(base + version) }
             }
-            Act::Delta { since } => Command::ReadDelta { since: Version::new(base + since) },
+            Act::Delta { since } => TwinCommand::ReadDelta { since: Version::new(base + since) },
             Act::Reload => return None,
         })
     }
 
-    fn expect(&mut self, act: &Act, command: &Command) -> Expected {
+    fn expect(&mut self, act: &Act, command: &TwinCommand) -> Expected {
         let not_found = Expected::Refused("twin-not-found");
         let Some(life) = &mut self.model else {
             return match (act, command) {
@@ -131,7 +133,7 @@ impl Bench {
                     self.model = Some(life);
                     Expected::Document
                 }
-                (Act::Attach { who, may_create: true, .. }, Command::Attach { .. }) => {
+                (Act::Attach { who, may_create: true, .. }, TwinCommand::Attach { .. }) => {
                     let mut life = Life::new(self.floor);
                     let expected = life.attach(*who, true);
                     self.model = Some(life);
@@ -168,7 +170,7 @@ impl Bench {
                 self.model = None;
                 Expected::Done
             }
-            (Act::Attach { who, is_new, away, .. }, Command::Attach { saw, .. }) => {
+            (Act::Attach { who, is_new, away, .. }, TwinCommand::Attach { saw, .. }) => {
                 let saw_last = saw.get() == life.attachment;
                 let is_free = match life.holder() {
                     None => true,
@@ -189,13 +191,13 @@ impl Bench {
                 }
                 Ok(_) => Expected::Duplicate,
             },
-            (Act::State { who, body, .. }, Command::State { first, last, .. }) => {
+            (Act::State { who, body, .. }, TwinCommand::State { first, last, .. }) => {
                 life.state(*who, first.get(), last.get(), body)
             }
-            (Act::Alarm { who, lost, .. }, Command::Alarm { first, last, .. }) => {
+            (Act::Alarm { who, lost, .. }, TwinCommand::Alarm { first, last, .. }) => {
                 life.alarm(*who, first.get(), last.get(), *lost)
             }
-            (Act::Event { who, boot, .. }, Command::Event { seq, .. }) => life.event(*who, *boot, seq.get()),
+            (Act::Event { who, boot, .. }, TwinCommand::Event { seq, .. }) => life.event(*who, *boot, seq.get()),
             (Act::Delivered { gateway, version }, _) => {
                 let current = life.stays.iter().find(|(_, (_, number))| *number == life.attachment);
                 if current.is_none_or(|(current, _)| current != gateway) {
@@ -240,7 +242,7 @@ impl Bench {
         // The rows that it says changed are all that changed.
         self.rows.apply(self.twin.encode(step.changed));
         assert_eq!(Twin::load(self.twin.id().clone(), self.rows.clone()).unwrap(), self.twin);
-        if let (Ok(Answer::Delta(delta)), Act::Delta { .. }, Some(life)) = (&step.answer, act, &self.model) {
+        if let (Ok(CommandAnswer::Delta(delta)), Act::Delta { .. }, Some(life)) = (&step.answer, act, &self.model) {
             if let Some(known) = life.history.get(&delta.from.get()) {
                 let mut at_gateway = known.clone();
                 apply_ops(&mut at_gateway, delta.ops.clone());
@@ -254,13 +256,13 @@ impl Bench {
 
     fn compare(&mut self) {
         let Some(life) = &self.model else {
-            assert!(!self.twin.exists() && self.rows == Rows::default());
+            assert!(!self.twin.exists() && self.rows == TwinRows::default());
             return;
         };
         crate::view::check(&self.twin);
         let document = self.twin.document().unwrap();
         // The latest of them, under numbers that never come again.
-        let Ok(Answer::Alarms(alarms)) = self.twin.clone().step(Command::ReadAlarms, CONTEXT).answer else {
+        let Ok(CommandAnswer::Alarms(alarms)) = self.twin.clone().step(TwinCommand::ReadAlarms, CONTEXT).answer else {
             panic!("a twin that exists tells its alarms")
         };
         let told: Vec<_> = alarms.iter().map(|taken| (taken.number.get(), taken.gateway.clone())).collect();

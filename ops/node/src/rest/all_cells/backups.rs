@@ -10,22 +10,22 @@ use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
 use tokio::sync::mpsc::{self, Receiver, Sender};
-use twin_backup::{Frame, Reader, Writer};
+use twin_backup::{BackupFrame, BackupReader, BackupWriter};
 use twin_cluster::FIRST_CELL;
-use twin_cluster::one_cell::IntoOneCell;
+use twin_cluster::one_cell::CellMerger;
 use twin_core::numbers::CellId;
 use twin_storage::{Backup, BackupChunk, BackupRow, read_rows, write_rows};
 
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
-use crate::rest::resources::backup::{Checking, begin, frame, refused, streamed};
-use crate::rest::routing::forward::{AskedOfCell, CellAnswer, PART_HEADER, ask_cell};
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::resources::backup::{BackupRowFilter, begin, frame, refused, streamed};
+use crate::rest::routing::forward::{CellAnswer, CellRequest, PART_HEADER, ask_cell};
 use crate::rest::routing::routes::API;
 use crate::restore::{SEAL_PURPOSE, unhex};
 
 /// A cell's part, in the order in which they are written.
-enum Part {
+enum CellBackupPart {
     /// Of another cell, as its leader sends it.
     Sent(CellId, Receiver<Bytes>),
     /// Of the first one.
@@ -35,12 +35,12 @@ enum Part {
 }
 
 /// A backup's bytes as they come. Blocks.
-struct Chunks {
+struct BackupChunkReader {
     chunks: Receiver<Bytes>,
     rest: Bytes,
 }
 
-impl io::Read for Chunks {
+impl io::Read for BackupChunkReader {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.rest.is_empty() {
             match self.chunks.blocking_recv() {
@@ -57,10 +57,10 @@ impl io::Read for Chunks {
 /// The backup. `keys`: with secrets.
 pub(crate) async fn back_up_all_cells(
     request: &HttpRequest,
-    rest: &Data<Rest>,
+    rest: &Data<RestState>,
     keys: bool,
-) -> Result<HttpResponse, Problem> {
-    let asked = AskedOfCell {
+) -> Result<HttpResponse, HttpProblem> {
+    let asked = CellRequest {
         target: format!("{API}/backup?keys={keys}"),
         body: Some(Bytes::new()),
         headers: vec![(PART_HEADER, "backup".to_owned())],
@@ -69,14 +69,14 @@ pub(crate) async fn back_up_all_cells(
     };
     let moving = || {
         let detail = "a site is on its way to another cell, and could be missing in a backup".to_owned();
-        Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
+        HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
     };
     let sites_held = rest.cluster.hold_sites();
     let placement = rest.cluster.proven_placement().await?.ok_or_else(moving)?;
     let estimated = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
-    let (data, checking) = (rest.clone(), Checking::new(rest.cluster.lineage(), keys)?);
+    let (data, checking) = (rest.clone(), BackupRowFilter::new(rest.cluster.lineage(), keys)?);
     let head = rest.runtime.spawn_blocking(move || begin(&data, &estimated, (keys, keys)));
-    let (writer, head) = head.await.map_err(|error| Problem::internal(error.to_string()))??;
+    let (writer, head) = head.await.map_err(|error| HttpProblem::internal(error.to_string()))??;
     let mut further = rest.cluster.cell_ids()?.into_iter().filter(|cell| *cell != FIRST_CELL);
     let first = match further.next() {
         // Before the answer begins: a cell that does not answer shows in its status.
@@ -85,12 +85,12 @@ pub(crate) async fn back_up_all_cells(
     };
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let (parts, coming) = mpsc::channel(1);
-    let making = Making {
+    let making = BackupAssembler {
         placement,
         _sites_held: sites_held,
         writer,
         checking,
-        into_one: IntoOneCell::new(rest.cluster.clone()),
+        into_one: CellMerger::new(rest.cluster.clone()),
         rest: rest.clone(),
         to_client,
     };
@@ -103,14 +103,14 @@ pub(crate) async fn back_up_all_cells(
         for cell in further {
             match ask_cell(&data, &request_of_parts, cell, &asked).await {
                 Ok(answer) => pass_on(cell, answer, &parts).await,
-                Err(problem) => return drop(parts.send(Part::Missing(problem.detail().to_owned())).await),
+                Err(problem) => return drop(parts.send(CellBackupPart::Missing(problem.detail().to_owned())).await),
             }
         }
         let own = async {
             data.cluster.committed_before().await.map_err(|refusal| refusal.to_string())?;
             data.backups.source.begin_group(FIRST_CELL).await.map_err(|error| error.to_string())
         };
-        let own = own.await.map_or_else(Part::Missing, |backup| Part::Own(Box::new(backup)));
+        let own = own.await.map_or_else(CellBackupPart::Missing, |backup| CellBackupPart::Own(Box::new(backup)));
         // Where the client has gone nobody needs it.
         let _ = parts.send(own).await;
     });
@@ -118,9 +118,9 @@ pub(crate) async fn back_up_all_cells(
 }
 
 /// Gives a cell's part to the one who writes, as fast as it is taken.
-async fn pass_on(cell: CellId, mut answer: CellAnswer, parts: &Sender<Part>) {
+async fn pass_on(cell: CellId, mut answer: CellAnswer, parts: &Sender<CellBackupPart>) {
     let (chunks, coming) = mpsc::channel(BACKUP_CHUNKS_MAX);
-    if parts.send(Part::Sent(cell, coming)).await.is_err() {
+    if parts.send(CellBackupPart::Sent(cell, coming)).await.is_err() {
         return;
     }
     // One that breaks off lacks its end mark.
@@ -132,81 +132,84 @@ async fn pass_on(cell: CellId, mut answer: CellAnswer, parts: &Sender<Part>) {
 }
 
 /// A backup that is written. Blocks.
-struct Making {
+struct BackupAssembler {
     /// Number of moves of sites before any cell was asked.
     placement: u64,
-    _sites_held: twin_cluster::SitesHeld,
-    writer: Writer,
-    checking: Checking,
-    into_one: IntoOneCell,
-    rest: Data<Rest>,
+    _sites_held: twin_cluster::AutoMovePauseGuard,
+    writer: BackupWriter,
+    checking: BackupRowFilter,
+    into_one: CellMerger,
+    rest: Data<RestState>,
     to_client: Sender<Bytes>,
 }
 
 /// Why there is no more of it.
-enum Stopped {
+enum BackupAbortReason {
     ClientLeft,
     Failed(String),
 }
 
-fn failed(error: impl std::fmt::Display) -> Stopped {
-    Stopped::Failed(error.to_string())
+fn failed(error: impl std::fmt::Display) -> BackupAbortReason {
+    BackupAbortReason::Failed(error.to_string())
 }
 
-impl Making {
-    fn run(mut self, head: Vec<u8>, mut parts: Receiver<Part>) {
+impl BackupAssembler {
+    fn run(mut self, head: Vec<u8>, mut parts: Receiver<CellBackupPart>) {
         let why = match self.write(head, &mut parts) {
             Ok(()) => {
                 let _ = self.to_client.blocking_send(self.writer.end().into());
                 return tracing::info!("a backup of all cells was taken");
             }
-            Err(Stopped::ClientLeft) => return tracing::warn!("a backup was given up: its client has left"),
-            Err(Stopped::Failed(why)) => why,
+            Err(BackupAbortReason::ClientLeft) => return tracing::warn!("a backup was given up: its client has left"),
+            Err(BackupAbortReason::Failed(why)) => why,
         };
         tracing::error!(%why, "a backup was given up");
         // If nobody reads it, nobody needs it.
         let _ = self.to_client.blocking_send(self.writer.failed(&why).into());
     }
 
-    fn write(&mut self, head: Vec<u8>, parts: &mut Receiver<Part>) -> Result<(), Stopped> {
+    fn write(&mut self, head: Vec<u8>, parts: &mut Receiver<CellBackupPart>) -> Result<(), BackupAbortReason> {
         self.send(head)?;
-        self.send_frame(&Frame::Group(FIRST_CELL.get()))?;
+        self.send_frame(&BackupFrame::Group(FIRST_CELL.get()))?;
         loop {
             match parts.blocking_recv() {
-                Some(Part::Sent(cell, chunks)) => {
+                Some(CellBackupPart::Sent(cell, chunks)) => {
                     let name = self.rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
                     self.take_sent(cell, chunks).map_err(|stopped| match stopped {
-                        Stopped::Failed(why) => Stopped::Failed(format!("the part of cell {name}: {why}")),
-                        Stopped::ClientLeft => Stopped::ClientLeft,
+                        BackupAbortReason::Failed(why) => {
+                            BackupAbortReason::Failed(format!("the part of cell {name}: {why}"))
+                        }
+                        BackupAbortReason::ClientLeft => BackupAbortReason::ClientLeft,
                     })?;
                 }
-                Some(Part::Own(backup)) => return self.take_own(*backup),
-                Some(Part::Missing(why)) => return Err(Stopped::Failed(why)),
-                None => return Err(Stopped::Failed("the node is stopping".to_owned())),
+                Some(CellBackupPart::Own(backup)) => return self.take_own(*backup),
+                Some(CellBackupPart::Missing(why)) => return Err(BackupAbortReason::Failed(why)),
+                None => return Err(BackupAbortReason::Failed("the node is stopping".to_owned())),
             }
         }
     }
 
-    fn take_sent(&mut self, cell: CellId, chunks: Receiver<Bytes>) -> Result<(), Stopped> {
-        let (mut reader, manifest) = Reader::begin(Chunks { chunks, rest: Bytes::new() }).map_err(failed)?;
+    fn take_sent(&mut self, cell: CellId, chunks: Receiver<Bytes>) -> Result<(), BackupAbortReason> {
+        let (mut reader, manifest) =
+            BackupReader::begin(BackupChunkReader { chunks, rest: Bytes::new() }).map_err(failed)?;
         if let Some(salt) = &manifest.sealed {
             let (key, salt) = (self.rest.backups.key.as_ref(), unhex(salt));
             let (Some(key), Some(salt)) = (key, salt) else {
-                return Err(Stopped::Failed(
+                return Err(BackupAbortReason::Failed(
                     "it is sealed, and this node has no key: give all nodes the same".to_owned(),
                 ));
             };
             reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
         }
         while let Some(frame) = reader.next_frame().map_err(failed)? {
-            if let Frame::Rows { bytes, .. } = frame {
+            if let BackupFrame::Rows { bytes, .. } = frame {
                 self.take_rows(cell, bytes.into())?;
             }
         }
         Ok(())
     }
 
-    fn take_own(&mut self, mut backup: Backup) -> Result<(), Stopped> {
+    fn take_own(&mut self, mut backup: Backup) -> Result<(), BackupAbortReason> {
         while let Some(chunk) = backup.next_chunk().map_err(failed)? {
             match chunk {
                 BackupChunk::Group(_) => {}
@@ -227,9 +230,9 @@ impl Making {
         Ok(())
     }
 
-    fn take_rows(&mut self, cell: CellId, rows: Bytes) -> Result<(), Stopped> {
+    fn take_rows(&mut self, cell: CellId, rows: Bytes) -> Result<(), BackupAbortReason> {
         if self.rest.closing.is_cancelled() {
-            return Err(Stopped::Failed("the node is stopping".to_owned()));
+            return Err(BackupAbortReason::Failed("the node is stopping".to_owned()));
         }
         let mut kept = Vec::new();
         for row in read_rows(rows).map_err(failed)? {
@@ -238,21 +241,21 @@ impl Making {
         self.put(&kept)
     }
 
-    fn put(&mut self, rows: &[BackupRow]) -> Result<(), Stopped> {
+    fn put(&mut self, rows: &[BackupRow]) -> Result<(), BackupAbortReason> {
         if rows.is_empty() {
             return Ok(());
         }
         let chunk = BackupChunk::Rows { count: rows.len() as u32, bytes: write_rows(rows) };
-        let chunk = self.checking.pass(chunk).map_err(Stopped::Failed)?;
+        let chunk = self.checking.pass(chunk).map_err(BackupAbortReason::Failed)?;
         self.send_frame(&frame(chunk))
     }
 
-    fn send_frame(&mut self, frame: &Frame) -> Result<(), Stopped> {
+    fn send_frame(&mut self, frame: &BackupFrame) -> Result<(), BackupAbortReason> {
         let bytes = self.writer.frame(frame);
         self.send(bytes)
     }
 
-    fn send(&self, bytes: Vec<u8>) -> Result<(), Stopped> {
-        self.to_client.blocking_send(bytes.into()).map_err(|_| Stopped::ClientLeft)
+    fn send(&self, bytes: Vec<u8>) -> Result<(), BackupAbortReason> {
+        self.to_client.blocking_send(bytes.into()).map_err(|_| BackupAbortReason::ClientLeft)
     }
 }

@@ -18,20 +18,20 @@ use twin_core::numbers::CellId;
 
 use super::{Staleness, query, settled};
 use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAKS_MAX};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::NDJSON;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::resources::exports::{ExportBroken, ExportEnd};
-use crate::rest::routing::forward::{AskedOfCell, CellAnswer, ask_cell, unavailable};
+use crate::rest::routing::forward::{CellAnswer, CellRequest, ask_cell, unavailable};
 use crate::rest::routing::routes::API;
 
 /// A twin's place in an export.
-type Key = (String, String);
+type ExportSortKey = (String, String);
 
 /// The beginning of a line: the rest is not looked at.
 #[derive(Deserialize)]
-struct LineKey<'a> {
+struct ExportLineKey<'a> {
     #[serde(borrow)]
     id: Option<&'a str>,
     site: Option<&'a str>,
@@ -39,8 +39,8 @@ struct LineKey<'a> {
 }
 
 /// The next line of a cell.
-enum Head {
-    Twin(Key, Vec<u8>),
+enum NextExportLine {
+    Twin(ExportSortKey, Vec<u8>),
     /// The cell has no more.
     End,
     /// The cell cannot go on, and says why: a line for the client as it is.
@@ -48,7 +48,7 @@ enum Head {
 }
 
 /// Parameters of the request besides the cursor.
-struct Wanted {
+struct ExportParameters {
     prefix: Option<String>,
     condition: Option<String>,
     history: Option<String>,
@@ -56,28 +56,28 @@ struct Wanted {
 }
 
 /// The lines of one cell.
-struct Lines {
+struct CellExportLines {
     cell: CellId,
     /// `None`: it broke off, and is begun again behind the last line that came.
     answer: Option<CellAnswer>,
     /// Bytes that came and are no whole line yet.
     unread: Vec<u8>,
-    heads: VecDeque<Head>,
-    after: Option<Key>,
+    heads: VecDeque<NextExportLine>,
+    after: Option<ExportSortKey>,
     /// Number of consecutive times that the stream broke without a line.
     breaks: usize,
 }
 
 /// All cells of an export.
-struct Exporting {
-    rest: Data<Rest>,
+struct MergedExport {
+    rest: Data<RestState>,
     request: HttpRequest,
-    wanted: Wanted,
-    cells: Vec<Lines>,
+    wanted: ExportParameters,
+    cells: Vec<CellExportLines>,
     /// Number of moves of sites when the cells' streams began.
     placement: Option<u64>,
     /// The last twin whose line went out.
-    sent: Option<Key>,
+    sent: Option<ExportSortKey>,
     twins: u64,
     cursor_site_missing: bool,
     is_over: bool,
@@ -86,24 +86,25 @@ struct Exporting {
 /// The answer to a request that names no site. Its parameters were looked at.
 pub(crate) async fn export(
     request: &HttpRequest,
-    rest: &Data<Rest>,
-    parameters: &Query,
+    rest: &Data<RestState>,
+    parameters: &QueryParameters,
     is_stale: bool,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     let mut response = HttpResponse::Ok();
     response.content_type(NDJSON).insert_header((header::CACHE_CONTROL, "no-store"));
     if request.method() == Method::HEAD {
         return Ok(response.body(actix_web::body::None::new()));
     }
     let text = |name| parameters.get(name).map(str::to_owned);
-    let wanted = Wanted { prefix: text("prefix"), condition: text("where"), history: text("history"), is_stale };
+    let wanted =
+        ExportParameters { prefix: text("prefix"), condition: text("where"), history: text("history"), is_stale };
     let after = parameters.get("cursor").and_then(|cursor| cursor.split_once('/'));
     let after = after.map(|(site, twin)| (site.to_owned(), twin.to_owned()));
     let cursor_site_missing = match after.as_ref().and_then(|(site, _)| SiteId::new(site).ok()) {
         Some(site) => rest.cluster.cell_of_site(&site)?.is_none(),
         None => false,
     };
-    let lines = |cell| Lines {
+    let lines = |cell| CellExportLines {
         cell,
         answer: None,
         unread: Vec::new(),
@@ -115,14 +116,14 @@ pub(crate) async fn export(
     let (rest, request) = (rest.clone(), request.clone());
     let (placement, sent) = (rest.cluster.placement()?, after);
     let mut exporting =
-        Exporting { rest, request, wanted, cells, placement, sent, twins: 0, cursor_site_missing, is_over: false };
+        MergedExport { rest, request, wanted, cells, placement, sent, twins: 0, cursor_site_missing, is_over: false };
     // Before the answer begins: a cell that does not answer shows in its status.
     let staleness = exporting.begin().await?;
     Ok(staleness.tell(response.streaming(exporting.chunks())))
 }
 
-impl Exporting {
-    async fn begin(&mut self) -> Result<Staleness, Problem> {
+impl MergedExport {
+    async fn begin(&mut self) -> Result<Staleness, HttpProblem> {
         let Self { rest, request, wanted, cells, .. } = self;
         let (rest, request, wanted) = (&*rest, &*request, &*wanted);
         let mut staleness = Staleness::default();
@@ -183,16 +184,18 @@ impl Exporting {
                 self.is_over = true;
                 return out;
             }
-            let mut next: Option<(usize, &Key)> = None;
+            let mut next: Option<(usize, &ExportSortKey)> = None;
             for (at, lines) in self.cells.iter().enumerate() {
                 match lines.heads.front() {
-                    Some(Head::Broken(line)) => {
+                    Some(NextExportLine::Broken(line)) => {
                         out.extend_from_slice(line);
                         out.push(b'\n');
                         self.is_over = true;
                         return out;
                     }
-                    Some(Head::Twin(key, _)) if next.is_none_or(|(_, first)| key < first) => next = Some((at, key)),
+                    Some(NextExportLine::Twin(key, _)) if next.is_none_or(|(_, first)| key < first) => {
+                        next = Some((at, key));
+                    }
                     _ => {}
                 }
             }
@@ -202,7 +205,7 @@ impl Exporting {
                 self.is_over = true;
                 return out;
             };
-            if let Some(Head::Twin(key, line)) = self.cells[at].heads.pop_front() {
+            if let Some(NextExportLine::Twin(key, line)) = self.cells[at].heads.pop_front() {
                 self.sent = Some(key);
                 out.extend_from_slice(&line);
                 out.push(b'\n');
@@ -221,9 +224,14 @@ fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     out.push(b'\n');
 }
 
-impl Lines {
+impl CellExportLines {
     /// Begins behind the last line that came.
-    async fn begin(&mut self, rest: &Rest, request: &HttpRequest, wanted: &Wanted) -> Result<Option<u64>, Problem> {
+    async fn begin(
+        &mut self,
+        rest: &RestState,
+        request: &HttpRequest,
+        wanted: &ExportParameters,
+    ) -> Result<Option<u64>, HttpProblem> {
         let cursor = self.after.as_ref().map(|(site, id)| format!("{site}/{id}"));
         let parameters = query(&[
             ("prefix", wanted.prefix.as_deref()),
@@ -232,7 +240,7 @@ impl Lines {
             ("cursor", cursor.as_deref()),
             ("consistency", wanted.is_stale.then_some("stale")),
         ]);
-        let asked = AskedOfCell {
+        let asked = CellRequest {
             target: format!("{API}/exports?{parameters}"),
             body: None,
             headers: Vec::new(),
@@ -250,7 +258,12 @@ impl Lines {
     ///
     /// A cell may wait for longer than its node sends to somebody who does not read, while the lines of others go out. Its stream then breaks off, and
     /// is begun again; so it is where the cell's leader is lost.
-    async fn read(&mut self, rest: &Rest, request: &HttpRequest, wanted: &Wanted) -> Result<(), Problem> {
+    async fn read(
+        &mut self,
+        rest: &RestState,
+        request: &HttpRequest,
+        wanted: &ExportParameters,
+    ) -> Result<(), HttpProblem> {
         while self.heads.is_empty() {
             let Some(answer) = &mut self.answer else {
                 self.begin(rest, request, wanted).await?;
@@ -276,15 +289,15 @@ impl Lines {
             let mut line = std::mem::take(&mut self.unread);
             line.extend_from_slice(&rest[..end]);
             rest = &rest[end + 1..];
-            let read: LineKey<'_> = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
+            let read: ExportLineKey<'_> = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
             let head = match (read.site, read.id, read.end) {
                 (Some(site), Some(id), _) => {
                     let key = (site.to_owned(), id.to_owned());
                     self.after = Some(key.clone());
-                    Head::Twin(key, line)
+                    NextExportLine::Twin(key, line)
                 }
-                (_, _, Some(true)) => Head::End,
-                _ => Head::Broken(line),
+                (_, _, Some(true)) => NextExportLine::End,
+                _ => NextExportLine::Broken(line),
             };
             self.breaks = 0;
             self.heads.push_back(head);
@@ -305,7 +318,7 @@ mod tests {
     fn lines_are_taken_whole_however_their_bytes_come() {
         let text = "{\"id\":\"a\",\"site\":\"s\",\"tags\":{\"id\":1}}\n{\"id\":\"b\",\"site\":\"s\"}\n{\"end\":true,\"twins\":2}\n";
         for size in 1..text.len() {
-            let mut lines = Lines {
+            let mut lines = CellExportLines {
                 cell: CellId::new(1),
                 answer: None,
                 unread: Vec::new(),
@@ -317,8 +330,10 @@ mod tests {
                 lines.take(chunk).unwrap();
             }
             assert_eq!(lines.after, Some(("s".to_owned(), "b".to_owned())));
-            assert!(matches!(lines.heads.pop_front(), Some(Head::Twin(_, line)) if text.as_bytes().starts_with(&line)));
-            assert!(matches!(lines.heads.pop_back(), Some(Head::End)));
+            assert!(
+                matches!(lines.heads.pop_front(), Some(NextExportLine::Twin(_, line)) if text.as_bytes().starts_with(&line))
+            );
+            assert!(matches!(lines.heads.pop_back(), Some(NextExportLine::End)));
             assert_eq!((lines.heads.len(), lines.unread.len()), (1, 0));
         }
     }

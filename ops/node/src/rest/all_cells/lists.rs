@@ -9,19 +9,19 @@ use futures_util::stream::{self, Stream};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::pages::{Page, merge};
+use super::pages::{CellPage, merge};
 use super::{Staleness, ask_each, not_read, query};
 use crate::limits::SITES_PART;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::JSON;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::routing::forward::AskedOfCell;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::routing::forward::CellRequest;
 use crate::rest::routing::routes::API;
 
 /// A cell's page of twins.
 #[derive(Deserialize)]
-struct Twins {
+struct CellTwinPage {
     twins: Vec<Box<RawValue>>,
     next: Option<String>,
 }
@@ -42,7 +42,7 @@ struct TwinsBody {
 
 /// A cell's page of sites.
 #[derive(Deserialize)]
-struct Sites {
+struct CellSitePage {
     sites: Vec<Box<RawValue>>,
     next: Option<String>,
 }
@@ -61,7 +61,7 @@ struct SitesBody {
 /// A cell's sites in a few numbers.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Summary {
+struct CellSiteSummary {
     at: Option<String>,
     counted_at: Option<String>,
     sites: Vec<Box<RawValue>>,
@@ -75,38 +75,38 @@ struct SummaryBody {
     sites: Vec<Box<RawValue>>,
 }
 
-fn get(path: &str, parameters: &[(&str, Option<&str>)], is_stale: bool) -> AskedOfCell {
+fn get(path: &str, parameters: &[(&str, Option<&str>)], is_stale: bool) -> CellRequest {
     let query = query(&[parameters, &[("consistency", is_stale.then_some("stale"))]].concat());
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };
-    AskedOfCell { target, body: None, headers: Vec::new(), is_stale, is_download: false }
+    CellRequest { target, body: None, headers: Vec::new(), is_stale, is_download: false }
 }
 
 /// `GET /api/v1/twins` without a condition.
 pub(crate) async fn list_twins(
     request: &HttpRequest,
-    rest: &Rest,
+    rest: &RestState,
     (limit, after): (u64, Option<&str>),
     is_stale: bool,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     let asked = get("/twins", &[("limit", Some(&limit.to_string())), ("cursor", after)], is_stale);
     let (answers, staleness) = ask_each(rest, request, &asked).await?;
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
-            let Twins { twins, next } = serde_json::from_slice(&answer)?;
+            let CellTwinPage { twins, next } = serde_json::from_slice(&answer)?;
             let key = |twin: Box<RawValue>| {
                 let TwinKey { site, device_id } = serde_json::from_str(twin.get())?;
                 Ok(((site, device_id), twin))
             };
             let next = next.map(|next| next.split_once('/').map(|(site, id)| (site.to_owned(), id.to_owned())));
-            Ok::<_, serde_json::Error>(Page {
+            Ok::<_, serde_json::Error>(CellPage {
                 items: twins.into_iter().map(key).collect::<Result<_, serde_json::Error>>()?,
                 next: next.flatten(),
             })
         };
         pages.push(read().map_err(|error| not_read(rest, cell, error))?);
     }
-    let Page { items, next } = merge(pages, limit as usize);
+    let CellPage { items, next } = merge(pages, limit as usize);
     let twins = items.into_iter().map(|(_, twin)| twin).collect();
     let next = next.map(|(site, id)| format!("{site}/{id}"));
     Ok(staleness.tell(json(StatusCode::OK, &TwinsBody { twins, next })?))
@@ -115,10 +115,10 @@ pub(crate) async fn list_twins(
 /// `GET /api/v1/sites`. `limit` is `None` for all.
 pub(crate) async fn list_sites(
     request: &HttpRequest,
-    rest: &Data<Rest>,
+    rest: &Data<RestState>,
     (limit, after): (Option<usize>, Option<&str>),
     is_stale: bool,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     let (page, staleness) = site_page(request, rest, (limit.unwrap_or(SITES_PART), after), is_stale).await?;
     let answer = if limit.is_some() || page.next.is_none() {
         let sites = page.items.into_iter().map(|(_, site)| site).collect();
@@ -130,21 +130,21 @@ pub(crate) async fn list_sites(
     Ok(staleness.tell(answer))
 }
 
-type SitePage = Page<String, Box<RawValue>>;
+type SitePage = CellPage<String, Box<RawValue>>;
 
 async fn site_page(
     request: &HttpRequest,
-    rest: &Rest,
+    rest: &RestState,
     (limit, after): (usize, Option<&str>),
     is_stale: bool,
-) -> Result<(SitePage, Staleness), Problem> {
+) -> Result<(SitePage, Staleness), HttpProblem> {
     let asked = get("/sites", &[("limit", Some(&limit.to_string())), ("cursor", after)], is_stale);
     let (answers, staleness) = ask_each(rest, request, &asked).await?;
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
-            let Sites { sites, next } = serde_json::from_slice(&answer)?;
-            Ok(Page { items: by_id(sites)?, next })
+            let CellSitePage { sites, next } = serde_json::from_slice(&answer)?;
+            Ok(CellPage { items: by_id(sites)?, next })
         };
         pages.push(read().map_err(|error: serde_json::Error| not_read(rest, cell, error))?);
     }
@@ -157,7 +157,7 @@ fn by_id(sites: Vec<Box<RawValue>>) -> Result<Vec<(String, Box<RawValue>)>, serd
 }
 
 /// How far an answer with all sites is.
-struct Written {
+struct SiteListProgress {
     /// A page that is not written yet.
     first: Option<SitePage>,
     /// The start of the next page; `None` after the last.
@@ -169,12 +169,12 @@ struct Written {
 /// part for all.
 fn all_sites(
     request: HttpRequest,
-    rest: Data<Rest>,
+    rest: Data<RestState>,
     is_stale: bool,
     first: SitePage,
 ) -> impl Stream<Item = io::Result<Bytes>> {
-    let begun = Written { first: Some(first), after: None, has_sites: false };
-    stream::try_unfold(begun, move |Written { first, after, mut has_sites }| {
+    let begun = SiteListProgress { first: Some(first), after: None, has_sites: false };
+    stream::try_unfold(begun, move |SiteListProgress { first, after, mut has_sites }| {
         let (request, rest) = (request.clone(), rest.clone());
         async move {
             let mut out = if first.is_some() { br#"{"sites":["#.to_vec() } else { Vec::new() };
@@ -195,7 +195,7 @@ fn all_sites(
             if page.next.is_none() {
                 out.extend_from_slice(br#"],"next":null}"#);
             }
-            Ok(Some((out.into(), Written { first: None, after: page.next, has_sites })))
+            Ok(Some((out.into(), SiteListProgress { first: None, after: page.next, has_sites })))
         }
     })
 }
@@ -203,18 +203,18 @@ fn all_sites(
 /// `GET /api/v1/sites:summary`.
 pub(crate) async fn summarize_sites(
     request: &HttpRequest,
-    rest: &Rest,
+    rest: &RestState,
     gateway_title: Option<&str>,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     let (answers, _) =
         ask_each(rest, request, &get("/sites:summary", &[("gatewayTitle", gateway_title)], false)).await?;
     let (mut at, mut counted_at) = (Vec::new(), Vec::new());
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
-            let summary: Summary = serde_json::from_slice(&answer)?;
+            let summary: CellSiteSummary = serde_json::from_slice(&answer)?;
             let items = by_id(summary.sites)?;
-            Ok((summary.at, summary.counted_at, Page { items, next: None }))
+            Ok((summary.at, summary.counted_at, CellPage { items, next: None }))
         };
         let (looked, counted, page) = read().map_err(|error: serde_json::Error| not_read(rest, cell, error))?;
         at.push(looked);

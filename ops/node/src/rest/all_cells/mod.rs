@@ -26,16 +26,16 @@ use tokio::time::interval;
 use twin_core::numbers::CellId;
 
 use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PLACEMENT_PATIENCE};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::stale::STALENESS;
-use crate::rest::routing::forward::{AskedOfCell, ask_cell, unavailable};
+use crate::rest::routing::forward::{CellRequest, ask_cell, unavailable};
 
 pub(crate) use backups::back_up_all_cells;
 pub(crate) use events::{EVENTS, EXISTENCE, observe};
 pub(crate) use exports::export;
 pub(crate) use lists::{list_sites, list_twins, summarize_sites};
-pub(crate) use questions::{Asking, CONDITION, ask_all_cells, write_part};
+pub(crate) use questions::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 
 /// Age of the oldest copy that an answer was read from.
 #[derive(Clone, Copy, Default)]
@@ -57,7 +57,11 @@ impl Staleness {
 
 /// Asks all cells, and asks them again where a site changed its cell meanwhile: both may have been asked while the other one had it. Answers from copies
 /// are as they are.
-async fn whole<T>(rest: &Rest, is_stale: bool, ask: impl AsyncFn() -> Result<T, Problem>) -> Result<T, Problem> {
+async fn whole<T>(
+    rest: &RestState,
+    is_stale: bool,
+    ask: impl AsyncFn() -> Result<T, HttpProblem>,
+) -> Result<T, HttpProblem> {
     if is_stale {
         return ask().await;
     }
@@ -73,7 +77,7 @@ async fn whole<T>(rest: &Rest, is_stale: bool, ask: impl AsyncFn() -> Result<T, 
 }
 
 /// Resolves once no site is changing its cell. Gives the [number of moves](twin_cluster::Cluster::placement) until then.
-async fn settled(rest: &Rest) -> Result<u64, Problem> {
+async fn settled(rest: &RestState) -> Result<u64, HttpProblem> {
     let begun = rest.clock.monotonic();
     let mut looks = interval(COPY_LOOK_INTERVAL);
     while rest.clock.monotonic().saturating_sub(begun) < PLACEMENT_PATIENCE {
@@ -85,31 +89,31 @@ async fn settled(rest: &Rest) -> Result<u64, Problem> {
     Err(unsettled())
 }
 
-fn unsettled() -> Problem {
+fn unsettled() -> HttpProblem {
     let detail = "sites are changing their cells, and could be missing in an answer".to_owned();
-    Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(FORWARD_RETRY_AFTER)
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
 /// The whole answers of all cells to one request.
 async fn ask_each(
-    rest: &Rest,
+    rest: &RestState,
     request: &HttpRequest,
-    asked: &AskedOfCell,
-) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), Problem> {
+    asked: &CellRequest,
+) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), HttpProblem> {
     whole(rest, asked.is_stale, async || ask_each_once(rest, request, asked).await).await
 }
 
 async fn ask_each_once(
-    rest: &Rest,
+    rest: &RestState,
     request: &HttpRequest,
-    asked: &AskedOfCell,
-) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), Problem> {
+    asked: &CellRequest,
+) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), HttpProblem> {
     let cells = rest.cluster.cell_ids()?;
     let ask = async |cell: CellId| {
         let answer = ask_cell(rest, request, cell, asked).await?;
         let staleness_ms = answer.staleness_ms;
         let bytes = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
-        Ok::<_, Problem>((cell, bytes, staleness_ms))
+        Ok::<_, HttpProblem>((cell, bytes, staleness_ms))
     };
     let mut staleness = Staleness::default();
     let answers = try_join_all(cells.into_iter().map(ask)).await?.into_iter().map(|(cell, bytes, staleness_ms)| {
@@ -120,11 +124,11 @@ async fn ask_each_once(
 }
 
 /// An answer that this release cannot read.
-fn not_read(rest: &Rest, cell: CellId, error: impl std::fmt::Display) -> Problem {
+fn not_read(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> HttpProblem {
     unavailable(rest, cell, &format!("its answer cannot be read, and may be of another release ({error})"))
 }
 
-/// A query for [`AskedOfCell::target`], without what is `None`.
+/// A query for [`CellRequest::target`], without what is `None`.
 fn query(parameters: &[(&str, Option<&str>)]) -> String {
     let given = parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded((*value)?))));
     given.collect::<Vec<_>>().join("&")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// A cell's page, in the order of its keys.
-pub(super) struct Page<K, T> {
+pub(super) struct CellPage<K, T> {
     pub(super) items: Vec<(K, T)>,
     /// Key up to which the cell has looked, where it may have more behind that.
     pub(super) next: Option<K>,
@@ -13,7 +13,7 @@ pub(super) struct Page<K, T> {
 ///
 /// **Invariant:** no item is passed over. The page ends where the first cell has not looked yet; and of an item that moved from one cell to another
 /// meanwhile it has one.
-pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<Page<K, T>>, limit: usize) -> Page<K, T> {
+pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<CellPage<K, T>>, limit: usize) -> CellPage<K, T> {
     let end = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut all: BTreeMap<K, T> = pages.into_iter().flat_map(|page| page.items).collect();
     if let Some(end) = &end {
@@ -22,7 +22,7 @@ pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<Page<K, T>>, limit: usize) -> 
     let is_cut = all.len() > limit;
     let items: Vec<(K, T)> = all.into_iter().take(limit).collect();
     let next = if is_cut { items.last().map(|(key, _)| key.clone()) } else { end };
-    Page { items, next }
+    CellPage { items, next }
 }
 
 #[cfg(test)]
@@ -30,11 +30,11 @@ mod tests {
     use super::*;
 
     /// The page of a cell behind a key.
-    fn page(cell: &[u32], after: Option<u32>, limit: usize) -> Page<u32, ()> {
+    fn page(cell: &[u32], after: Option<u32>, limit: usize) -> CellPage<u32, ()> {
         let mut behind = cell.iter().copied().filter(|key| after.is_none_or(|after| *key > after));
         let items: Vec<(u32, ())> = behind.by_ref().take(limit).map(|key| (key, ())).collect();
         let next = items.last().map(|(key, ())| *key).filter(|_| behind.next().is_some());
-        Page { items, next }
+        CellPage { items, next }
     }
 
     #[test]
@@ -59,8 +59,8 @@ mod tests {
 
     #[test]
     fn what_moved_from_one_cell_to_another_is_there_once() {
-        let one = Page { items: vec![(1, 'a'), (2, 'a')], next: None };
-        let other = Page { items: vec![(2, 'b'), (3, 'b')], next: None };
+        let one = CellPage { items: vec![(1, 'a'), (2, 'a')], next: None };
+        let other = CellPage { items: vec![(2, 'b'), (3, 'b')], next: None };
         let keys: Vec<i32> = merge(vec![one, other], 10).items.into_iter().map(|(key, _)| key).collect();
         assert_eq!(keys, [1, 2, 3]);
     }

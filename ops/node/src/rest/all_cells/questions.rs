@@ -6,16 +6,16 @@ use actix_web::web::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde_json::json;
-use twin_cluster::{AnswerRow, Ask, AskError, MergedAnswer, MergedRow, PartialAnswer};
+use twin_cluster::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 use twin_core::numbers::CellId;
-use twin_query::{AnswerError, Collection};
+use twin_query::{Collection, QueryResultError};
 
 use super::{Staleness, not_read, whole};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::render;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::{check_cursor, unanswered};
-use crate::rest::routing::forward::{AskedOfCell, PART_HEADER, ask_cell, unavailable};
+use crate::rest::routing::forward::{CellRequest, PART_HEADER, ask_cell, unavailable};
 use crate::rest::routing::routes::API;
 
 /// Content type of a cell's part of an answer.
@@ -25,7 +25,7 @@ const QUESTION: &str = "question";
 pub(crate) const CONDITION: &str = "condition";
 
 /// The request by which each cell is asked.
-pub(crate) struct Asking<'a> {
+pub(crate) struct CellQueryRequest<'a> {
     path: String,
     text: &'a str,
     form: &'static str,
@@ -34,7 +34,7 @@ pub(crate) struct Asking<'a> {
     has_azures_headers: bool,
 }
 
-impl<'a> Asking<'a> {
+impl<'a> CellQueryRequest<'a> {
     /// For a question.
     pub(crate) fn question(text: &'a str, is_stale: bool) -> Self {
         Self { path: format!("{API}/query"), text, form: QUESTION, is_stale, has_azures_headers: false }
@@ -50,7 +50,7 @@ impl<'a> Asking<'a> {
         Self { path: "/devices/query".to_owned(), has_azures_headers: true, ..Self::question(text, false) }
     }
 
-    fn request(&self, ask: &Ask) -> AskedOfCell {
+    fn request(&self, ask: &QueryRequest) -> CellRequest {
         let mut headers = vec![(PART_HEADER, self.form.to_owned())];
         let body = if self.has_azures_headers {
             headers.push(("x-ms-max-item-count", ask.limit.to_string()));
@@ -60,7 +60,7 @@ impl<'a> Asking<'a> {
             json!({"query": self.text, "limit": ask.limit, "cursor": ask.after})
         };
         let stale = if self.is_stale { "?consistency=stale" } else { "" };
-        AskedOfCell {
+        CellRequest {
             target: format!("{}{stale}", self.path),
             body: Some(Bytes::from(body.to_string())),
             headers,
@@ -71,15 +71,15 @@ impl<'a> Asking<'a> {
 }
 
 /// The answer of all cells, or a page of it.
-pub(crate) struct AllAnswered {
+pub(crate) struct MergedQueryPage {
     pub(crate) rows: Vec<MergedRow>,
     pub(crate) next: Option<String>,
     pub(crate) staleness: Staleness,
 }
 
-impl AllAnswered {
+impl MergedQueryPage {
     /// Appends `"items": […], "next": …}`, with another name for the items where that is so.
-    pub(crate) fn write_page(&self, name: &str, body: &mut Vec<u8>) -> Result<(), Problem> {
+    pub(crate) fn write_page(&self, name: &str, body: &mut Vec<u8>) -> Result<(), HttpProblem> {
         body.extend_from_slice(format!("\"{name}\":").as_bytes());
         self.write_rows(body)?;
         body.extend_from_slice(b",\"next\":");
@@ -89,7 +89,7 @@ impl AllAnswered {
     }
 
     /// Appends the rows as an array.
-    pub(crate) fn write_rows(&self, body: &mut Vec<u8>) -> Result<(), Problem> {
+    pub(crate) fn write_rows(&self, body: &mut Vec<u8>) -> Result<(), HttpProblem> {
         body.push(b'[');
         for (at, row) in self.rows.iter().enumerate() {
             if at > 0 {
@@ -108,24 +108,24 @@ impl AllAnswered {
 /// Asks all cells at once, and adds each part as it comes.
 pub(crate) async fn ask_all_cells(
     request: &HttpRequest,
-    rest: &Rest,
-    asking: Asking<'_>,
-    ask: &Ask,
-) -> Result<AllAnswered, Problem> {
+    rest: &RestState,
+    asking: CellQueryRequest<'_>,
+    ask: &QueryRequest,
+) -> Result<MergedQueryPage, HttpProblem> {
     check_cursor(ask)?;
     whole(rest, asking.is_stale, async || ask_all_cells_once(request, rest, &asking, ask).await).await
 }
 
 async fn ask_all_cells_once(
     request: &HttpRequest,
-    rest: &Rest,
-    asking: &Asking<'_>,
-    ask: &Ask,
-) -> Result<AllAnswered, Problem> {
+    rest: &RestState,
+    asking: &CellQueryRequest<'_>,
+    ask: &QueryRequest,
+) -> Result<MergedQueryPage, HttpProblem> {
     let mut staleness = Staleness::default();
     // Devices have no modules, and nothing was planned for many of them.
     if ask.question.collection() != Collection::Devices {
-        return Ok(AllAnswered { rows: Vec::new(), next: None, staleness });
+        return Ok(MergedQueryPage { rows: Vec::new(), next: None, staleness });
     }
     let asked = asking.request(ask);
     let part = async |cell: CellId| {
@@ -143,19 +143,20 @@ async fn ask_all_cells_once(
         let (cell, part, staleness_ms) = part?;
         staleness.add(staleness_ms);
         merged.add(&part).map_err(|error| match error {
-            AskError::Answer(error @ AnswerError::Part) => not_read(rest, cell, error),
+            QueryError::Answer(error @ QueryResultError::Part) => not_read(rest, cell, error),
             error => unanswered(error),
         })?;
     }
     let (rows, next) = merged.finish().map_err(unanswered)?;
-    Ok(AllAnswered { rows, next, staleness })
+    Ok(MergedQueryPage { rows, next, staleness })
 }
 
 /// This cell's part, for the node that merges. `render` gives a row as clients see it.
 pub(crate) fn write_part(
     part: PartialAnswer,
-    mut render: impl FnMut(&AnswerRow) -> Result<Vec<u8>, Problem>,
-) -> Result<HttpResponse, Problem> {
-    let text = |row: &AnswerRow| String::from_utf8(render(row)?).map_err(|error| Problem::internal(error.to_string()));
+    mut render: impl FnMut(&QueryRow) -> Result<Vec<u8>, HttpProblem>,
+) -> Result<HttpResponse, HttpProblem> {
+    let text =
+        |row: &QueryRow| String::from_utf8(render(row)?).map_err(|error| HttpProblem::internal(error.to_string()));
     Ok(HttpResponse::Ok().content_type(PART).body(part.encode(text)?))
 }

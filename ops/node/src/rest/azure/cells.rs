@@ -9,19 +9,19 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::CellId;
 
 use super::policy::admit;
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::percent_decode;
-use crate::rest::routing::dispatch::Place;
+use crate::rest::routing::dispatch::RoutedPath;
 use crate::rest::routing::of_cell::{on_cell, sent_on_for};
 
 /// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions;
 /// and on the first one for jobs.
 pub(super) async fn of_cell(
-    rest: &Data<Rest>,
-    place: &Place,
+    rest: &Data<RestState>,
+    place: &RoutedPath,
     request: &mut ServiceRequest,
-) -> Result<Data<Rest>, Problem> {
+) -> Result<Data<RestState>, HttpProblem> {
     let cell = match sent_on_for(request) {
         Some(cell) => Some(cell),
         None if place.path() == "/devices/query" => None,
@@ -31,7 +31,7 @@ pub(super) async fn of_cell(
     Ok(on_cell(rest, cell, request))
 }
 
-async fn find(rest: &Rest, place: &Place, request: &ServiceRequest) -> Result<CellId, Problem> {
+async fn find(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) -> Result<CellId, HttpProblem> {
     let named = request.path().split('/').nth(2).and_then(|id| percent_decode(id).ok());
     // Whoever answers refuses what is no id.
     let Some(device) = named.and_then(|id| TwinId::new(&id).ok()) else { return Ok(FIRST_CELL) };

@@ -1,20 +1,20 @@
 //! Rows of `devices.jobs`, as Azure IoT Hub has them: one for each device of each job.
 
-use twin_cluster::{Answer, AnswerRow, Ask, ChangeView, DeviceOutcome};
+use twin_cluster::{ChangeView, DeviceOutcome, QueryPage, QueryRequest, QueryRow};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
 
 use super::jobs::job_type;
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::unanswered;
 
 /// Answers a question of `devices.jobs`, over all cells.
-pub(crate) async fn ask_device_jobs(rest: &Rest, ask: &Ask) -> Result<Answer, Problem> {
+pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Result<QueryPage, HttpProblem> {
     if ask.question.is_ordered() {
-        return Err(Problem::bad_request(
+        return Err(HttpProblem::bad_request(
             "bad-question",
             "devices.jobs comes in the order of jobId: leave out ORDER BY",
         ));
@@ -22,9 +22,9 @@ pub(crate) async fn ask_device_jobs(rest: &Rest, ask: &Ask) -> Result<Answer, Pr
     let page = rest.cluster.device_jobs(ask).await.map_err(|refusal| unanswered(refusal.into()))?;
     let mut rows = Vec::new();
     for (job, devices) in page.jobs {
-        rows.extend(devices.into_iter().map(|(twin, outcome)| AnswerRow::Fields(row(&job, &twin, outcome))));
+        rows.extend(devices.into_iter().map(|(twin, outcome)| QueryRow::Fields(row(&job, &twin, outcome))));
     }
-    Ok(Answer { rows, next: page.next })
+    Ok(QueryPage { rows, next: page.next })
 }
 
 /// A device's part in a job. The times are the job's: none are kept for each device.

@@ -6,8 +6,8 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use ring::hmac;
 use serde_json::json;
-use twin_core::command::{Command, Note, Precondition};
-use twin_core::credentials::{Credentials, Proof};
+use twin_core::command::{DeviceNote, Precondition, TwinCommand};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{GatewayName, TwinId};
 use twin_core::numbers::AttachmentNo;
@@ -17,34 +17,34 @@ use twin_core::value::{Members, Value};
 use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
 
 use super::document::{NEVER, thumbprints};
-use super::policy::Policy;
+use super::policy::AzureAccessPolicy;
 use crate::audit::{Kind, Record};
 use crate::limits::{BUSY_RETRY_AFTER, DELETE_ATTEMPTS_MAX, REQUEST_BYTES};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::document::{json as answer_json, time};
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
 use crate::rest::resources::twins::document_of;
-use crate::rest::routing::authentication::{self, Authentication, in_both_places};
+use crate::rest::routing::authentication::{self, DeviceAuthentication, in_both_places};
 use crate::rest::routing::guard::{audit_detail, unaudited};
 
-pub(super) fn gateway_name() -> Result<GatewayName, Problem> {
-    GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))
+pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
+    GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
 /// Of the device, not of its twin: it is the same as long as the device is registered and has the same credentials.
-fn etag(rest: &Rest, document: &TwinDocument) -> Result<String, Problem> {
-    let (life, Credentials { proof, is_disabled }) =
+fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem> {
+    let (life, DeviceCredentials { proof, is_disabled }) =
         (document.incarnation.get(), rest.cluster.device_credentials(&document.id)?);
     let (kind, own) = match proof {
-        Proof::DerivedKey => (&b""[..], Vec::new()),
-        Proof::Keys(keys) => (&b"keys"[..], keys),
-        Proof::Certificate(sha256) => (&b"certificate"[..], vec![sha256.to_vec()]),
-        Proof::Thumbprints(thumbprints) => (&b"thumbprints"[..], thumbprints),
+        AuthenticationMethod::DerivedKey => (&b""[..], Vec::new()),
+        AuthenticationMethod::Keys(keys) => (&b"keys"[..], keys),
+        AuthenticationMethod::Certificate(sha256) => (&b"certificate"[..], vec![sha256.to_vec()]),
+        AuthenticationMethod::Thumbprints(thumbprints) => (&b"thumbprints"[..], thumbprints),
     };
     let has_own = !own.is_empty() || is_disabled;
     let Some(master_key) = rest.cluster.device_master_key()?.filter(|_| has_own) else {
@@ -62,10 +62,10 @@ fn etag(rest: &Rest, document: &TwinDocument) -> Result<String, Problem> {
 }
 
 /// Shows a device, with its key where the policy may register devices.
-pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let (document, _) = document_of(&rest, &twin_id(&request)?, Command::Read, 0).await?;
-    let Policy { name, sees_keys, .. } = policy(&request)?;
+pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
+    let AzureAccessPolicy { name, sees_keys, .. } = policy(&request)?;
     if sees_keys {
         let mut record = Record::new(Kind::Changes, "GET /devices/{id}".to_owned());
         record.who = Some(name.to_string());
@@ -77,21 +77,29 @@ pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
     identity(&rest, &document, sees_keys)
 }
 
-fn policy(request: &HttpRequest) -> Result<Policy, Problem> {
-    request.extensions().get::<Policy>().cloned().ok_or_else(|| Problem::internal("the request has no policy"))
+fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpProblem> {
+    request
+        .extensions()
+        .get::<AzureAccessPolicy>()
+        .cloned()
+        .ok_or_else(|| HttpProblem::internal("the request has no policy"))
 }
 
 /// Registers a device. With `If-Match` it is one that is registered. What it is given lets it in from then on, and nothing else.
-pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "registering a device (whose repeat is a 409 once it is registered)")?;
     let device = twin_id(&request)?;
     let precondition = precondition(&request)?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
-    let wanted = Wanted::read(&device, object(&Path::root(), body.value, "a device")?)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let wanted = DevicePutFields::read(&device, object(&Path::root(), body.value, "a device")?)?;
     audit_detail(&request, format!("MQTT device {device}{}", wanted.said()));
     if !matches!(precondition, Precondition::None | Precondition::Absent) {
-        let (document, _) = document_of(&rest, &device, Command::Read, 0).await?;
+        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
         must_match(&rest, &document, &precondition)?;
         let master_key = rest.cluster.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
         let present = rest.cluster.device_credentials(&device)?;
@@ -102,23 +110,23 @@ pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
         }
         return wanted.registered(&rest, document).await;
     }
-    let Policy { site, .. } = policy(&request)?;
+    let AzureAccessPolicy { site, .. } = policy(&request)?;
     // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
     let was_disabled = rest.cluster.device_credentials(&device)?.is_disabled;
-    let credentials = Credentials {
+    let credentials = DeviceCredentials {
         is_disabled: wanted.is_disabled.unwrap_or(was_disabled),
-        ..wanted.in_place_of(&Credentials::default(), Vec::new())?
+        ..wanted.in_place_of(&DeviceCredentials::default(), Vec::new())?
     };
     let gateway = gateway_name()?;
     let added = rest.cluster.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), credentials.clone()).await?;
-    let (document, _) = document_of(&rest, &device, Command::Read, 0).await?;
+    let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
     let present = rest.cluster.device_credentials(&device)?;
     if !added.is_new {
         // An answer may have been lost, or the device may be one that was registered without credentials and is not used yet.
-        let is_unused = present == Credentials::default() && document.attachment == AttachmentNo::default();
-        if credentials == Credentials::default() || present != credentials && !is_unused {
+        let is_unused = present == DeviceCredentials::default() && document.attachment == AttachmentNo::default();
+        if credentials == DeviceCredentials::default() || present != credentials && !is_unused {
             let detail = format!("device {device} is registered already; with If-Match it is shown");
-            return Err(Problem::new(StatusCode::CONFLICT, "device-exists", detail));
+            return Err(HttpProblem::new(StatusCode::CONFLICT, "device-exists", detail));
         }
     }
     if present != credentials {
@@ -128,40 +136,40 @@ pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
 }
 
 /// Deletes a device with its twin.
-pub(super) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "deleting a device")?;
     let device = twin_id(&request)?;
     let asked = precondition(&request)?;
     for _ in 0..DELETE_ATTEMPTS_MAX {
-        let (document, _) = document_of(&rest, &device, Command::Read, 0).await?;
+        let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
         must_match(&rest, &document, &asked)?;
         // Another life of the same id has other etags.
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
-        match rest.cluster.call(&device, Command::Deregister { precondition }, REQUEST_BYTES).await {
+        match rest.cluster.call(&device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
             // The twin has changed since it was read, which is nothing to the device.
             Err(Refusal::PreconditionFailed { .. }) => {}
             deleted => return deleted.map(|_| HttpResponse::NoContent().finish()).map_err(Into::into),
         }
     }
     let detail = format!("twin {device} changes all the time; nothing was deleted");
-    Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BUSY_RETRY_AFTER))
+    Err(HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BUSY_RETRY_AFTER))
 }
 
-fn must_match(rest: &Rest, document: &TwinDocument, asked: &Precondition) -> Result<(), Problem> {
+fn must_match(rest: &RestState, document: &TwinDocument, asked: &Precondition) -> Result<(), HttpProblem> {
     let etag = etag(rest, document)?;
     match asked {
         Precondition::AnyOf(etags) if !etags.contains(&etag) => {
             let detail = format!("If-Match names none of the device's current etag {etag:?}");
-            Err(Problem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail))
+            Err(HttpProblem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail))
         }
         _ => Ok(()),
     }
 }
 
 /// The device as Azure shows it.
-fn identity(rest: &Rest, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, Problem> {
-    let Credentials { proof, is_disabled } = rest.cluster.device_credentials(&document.id)?;
+fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
+    let DeviceCredentials { proof, is_disabled } = rest.cluster.device_credentials(&document.id)?;
     let master_key = rest.cluster.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
     // None: it has none, as one behind a gateway.
     let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
@@ -189,41 +197,41 @@ fn identity(rest: &Rest, document: &TwinDocument, shows_keys: bool) -> Result<Ht
 }
 
 /// The variable parts of a PUT of a device.
-struct Wanted {
+struct DevicePutFields {
     /// `None`: as it is.
-    authentication: Option<Authentication>,
+    authentication: Option<DeviceAuthentication>,
     is_disabled: Option<bool>,
     /// Why, in words.
     status_reason: Option<String>,
 }
 
 /// The members of an object. What it does not know among them a hub passes over.
-fn object(path: &Path, value: Value, what: &str) -> Result<Members, Problem> {
+fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
     match value {
         Value::Object(members) => Ok(members),
-        _ => Err(Problem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object"))),
+        _ => Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object"))),
     }
 }
 
-impl Wanted {
+impl DevicePutFields {
     /// Reads it, and refuses what would not be kept.
-    fn read(device: &TwinId, mut given: Members) -> Result<Self, Problem> {
+    fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
             let detail = format!("the document is of another device than {device}: send it to its own address");
-            return Err(Problem::rule("other-twin", "/deviceId", detail));
+            return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
         }
         let is_disabled = authentication::is_disabled(&given)?;
         let capabilities = given.get("capabilities").and_then(Value::as_object);
         if capabilities.and_then(|given| given.get("iotEdge")) == Some(&Value::Bool(true)) {
             let detail = "edge devices are not served here";
-            return Err(Problem::rule("not-served", "/capabilities/iotEdge", detail));
+            return Err(HttpProblem::rule("not-served", "/capabilities/iotEdge", detail));
         }
         let authentication = match given.remove("authentication") {
             None | Some(Value::Null) => None,
             Some(value) => {
                 let path = Path::from_keys(["authentication"]);
                 let given = object(&path, value, "a device's authentication")?;
-                Authentication::read(&given)?
+                DeviceAuthentication::read(&given)?
             }
         };
         let status_reason = given.get("statusReason").and_then(Value::as_str).map(str::to_owned);
@@ -231,9 +239,11 @@ impl Wanted {
     }
 
     /// Keeps the reason for the status, and shows the device.
-    async fn registered(self, rest: &Rest, mut document: Box<TwinDocument>) -> Result<HttpResponse, Problem> {
+    async fn registered(self, rest: &RestState, mut document: Box<TwinDocument>) -> Result<HttpResponse, HttpProblem> {
         if let Some(reason) = self.status_reason.filter(|reason| *reason != document.status_reason) {
-            rest.cluster.call(&document.id, Command::Note(Note::StatusReason(reason.clone())), REQUEST_BYTES).await?;
+            rest.cluster
+                .call(&document.id, TwinCommand::Note(DeviceNote::StatusReason(reason.clone())), REQUEST_BYTES)
+                .await?;
             document.status_reason = reason;
         }
         identity(rest, &document, true)
@@ -242,8 +252,8 @@ impl Wanted {
     /// For the audit log.
     fn said(&self) -> String {
         let by = match &self.authentication {
-            Some(Authentication::Sas(keys)) if !keys.is_empty() => ", with keys that it has",
-            Some(Authentication::SelfSigned(thumbprints)) if !thumbprints.is_empty() => {
+            Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with keys that it has",
+            Some(DeviceAuthentication::SelfSigned(thumbprints)) if !thumbprints.is_empty() => {
                 ", with a certificate that it has"
             }
             _ => "",
@@ -252,28 +262,28 @@ impl Wanted {
     }
 
     /// The credentials that replace `present`, for a device whose current keys are `keys`.
-    fn in_place_of(&self, present: &Credentials, keys: Vec<DeviceKey>) -> Result<Credentials, Problem> {
+    fn in_place_of(&self, present: &DeviceCredentials, keys: Vec<DeviceKey>) -> Result<DeviceCredentials, HttpProblem> {
         let proof = match &self.authentication {
             None => present.proof.clone(),
             // Keys are to be made, where it has none.
-            Some(Authentication::Sas(given)) if given.is_empty() && !present.proof.is_certificate() => {
+            Some(DeviceAuthentication::Sas(given)) if given.is_empty() && !present.proof.is_certificate() => {
                 present.proof.clone()
             }
             // Sent back as they were shown.
-            Some(Authentication::Sas(given))
+            Some(DeviceAuthentication::Sas(given))
                 if !given.is_empty() && in_both_places(given.clone()) == in_both_places(keys) =>
             {
                 present.proof.clone()
             }
-            Some(Authentication::SelfSigned(given)) if given.is_empty() => {
+            Some(DeviceAuthentication::SelfSigned(given)) if given.is_empty() => {
                 if !present.proof.is_certificate() {
                     let detail = "which certificate? Send its thumbprint, or register it with `twinctl azure device ID --x509 FILE`";
-                    return Err(Problem::rule("missing-member", "/authentication/x509Thumbprint", detail));
+                    return Err(HttpProblem::rule("missing-member", "/authentication/x509Thumbprint", detail));
                 }
                 present.proof.clone()
             }
             Some(given) => given.clone().proof().unwrap_or_default(),
         };
-        Ok(Credentials { proof, is_disabled: self.is_disabled.unwrap_or(present.is_disabled) })
+        Ok(DeviceCredentials { proof, is_disabled: self.is_disabled.unwrap_or(present.is_disabled) })
     }
 }

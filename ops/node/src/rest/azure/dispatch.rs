@@ -11,20 +11,20 @@ use actix_web::http::{Method, StatusCode, Uri};
 use actix_web::web::{self, Data};
 use actix_web::{Error, HttpMessage as _};
 use futures_util::future::LocalBoxFuture;
-use twin_cluster::tokens::Scope;
+use twin_cluster::tokens::TokenScope;
 
 use super::cells::of_cell;
 use super::policy::{admit, made_for_this};
 use super::problem::in_azures_form;
 use super::{devices, jobs, methods, query, twins};
 use crate::metrics::RouteMetrics;
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
-use crate::rest::routing::dispatch::{Place, find, places};
-use crate::rest::routing::forward::{Active, FromStandby, forward};
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::routing::dispatch::{RoutedPath, find, places};
+use crate::rest::routing::forward::{ActiveNode, FromStandbyMarker, forward};
 use crate::rest::routing::guard::guard;
 use crate::rest::routing::request_log::observe;
-use crate::rest::routing::routes::{API, Endpoint};
+use crate::rest::routing::routes::{API, ApiEndpoint};
 
 /// The query parameter that every request carries, and that is ignored.
 const API_VERSION: &str = "api-version=";
@@ -32,64 +32,64 @@ const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Query parameter that the handlers of the admin REST are given for changes of twins.
 const SET_AGAIN: &str = "again=true";
 
-fn routes() -> Vec<Endpoint> {
+fn routes() -> Vec<ApiEndpoint> {
     vec![
-        Endpoint::at("/twins/{id}")
+        ApiEndpoint::at("/twins/{id}")
             .on(Method::GET, web::to(twins::get))
             .on(Method::PATCH, web::to(twins::patch))
             .on(Method::PUT, web::to(twins::put))
-            .changed_by(Scope::Steer),
-        Endpoint::at("/twins/{id}/methods").on(Method::POST, web::to(methods::call)).changed_by(Scope::Steer),
-        Endpoint::at("/devices/query").on(Method::POST, web::to(query::query)).changed_by(Scope::Read),
-        Endpoint::at("/jobs/v2/query").on(Method::GET, web::to(jobs::list)),
-        Endpoint::at("/jobs/v2/{id}")
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/twins/{id}/methods").on(Method::POST, web::to(methods::call)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/devices/query").on(Method::POST, web::to(query::query)).changed_by(TokenScope::Read),
+        ApiEndpoint::at("/jobs/v2/query").on(Method::GET, web::to(jobs::list)),
+        ApiEndpoint::at("/jobs/v2/{id}")
             .on(Method::GET, web::to(jobs::get))
             .on(Method::PUT, web::to(jobs::put))
-            .changed_by(Scope::Steer),
-        Endpoint::at("/jobs/v2/{id}/cancel").on(Method::POST, web::to(jobs::cancel)).changed_by(Scope::Steer),
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/jobs/v2/{id}/cancel").on(Method::POST, web::to(jobs::cancel)).changed_by(TokenScope::Steer),
         // As registering a device by the admin REST, this needs scope `operate`.
-        Endpoint::at("/devices/{id}")
+        ApiEndpoint::at("/devices/{id}")
             .on(Method::GET, web::to(devices::get))
             .on(Method::PUT, web::to(devices::put))
             .on(Method::DELETE, web::to(devices::delete)),
     ]
 }
 
-/// Makes each worker its [`AzureDispatch`].
-pub(crate) struct AzureDispatcher(Data<Rest>);
+/// Makes each worker its [`AzureRouter`].
+pub(crate) struct AzureRouterFactory(Data<RestState>);
 
 /// The routes of a worker.
-pub(crate) struct AzureDispatch {
-    rest: Data<Rest>,
-    places: Vec<Rc<Place>>,
+pub(crate) struct AzureRouter {
+    rest: Data<RestState>,
+    places: Vec<Rc<RoutedPath>>,
     nowhere: Rc<RouteMetrics>,
 }
 
-impl AzureDispatcher {
-    pub(crate) fn new(rest: Data<Rest>) -> Self {
+impl AzureRouterFactory {
+    pub(crate) fn new(rest: Data<RestState>) -> Self {
         Self(rest)
     }
 }
 
-impl ServiceFactory<ServiceRequest> for AzureDispatcher {
+impl ServiceFactory<ServiceRequest> for AzureRouterFactory {
     type Response = ServiceResponse;
     type Error = Error;
     type Config = ();
-    type Service = AzureDispatch;
+    type Service = AzureRouter;
     type InitError = ();
-    type Future = LocalBoxFuture<'static, Result<AzureDispatch, ()>>;
+    type Future = LocalBoxFuture<'static, Result<AzureRouter, ()>>;
 
     fn new_service(&self, (): ()) -> Self::Future {
         let rest = self.0.clone();
         Box::pin(async move {
             let places = places(&rest, "", routes()).await?;
             let nowhere = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
-            Ok(AzureDispatch { rest, places, nowhere })
+            Ok(AzureRouter { rest, places, nowhere })
         })
     }
 }
 
-impl Service<ServiceRequest> for AzureDispatch {
+impl Service<ServiceRequest> for AzureRouter {
     type Response = ServiceResponse;
     type Error = Error;
     type Future = LocalBoxFuture<'static, Result<ServiceResponse, Error>>;
@@ -108,21 +108,21 @@ impl Service<ServiceRequest> for AzureDispatch {
 }
 
 async fn answer(
-    rest: &Data<Rest>,
-    place: Option<&Place>,
+    rest: &Data<RestState>,
+    place: Option<&RoutedPath>,
     mut request: ServiceRequest,
 ) -> Result<ServiceResponse, Error> {
     if let Some(service) = other_service(request.path()) {
         let detail =
             format!("{service} is not served here; `twinctl azure device ID` prints what a device connects with");
-        let problem = Problem::new(StatusCode::NOT_FOUND, "not-served", detail);
+        let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
         return Ok(request.error_response(problem));
     }
     // The SDK for Java has no PATCH.
     if *request.method() == Method::POST && request.headers().get(OVERRIDE).is_some_and(|method| method == "PATCH") {
         request.head_mut().method = Method::PATCH;
     }
-    if request.conn_data::<FromStandby>().is_none()
+    if request.conn_data::<FromStandbyMarker>().is_none()
         && let Err(problem) = made_for_this(rest, &request)
     {
         return Ok(request.error_response(problem));
@@ -137,7 +137,7 @@ async fn answer(
         }
         leads = &of_its_cell;
     }
-    if leads.nodes.active() != Active::Here {
+    if leads.nodes.active() != ActiveNode::Here {
         // The active node would take it for one of the admin REST.
         if place.is_none() {
             let problem = not_found(&request);
@@ -167,14 +167,16 @@ async fn answer(
 }
 
 /// The address that the handlers of the admin REST read: below [`API`], and without the version of Azure's.
-fn in_our_form(request: &ServiceRequest) -> Result<Uri, Problem> {
+fn in_our_form(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let given = request.query_string().split('&').filter(|pair| !pair.is_empty() && !pair.starts_with(API_VERSION));
     let path = request.uri().path();
     // A hub sends and counts what is desired again.
     let is_change = path.starts_with("/twins/") && matches!(*request.method(), Method::PATCH | Method::PUT);
     let query = given.chain(is_change.then_some(SET_AGAIN)).collect::<Vec<_>>().join("&");
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };
-    target.parse().map_err(|error| Problem::bad_request("bad-address", format!("the address cannot be read: {error}")))
+    target
+        .parse()
+        .map_err(|error| HttpProblem::bad_request("bad-address", format!("the address cannot be read: {error}")))
 }
 
 /// Another of Azure's services, by the addresses that it has. Programs that begin with it hear its name before their token is looked at, which
@@ -189,11 +191,11 @@ fn other_service(path: &str) -> Option<&'static str> {
     is_provisioning.then_some("Azure's Device Provisioning Service")
 }
 
-fn not_found(request: &ServiceRequest) -> Problem {
+fn not_found(request: &ServiceRequest) -> HttpProblem {
     let served = routes().iter().map(|endpoint| endpoint.path).collect::<Vec<_>>().join(", ");
     let detail =
         format!("{} is not served here; of Azure IoT Hub's service REST these are: {served}", request.uri().path());
-    Problem::new(StatusCode::NOT_FOUND, "route-not-found", detail)
+    HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", detail)
 }
 
 #[cfg(test)]

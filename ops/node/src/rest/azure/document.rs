@@ -5,8 +5,8 @@ use actix_web::HttpResponse;
 use actix_web::body::{BoxBody, MessageBody as _};
 use actix_web::http::header::{ETAG, HeaderValue};
 use serde_json::{Value, json};
-use twin_core::command::Command;
-use twin_core::credentials::{Credentials, Proof};
+use twin_core::command::TwinCommand;
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::document::TwinDocument;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::recovery::short_version;
@@ -14,10 +14,10 @@ use twin_mqtt::PRODUCT_KEY;
 use twin_transports::auth::hex;
 
 use super::devices::gateway_name;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::conditional::etag;
 use crate::rest::request::document::{TwinBody, render};
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::twins::document_of;
 use crate::rest::routing::authentication;
 
@@ -25,38 +25,38 @@ use crate::rest::routing::authentication;
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
 
 /// Members that a hub shows of a device and our own form does not.
-pub(super) struct Notes<'a> {
+pub(super) struct AzureDeviceFields<'a> {
     /// The model that the device says it is.
     pub(super) model_id: &'a str,
     /// Why the back office enabled or disabled the device.
     pub(super) status_reason: &'a str,
 }
 
-impl<'a> Notes<'a> {
+impl<'a> AzureDeviceFields<'a> {
     fn of(document: &'a TwinDocument) -> Self {
         Self { model_id: &document.model_id, status_reason: &document.status_reason }
     }
 }
 
 /// The twin.
-pub(super) fn shown(rest: &Rest, document: &TwinDocument) -> Result<Value, Problem> {
+pub(super) fn shown(rest: &RestState, document: &TwinDocument) -> Result<Value, HttpProblem> {
     let twin = TwinBody::new(document, rest.cluster.is_connected(document));
-    in_azures_form(rest, Notes::of(document), serde_json::to_value(twin).map_err(unreadable)?)
+    in_azures_form(rest, AzureDeviceFields::of(document), serde_json::to_value(twin).map_err(unreadable)?)
 }
 
 /// A twin in our form, as JSON.
-pub(super) fn shown_view(rest: &Rest, notes: Notes<'_>, twin: &[u8]) -> Result<Value, Problem> {
+pub(super) fn shown_view(rest: &RestState, notes: AzureDeviceFields<'_>, twin: &[u8]) -> Result<Value, HttpProblem> {
     in_azures_form(rest, notes, serde_json::from_slice(twin).map_err(unreadable)?)
 }
 
 /// The answer to a change, which has the twin in our form.
-pub(super) async fn answered(rest: &Rest, answer: HttpResponse) -> Result<HttpResponse, Problem> {
+pub(super) async fn answered(rest: &RestState, answer: HttpResponse) -> Result<HttpResponse, HttpProblem> {
     let (mut answer, body) = answer.into_parts();
     let bytes = body.try_into_bytes().map_err(|_| unreadable("it is not all here"))?;
     let twin: Value = serde_json::from_slice(&bytes).map_err(unreadable)?;
     let id = TwinId::new(twin["deviceId"].as_str().unwrap_or_default()).map_err(unreadable)?;
-    let (document, _) = document_of(rest, &id, Command::Read, 0).await?;
-    let twin = in_azures_form(rest, Notes::of(&document), twin)?;
+    let (document, _) = document_of(rest, &id, TwinCommand::Read, 0).await?;
+    let twin = in_azures_form(rest, AzureDeviceFields::of(&document), twin)?;
     let bytes = render(&twin)?;
     let etag = etag(twin["etag"].as_str().unwrap_or_default(), &bytes);
     answer.headers_mut().insert(ETAG, HeaderValue::from_str(&etag).map_err(unreadable)?);
@@ -64,20 +64,22 @@ pub(super) async fn answered(rest: &Rest, answer: HttpResponse) -> Result<HttpRe
 }
 
 /// The certificates that let a device in, as Azure names them. Of one that is known by its key there is no thumbprint.
-pub(super) fn thumbprints(proof: &Proof) -> Value {
+pub(super) fn thumbprints(proof: &AuthenticationMethod) -> Value {
     let thumbprint = |at: usize| match proof {
-        Proof::Thumbprints(thumbprints) => thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase()),
+        AuthenticationMethod::Thumbprints(thumbprints) => {
+            thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase())
+        }
         _ => None,
     };
     json!({ "primaryThumbprint": thumbprint(0), "secondaryThumbprint": thumbprint(1) })
 }
 
 /// `notes`: of the same twin, maybe as it is later.
-fn in_azures_form(rest: &Rest, notes: Notes<'_>, mut twin: Value) -> Result<Value, Problem> {
+fn in_azures_form(rest: &RestState, notes: AzureDeviceFields<'_>, mut twin: Value) -> Result<Value, HttpProblem> {
     let text = |name: &str| twin[name].as_str().unwrap_or_default();
     let id = TwinId::new(text("deviceId")).map_err(unreadable)?;
     let site = SiteId::new(text("site")).map_err(unreadable)?;
-    let Credentials { proof, is_disabled } = rest.cluster.device_credentials(&id)?;
+    let DeviceCredentials { proof, is_disabled } = rest.cluster.device_credentials(&id)?;
     let has_keys = rest.cluster.master_key_of_site(&site, &gateway_name()?, PRODUCT_KEY)?.is_some();
     shorten(&mut twin["version"]);
     for property in twin["convergence"].as_object_mut().into_iter().flat_map(|properties| properties.values_mut()) {
@@ -111,19 +113,19 @@ fn shorten_all(value: &mut Value) {
     }
 }
 
-fn unreadable(why: impl std::fmt::Display) -> Problem {
-    Problem::internal(format!("a twin cannot be shown in Azure's form: {why}"))
+fn unreadable(why: impl std::fmt::Display) -> HttpProblem {
+    HttpProblem::internal(format!("a twin cannot be shown in Azure's form: {why}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use twin_core::recovery::Raise;
+    use twin_core::recovery::CounterRaise;
 
     use super::*;
 
     #[test]
     fn versions_fit_32_bits_wherever_they_stand_and_properties_stay() {
-        let long = Raise::past(1).unwrap().number(7);
+        let long = CounterRaise::past(1).unwrap().number(7);
         let mut desired = json!({ "version": long, "a": { "b": [long] }, "$version": long,
             "$metadata": { "a": { "$lastUpdatedVersion": long } } });
         shorten_all(&mut desired);

@@ -2,17 +2,17 @@
 //!
 //! A hub passes over members that it does not know, and takes those that are null for unset.
 
-use twin_cluster::{ChangeMethod, ChangePlan, Job, Rule, Targets};
+use twin_cluster::{ChangeMethod, ChangePlan, ChangeTargets, Job, Rule};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
-use twin_query::Question;
+use twin_query::ParsedQuery;
 
 use crate::limits::{
     CHANGE_WHERE_CHARACTERS_MAX, HUB_METHOD_TIMEOUT_MAX, JOB_EXECUTION_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MIN,
 };
 use crate::rest::request::body::without_reserved;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_method;
 use crate::rest::resources::methods::seconds;
 use crate::rest::resources::questions::not_understood;
@@ -23,20 +23,20 @@ pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";
 pub(super) const DEVICE_METHOD: &str = "scheduleDeviceMethod";
 
 /// Reads the body of the job with this id.
-pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, Problem> {
+pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem> {
     let mut given = object(Some(body), "")?;
     if text(&mut given, "jobId")?.is_some_and(|named| named != id.as_str()) {
-        return Err(Problem::rule("id", "/jobId", format!("jobId is not {id}, which the address names")));
+        return Err(HttpProblem::rule("id", "/jobId", format!("jobId is not {id}, which the address names")));
     }
     let (mut tags, mut desired, mut method) = (None, None, None);
     match text(&mut given, "type")?.as_deref() {
         Some(UPDATE_TWIN) => (tags, desired) = patches(given.remove("updateTwin"))?,
         Some(DEVICE_METHOD) => method = Some(read_method(given.remove("cloudToDeviceMethod"))?),
-        _ => return Err(Problem::rule("job-type", "/type", format!("type is {UPDATE_TWIN} or {DEVICE_METHOD}"))),
+        _ => return Err(HttpProblem::rule("job-type", "/type", format!("type is {UPDATE_TWIN} or {DEVICE_METHOD}"))),
     }
     let condition = text(&mut given, "queryCondition")?.unwrap_or_default();
-    let targets = Targets::Where(read_condition(&condition)?);
-    let no_time = || Problem::rule("time", "/startTime", "startTime is a time such as \"2026-12-24T00:00:00Z\"");
+    let targets = ChangeTargets::Where(read_condition(&condition)?);
+    let no_time = || HttpProblem::rule("time", "/startTime", "startTime is a time such as \"2026-12-24T00:00:00Z\"");
     let start_at = text(&mut given, "startTime")?.map(|at| parse_time(&at).ok_or_else(no_time)).transpose()?;
     let execution_max_ms = match given.remove("maxExecutionTimeInSeconds") {
         None | Some(Value::Number(Number::Integer(0))) => None,
@@ -45,7 +45,7 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, Problem> {
         }
         Some(_) => {
             let detail = "maxExecutionTimeInSeconds is a whole number from 0 on";
-            return Err(Problem::rule("bad-number", "/maxExecutionTimeInSeconds", detail));
+            return Err(HttpProblem::rule("bad-number", "/maxExecutionTimeInSeconds", detail));
         }
     };
     // Completed once every twin has the patch: a job does not wait for devices to follow.
@@ -55,20 +55,20 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, Problem> {
 }
 
 /// The condition of a `queryCondition`, which is `*` for all devices.
-fn read_condition(given: &str) -> Result<String, Problem> {
+fn read_condition(given: &str) -> Result<String, HttpProblem> {
     if given.trim().is_empty() || given.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
         let detail = format!(
             "queryCondition is `*` or a condition of up to {CHANGE_WHERE_CHARACTERS_MAX} characters, such as \"tags.sku = '4711'\""
         );
-        return Err(Problem::rule("missing-member", "/queryCondition", detail));
+        return Err(HttpProblem::rule("missing-member", "/queryCondition", detail));
     }
     let condition = if given.trim() == "*" { "IS_DEFINED(deviceId)" } else { given };
-    Question::parse_condition(condition).map_err(|error| not_understood(&error).at("/queryCondition"))?;
+    ParsedQuery::parse_condition(condition).map_err(|error| not_understood(&error).at("/queryCondition"))?;
     Ok(condition.to_owned())
 }
 
 /// The merge patches of `tags` and of `desired`.
-fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), Problem> {
+fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), HttpProblem> {
     let mut twin = object(twin, "/updateTwin")?;
     let desired = match twin.remove("properties") {
         None => None,
@@ -77,17 +77,19 @@ fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), Proble
     let patch = |given: Option<Value>, pointer: &str| match given {
         None => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
-        Some(_) => Err(Problem::rule("not-an-object", pointer, format!("{pointer} is a merge patch: a JSON object"))),
+        Some(_) => {
+            Err(HttpProblem::rule("not-an-object", pointer, format!("{pointer} is a merge patch: a JSON object")))
+        }
     };
     match (patch(twin.remove("tags"), "/updateTwin/tags")?, patch(desired, "/updateTwin/properties/desired")?) {
         (None, None) => {
-            Err(Problem::rule("missing-member", "/updateTwin", "updateTwin has tags, properties.desired or both"))
+            Err(HttpProblem::rule("missing-member", "/updateTwin", "updateTwin has tags, properties.desired or both"))
         }
         patches => Ok(patches),
     }
 }
 
-fn read_method(method: Option<Value>) -> Result<ChangeMethod, Problem> {
+fn read_method(method: Option<Value>) -> Result<ChangeMethod, HttpProblem> {
     let mut given = object(method, "/cloudToDeviceMethod")?;
     let name = parse_method(text(&mut given, "methodName")?.unwrap_or_default())?;
     let member = "responseTimeoutInSeconds";
@@ -97,20 +99,20 @@ fn read_method(method: Option<Value>) -> Result<ChangeMethod, Problem> {
 }
 
 /// The members of an object that are set.
-fn object(given: Option<Value>, pointer: &str) -> Result<Members, Problem> {
+fn object(given: Option<Value>, pointer: &str) -> Result<Members, HttpProblem> {
     let Some(Value::Object(mut members)) = given else {
         let what = pointer.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("a job");
-        return Err(Problem::rule("not-an-object", pointer, format!("{what} is a JSON object")));
+        return Err(HttpProblem::rule("not-an-object", pointer, format!("{what} is a JSON object")));
     };
     members.retain(|_, member| *member != Value::Null);
     Ok(members)
 }
 
-fn text(given: &mut Members, member: &str) -> Result<Option<String>, Problem> {
+fn text(given: &mut Members, member: &str) -> Result<Option<String>, HttpProblem> {
     match given.remove(member) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.into())),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/{member}"), format!("{member} is a string"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is a string"))),
     }
 }
 

@@ -5,34 +5,38 @@ use actix_web::http::header::HeaderValue;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
-use twin_cluster::tokens::Admin;
-use twin_cluster::{ChangeError, ChangeState, ChangeView, Hold, Tally};
+use twin_cluster::tokens::AuthenticatedAdmin;
+use twin_cluster::{ChangeError, ChangeState, ChangeView, PauseReason, Tally};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
 use super::job_plan::{self, DEVICE_METHOD, UPDATE_TWIN};
 use super::query::{CONTINUATION, ITEM_TYPE, page_limit, text_of};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, read_json};
 use crate::rest::request::document::json as answer;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::job_id;
 
 /// Schedules a job. Sent again it changes nothing.
-pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let id = job_id(&request)?;
-    let plan = job_plan::read(&id, read_json(&request, payload, Accepts::Json).await?.value)?;
-    let by = request.extensions().get::<Admin>().map(|admin| admin.name.to_string());
-    let by = by.ok_or_else(|| Problem::internal("the request has no policy"))?;
+    let plan = job_plan::read(&id, read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
+    let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
+    let by = by.ok_or_else(|| HttpProblem::internal("the request has no policy"))?;
     let (job, _) = rest.cluster.begin_change(&id, plan, &by).await?;
     answer(StatusCode::OK, &shown(&job))
 }
 
 /// Shows a job with the numbers of its devices.
-pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     let mut body = shown(&job);
     body["deviceJobStatistics"] = statistics(&job, &rest.cluster.change_counts(&job.id).await?.total);
@@ -40,15 +44,15 @@ pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
 }
 
 /// Ends a job where it is.
-pub(super) async fn cancel(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn cancel(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     answer(StatusCode::OK, &shown(&rest.cluster.cancel_change(&job.id).await?))
 }
 
 /// Lists jobs in the order of their ids, maybe of one type or status.
-pub(super) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["jobType", "jobStatus"])?;
+pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["jobType", "jobStatus"])?;
     let (limit, after) = (page_limit(&request)? as usize, text_of(request.headers(), &CONTINUATION)?);
     let fits = |name, value: &str| query.get(name).is_none_or(|wanted| wanted.eq_ignore_ascii_case(value));
     let mut jobs = rest.cluster.changes().await?;
@@ -65,11 +69,11 @@ pub(super) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
 }
 
 /// The change of this id, if it is a job.
-async fn find(rest: &Rest, id: &ChangeId) -> Result<ChangeView, Problem> {
+async fn find(rest: &RestState, id: &ChangeId) -> Result<ChangeView, HttpProblem> {
     match rest.cluster.change(id).await {
         Ok(change) if change.plan.job.is_some() => Ok(change),
         Ok(_) | Err(ChangeError::NotFound(_)) => {
-            Err(Problem::new(StatusCode::NOT_FOUND, "change-not-found", format!("there is no job {id}")))
+            Err(HttpProblem::new(StatusCode::NOT_FOUND, "change-not-found", format!("there is no job {id}")))
         }
         Err(error) => Err(error.into()),
     }
@@ -108,7 +112,7 @@ fn shown(job: &ChangeView) -> Value {
         body["endTime"] = rfc3339(at).into();
     }
     match &job.hold {
-        Some(Hold::Rule(why)) if job.state.is_over() => body["failureReason"] = why.as_str().into(),
+        Some(PauseReason::Rule(why)) if job.state.is_over() => body["failureReason"] = why.as_str().into(),
         Some(_) => body["statusMessage"] = format!("paused: `twinctl change show {}` says why", job.id).into(),
         None => {}
     }

@@ -13,24 +13,30 @@ use twin_core::value::Value;
 use crate::limits::{
     CONNECT_LOOK_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
 };
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, read_text};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, read_text};
 use crate::rest::request::call_body::split;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_method, twin_id};
 use crate::rest::resources::methods::{call_device, seconds};
 use crate::rest::resources::wait::follow;
 
 /// Calls a method of the device. Where this is not connected, it is waited for as long as the caller says: not at all, unless it does.
-pub(super) async fn call(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(super) async fn call(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
     // What it does not know a hub passes over.
-    let (mut given, payload) = split(&read_text(&request, payload, Accepts::Json).await?)?;
+    let (mut given, payload) = split(&read_text(&request, payload, AcceptedContentType::Json).await?)?;
     let method = match given.remove("methodName") {
         Some(Value::String(name)) => parse_method(name.into()).map_err(|problem| problem.at("/methodName"))?,
-        _ => return Err(Problem::rule("missing-member", "/methodName", "methodName is the method's name, a string")),
+        _ => {
+            return Err(HttpProblem::rule("missing-member", "/methodName", "methodName is the method's name, a string"));
+        }
     };
     let mut time = |name, range| seconds(given.remove(name), name, range);
     let timeout = time("responseTimeoutInSeconds", METHOD_TIMEOUT_MIN..=HUB_METHOD_TIMEOUT_MAX)?;

@@ -19,4 +19,4 @@ mod query;
 mod twins;
 
 pub(crate) use device_jobs::ask_device_jobs;
-pub(crate) use dispatch::{AzureDispatch, AzureDispatcher};
+pub(crate) use dispatch::{AzureRouter, AzureRouterFactory};

@@ -2,19 +2,19 @@
 
 use actix_web::dev::ServiceRequest;
 use actix_web::http::{StatusCode, header};
-use twin_cluster::tokens::{Admin, NotAdmitted, Scope};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection, TokenScope};
 use twin_core::ids::{SiteId, TokenName};
 use twin_mqtt::SasToken;
 
-use crate::audit::{Event, Record};
-use crate::rest::Rest;
-use crate::rest::connections::strangers::Stranger;
-use crate::rest::request::problem::Problem;
+use crate::audit::{Record, SecurityEventKind};
+use crate::rest::RestState;
+use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::auth::source;
 
 /// The facts that handlers need about the caller's policy. In the request's extensions.
 #[derive(Clone, Debug)]
-pub(super) struct Policy {
+pub(super) struct AzureAccessPolicy {
     pub(super) name: TokenName,
     /// The site of the devices that the policy registers.
     pub(super) site: SiteId,
@@ -22,11 +22,11 @@ pub(super) struct Policy {
     pub(super) sees_keys: bool,
 }
 
-fn unauthorized(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+fn unauthorized(detail: impl Into<String>) -> HttpProblem {
+    HttpProblem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
 }
 
-fn token(request: &ServiceRequest) -> Result<SasToken<'_>, Problem> {
+fn token(request: &ServiceRequest) -> Result<SasToken<'_>, HttpProblem> {
     let mut given = request.headers().get_all(header::AUTHORIZATION);
     let token = match (given.next(), given.next()) {
         (Some(value), None) => value.to_str().ok().and_then(SasToken::parse),
@@ -40,7 +40,7 @@ fn token(request: &ServiceRequest) -> Result<SasToken<'_>, Problem> {
     })
 }
 
-fn tell(rest: &Rest, request: &ServiceRequest, event: Event, details: impl FnOnce(&mut Record)) {
+fn tell(rest: &RestState, request: &ServiceRequest, event: SecurityEventKind, details: impl FnOnce(&mut Record)) {
     let from = source(request);
     rest.watch.seen(event, from.clone(), |record| {
         record.from = Some(from);
@@ -50,14 +50,14 @@ fn tell(rest: &Rest, request: &ServiceRequest, event: Event, details: impl FnOnc
 }
 
 /// Was the token made for one of this node's names? One that was made for another service is of no use here.
-pub(super) fn made_for_this(rest: &Rest, request: &ServiceRequest) -> Result<(), Problem> {
+pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
     let token = token(request)?;
     let host = token.resource();
     if rest.names.iter().any(|name| is_host(host, name)) {
         return Ok(());
     }
     let why = format!("the token is for {host:?}, which is no name of this node; --tls-name gives it another one");
-    tell(rest, request, Event::TokenRefused, |record| record.detail = Some(why.clone()));
+    tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
     Err(unauthorized(why))
 }
 
@@ -71,32 +71,35 @@ fn is_host(given: &str, name: &str) -> bool {
 }
 
 /// Authenticates a request, and returns its caller and policy.
-pub(super) async fn admit(rest: &Rest, request: &ServiceRequest) -> Result<(Admin, Policy), Problem> {
+pub(super) async fn admit(
+    rest: &RestState,
+    request: &ServiceRequest,
+) -> Result<(AuthenticatedAdmin, AzureAccessPolicy), HttpProblem> {
     let token = token(request)?;
     let named = token.policy().unwrap_or_default();
     let unknown = || {
         let why = format!("there is no policy {named:?}, or the token is signed with another key");
-        tell(rest, request, Event::TokenRefused, |record| record.detail = Some(why.clone()));
+        tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
         unauthorized(why)
     };
     let ended = |name: &str, what: &str| {
-        tell(rest, request, Event::TokenExpired, |record| record.who = Some(name.to_owned()));
-        Problem::new(StatusCode::UNAUTHORIZED, "token-expired", format!("{what} has ended by this node's clock"))
+        tell(rest, request, SecurityEventKind::TokenExpired, |record| record.who = Some(name.to_owned()));
+        HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", format!("{what} has ended by this node's clock"))
     };
     let name = TokenName::new(named).map_err(|_| unknown())?;
     let admitted = rest.cluster.admit_policy(&name, |key| token.is_signed_by(key)).await;
     let (admin, site) = admitted.map_err(|not| match not {
-        NotAdmitted::Unknown => unknown(),
-        NotAdmitted::Expired { name } => ended(name.as_str(), &format!("policy {name}")),
-        NotAdmitted::Unavailable(refusal) => refusal.into(),
+        TokenRejection::Unknown => unknown(),
+        TokenRejection::Expired { name } => ended(name.as_str(), &format!("policy {name}")),
+        TokenRejection::Unavailable(refusal) => refusal.into(),
     })?;
     if token.has_ended(rest.clock.wall()) {
         return Err(ended(admin.name.as_str(), "the token"));
     }
-    request.conn_data::<Stranger>().inspect(|stranger| stranger.known());
-    let sees_keys = admin.scope >= Scope::Operate;
+    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
+    let sees_keys = admin.scope >= TokenScope::Operate;
     let name = admin.name.clone();
-    Ok((admin, Policy { name, site, sees_keys }))
+    Ok((admin, AzureAccessPolicy { name, site, sees_keys }))
 }
 
 #[cfg(test)]

@@ -8,21 +8,21 @@ use actix_web::http::header::{CONTENT_TYPE, HeaderName, HeaderValue, WWW_AUTHENT
 use serde_json::json;
 
 use crate::rest::request::body::JSON;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 
 /// The answer, with a problem in Azure's form.
 pub(super) fn in_azures_form(response: ServiceResponse) -> ServiceResponse {
     let error = response.response().error();
-    match error.and_then(|error| error.as_error::<Problem>()).cloned() {
+    match error.and_then(|error| error.as_error::<HttpProblem>()).cloned() {
         Some(problem) => response.into_response(answer(&problem)),
         None => response,
     }
 }
 
 /// The number begins with the status.
-fn code(problem: &Problem) -> (u32, &'static str) {
+fn code(problem: &HttpProblem) -> (u32, &'static str) {
     match (problem.code(), problem.status().as_u16()) {
         ("not-connected", _) => (404_103, "DeviceNotOnline"),
         ("twin-not-found", _) => (404_001, "DeviceNotFound"),
@@ -42,7 +42,7 @@ fn code(problem: &Problem) -> (u32, &'static str) {
     }
 }
 
-fn answer(problem: &Problem) -> HttpResponse {
+fn answer(problem: &HttpProblem) -> HttpResponse {
     let (number, name) = code(problem);
     // What else it says of itself, such as when to come again, stays.
     let mut response = problem.response();

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_cluster::{AnswerRow, Ask};
+use twin_cluster::{QueryRequest, QueryRow};
 use twin_core::value::Value;
-use twin_query::{Collection, Question, Wants};
+use twin_query::{Collection, ParsedQuery, ResultShape};
 
-use super::document::{Notes, shown_view};
+use super::document::{AzureDeviceFields, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
-use crate::rest::Rest;
-use crate::rest::all_cells::{Asking, ask_all_cells, write_part};
-use crate::rest::request::body::{Accepts, JSON, members, read_json};
+use crate::rest::RestState;
+use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, write_part};
+use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
 use crate::rest::request::document::render;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::resources::questions::{ask_fleet, not_understood, part_of_answer, write_twin};
 use crate::rest::routing::forward::wanted_part;
 
@@ -25,27 +25,32 @@ const ITEMS_MAX: HeaderName = HeaderName::from_static("x-ms-max-item-count");
 pub(super) const ITEM_TYPE: HeaderName = HeaderName::from_static("x-ms-item-type");
 
 /// An answer, or a page of it.
-pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let given = members(read_json(&request, payload, Accepts::Json).await?.value, &["query"], "a query")?;
+pub(super) async fn query(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let given = members(read_json(&request, payload, AcceptedContentType::Json).await?.value, &["query"], "a query")?;
     let text = given.get("query").and_then(Value::as_str).unwrap_or_default();
-    let question = Arc::new(Question::parse(text).map_err(|error| not_understood(&error))?);
+    let question = Arc::new(ParsedQuery::parse(text).map_err(|error| not_understood(&error))?);
     let limit = page_limit(&request)?;
     let after = text_of(request.headers(), &CONTINUATION)?.map(str::to_owned);
-    let ask = Ask { question: question.clone(), site: None, after, are_versions_short: true, limit: limit as usize };
-    let render_row = |row: &AnswerRow| match row {
-        AnswerRow::Twin { id, view, last_activity, model_id, status_reason } => {
+    let ask =
+        QueryRequest { question: question.clone(), site: None, after, are_versions_short: true, limit: limit as usize };
+    let render_row = |row: &QueryRow| match row {
+        QueryRow::Twin { id, view, last_activity, model_id, status_reason } => {
             let twin = write_twin(&rest, true, id, view, *last_activity)?;
-            render(&shown_view(&rest, Notes { model_id, status_reason }, &twin)?)
+            render(&shown_view(&rest, AzureDeviceFields { model_id, status_reason }, &twin)?)
         }
-        AnswerRow::Fields(members) => render(members),
+        QueryRow::Fields(members) => render(members),
     };
     if wanted_part(&request).is_some() {
         return write_part(part_of_answer(&request, &rest, None, ask).await?, render_row);
     }
     let mut body = Vec::new();
     let next = if rest.is_for_all_cells && question.collection() != Collection::Jobs {
-        let answer = ask_all_cells(&request, &rest, Asking::azure(text), &ask).await?;
+        let answer = ask_all_cells(&request, &rest, CellQueryRequest::azure(text), &ask).await?;
         answer.write_rows(&mut body)?;
         answer.next
     } else {
@@ -63,7 +68,7 @@ pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
     };
     let kind = match (question.collection(), question.wants()) {
         (Collection::Jobs, _) => "DeviceJob",
-        (_, Wants::Twins) => "Twin",
+        (_, ResultShape::Twins) => "Twin",
         _ => "Raw",
     };
     let mut response = HttpResponse::Ok().content_type(JSON).body(body);
@@ -75,14 +80,14 @@ pub(super) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
 }
 
 /// Most items of the page that a request asks for.
-pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, Problem> {
+pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, HttpProblem> {
     Ok(match text_of(request.headers(), &ITEMS_MAX)? {
         None => PAGE_LIMIT_DEFAULT,
         // Tools ask for as many as they want in all, and take what comes.
         Some(text) => {
             let wrong = || {
                 let detail = format!("header {ITEMS_MAX} is a whole number from 1 on, not {text:?}");
-                Problem::bad_request("bad-number", detail)
+                HttpProblem::bad_request("bad-number", detail)
             };
             text.parse::<u64>().ok().filter(|limit| *limit > 0).ok_or_else(wrong)?.min(PAGE_LIMIT_MAX)
         }
@@ -90,9 +95,9 @@ pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, Problem> {
 }
 
 /// A header's text; `None`: it is absent or empty.
-pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
+pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, HttpProblem> {
     let text = headers.get(name).map(HeaderValue::to_str).transpose().map_err(|_| {
-        Problem::bad_request("bad-header", format!("header {name} has characters that are not visible ASCII"))
+        HttpProblem::bad_request("bad-header", format!("header {name} has characters that are not visible ASCII"))
     })?;
     Ok(text.filter(|text| !text.is_empty()))
 }

@@ -4,39 +4,47 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::IF_MATCH;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_core::command::Command;
+use twin_core::command::TwinCommand;
 use twin_core::value::Value;
 
 use super::document::{answered, shown};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, JsonBody, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, JsonBody, read_json};
 use crate::rest::request::document::answer_read;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
 use crate::rest::resources::twins::{self, document_of};
 
 /// Shows a twin.
-pub(super) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let (document, _) = document_of(&rest, &twin_id(&request)?, Command::Read, 0).await?;
+pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
     answer_read(&request, &document, &shown(&rest, &document)?)
 }
 
 /// Changes `tags` and `desired` by a merge patch.
-pub(super) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(super) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let any = is_for_any(&request);
-    let body = read(&request, payload, Accepts::MergePatch).await?;
+    let body = read(&request, payload, AcceptedContentType::MergePatch).await?;
     let answer = twins::patch_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
     answered(&rest, answer).await
 }
 
 /// Replaces `tags` and `desired` of a twin that there is.
-pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(super) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let any = is_for_any(&request);
     // What there is not would be made otherwise.
-    document_of(&rest, &twin_id(&request)?, Command::Read, 0).await?;
-    let body = read(&request, payload, Accepts::Json).await?;
+    document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
+    let body = read(&request, payload, AcceptedContentType::Json).await?;
     let answer = twins::put_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
     answered(&rest, answer).await
 }
@@ -44,7 +52,7 @@ pub(super) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
 /// Members of a twin that are read. The last two say of a document that it was read here.
 const KNOWN: [&str; 7] = ["deviceId", "etag", "tags", "properties", "desired", "site", "incarnation"];
 
-async fn read(request: &HttpRequest, payload: Payload, accepts: Accepts) -> Result<JsonBody, Problem> {
+async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentType) -> Result<JsonBody, HttpProblem> {
     let JsonBody { value, bytes } = read_json(request, payload, accepts).await?;
     Ok(JsonBody { value: as_read_by_a_hub(value), bytes })
 }
@@ -65,9 +73,9 @@ fn is_for_any(request: &HttpRequest) -> bool {
 }
 
 /// `If-Match: *` fails only where there is no twin, and Azure says so.
-fn of_none(problem: Problem, any: bool) -> Problem {
+fn of_none(problem: HttpProblem, any: bool) -> HttpProblem {
     if any && problem.code() == "precondition-failed" {
-        return Problem::new(StatusCode::NOT_FOUND, "twin-not-found", "there is no such device");
+        return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "there is no such device");
     }
     problem
 }

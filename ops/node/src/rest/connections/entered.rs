@@ -10,18 +10,18 @@ use actix_web::rt::net::{ActixStream, Ready, TcpStream};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::strangers::Stranger;
+use super::strangers::AnonymousConnection;
 use crate::limits::BACKUP_UNREAD_TIMEOUT;
 
 /// The stream, and the stranger who came by it.
 #[derive(Debug)]
-pub(crate) struct Entered {
+pub(crate) struct TrackedStream {
     stream: TcpStream,
-    stranger: Stranger,
+    stranger: AnonymousConnection,
 }
 
-impl Entered {
-    pub(crate) fn new(stream: TcpStream, stranger: Stranger) -> Self {
+impl TrackedStream {
+    pub(crate) fn new(stream: TcpStream, stranger: AnonymousConnection) -> Self {
         Self { stream, stranger }
     }
 
@@ -34,7 +34,7 @@ impl Entered {
         self.stream.peer_addr().ok()
     }
 
-    pub(crate) fn stranger(&self) -> Stranger {
+    pub(crate) fn stranger(&self) -> AnonymousConnection {
         self.stranger.clone()
     }
 
@@ -65,7 +65,7 @@ impl Entered {
     }
 }
 
-impl AsyncRead for Entered {
+impl AsyncRead for TrackedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.stranger.is_heard(|| self.stream.peer_addr())?;
         let before = buf.filled().len();
@@ -77,7 +77,7 @@ impl AsyncRead for Entered {
     }
 }
 
-impl AsyncWrite for Entered {
+impl AsyncWrite for TrackedStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.stream(cx)?.poll_write(cx, bytes)
     }
@@ -103,7 +103,7 @@ impl AsyncWrite for Entered {
     }
 }
 
-impl ActixStream for Entered {
+impl ActixStream for TrackedStream {
     fn poll_read_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<Ready>> {
         ActixStream::poll_read_ready(&self.stream, cx)
     }
@@ -120,7 +120,7 @@ mod tests {
     use std::time::Duration;
 
     use crate::limits::STRANGERS_MAX;
-    use crate::rest::connections::strangers::Strangers;
+    use crate::rest::connections::strangers::AnonymousConnections;
 
     #[tokio::test]
     async fn whoever_says_nothing_and_has_to_go_is_disconnected_at_once() {
@@ -130,7 +130,7 @@ mod tests {
         client.set_read_timeout(Some(SOON)).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         accepted.set_nonblocking(true).unwrap();
-        let strangers = Strangers::default();
+        let strangers = AnonymousConnections::default();
         let entered = strangers.enter(tokio::net::TcpStream::from_std(accepted).unwrap());
         let speaks = tokio::spawn(entered.speaks());
         // It waits for its first byte, and is the oldest.

@@ -22,26 +22,26 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
-use twin_transports::server::{ForGateways, ServerHandle as Gateways, is_for_gateways};
+use twin_transports::server::{GatewayTcpConnection, ServerHandle as Gateways, is_for_gateways};
 
-use super::entered::Entered;
-use super::starting::{self, Starting};
-use super::strangers::{Stranger, Strangers};
-use super::workers::Workers;
+use super::entered::TrackedStream;
+use super::starting::{self, StartupState};
+use super::strangers::{AnonymousConnection, AnonymousConnections};
+use super::workers::HttpWorkers;
 use crate::limits::{
     BACKLOG, BODY_TIMEOUT, CONNECTIONS_MAX, HEAD_TIMEOUT, KEEP_ALIVE, STOP_TIMEOUT, TLS_TIMEOUT, UNREAD_TIMEOUT,
     WORKERS,
 };
-use crate::rest::Rest;
-use crate::rest::azure::AzureDispatcher;
-use crate::rest::routing::dispatch::Dispatcher;
-use crate::rest::routing::forward::{self, Forwarded, ForwardedStreams, FromStandby};
+use crate::rest::RestState;
+use crate::rest::azure::AzureRouterFactory;
+use crate::rest::routing::dispatch::RouterFactory;
+use crate::rest::routing::forward::{self, ForwardedClientStream, ForwardedStreams, FromStandbyMarker};
 
 /// The running REST.
 #[derive(Debug)]
 pub(crate) struct RestServer {
     handle: ServerHandle,
-    workers: Workers,
+    workers: HttpWorkers,
     forwarded: ForwardedStreams,
     azure: ForwardedStreams,
     /// `None`: it was stopped.
@@ -68,17 +68,17 @@ pub(crate) struct RestTls {
 
 /// The service that answers requests.
 #[derive(Clone)]
-pub(crate) enum Serves {
+pub(crate) enum ServiceKind {
     /// All of the REST.
-    Node(Data<Rest>),
+    Node(Data<RestState>),
     /// The API for Azure's back offices.
-    Azure(Data<Rest>),
+    Azure(Data<RestState>),
     /// The placeholder that answers while the node starts.
-    Starting(Data<Starting>),
+    Starting(Data<StartupState>),
 }
 
-impl Serves {
-    pub(crate) fn strangers(&self) -> Strangers {
+impl ServiceKind {
+    pub(crate) fn strangers(&self) -> AnonymousConnections {
         match self {
             Self::Node(rest) | Self::Azure(rest) => rest.metrics.strangers.clone(),
             Self::Starting(starting) => starting.strangers.clone(),
@@ -96,9 +96,9 @@ impl Serves {
 
 impl RestServer {
     /// Serves on a bound listener; over TLS if a configuration is given.
-    pub(crate) async fn start(serves: Serves, listener: TcpListener, tls: Option<RestTls>) -> io::Result<Self> {
+    pub(crate) async fn start(serves: ServiceKind, listener: TcpListener, tls: Option<RestTls>) -> io::Result<Self> {
         let (started, handle) = oneshot::channel();
-        let workers = Workers::default();
+        let workers = HttpWorkers::default();
         let theirs = workers.clone();
         let ((forwarded, of_standbys), (azure, of_azure)) = (ForwardedStreams::new(), ForwardedStreams::new());
         let thread = std::thread::Builder::new().name("twinmesh-rest".to_owned()).spawn(move || {
@@ -121,7 +121,7 @@ impl RestServer {
     }
 
     /// The threads that serve.
-    pub(crate) fn workers(&self) -> &Workers {
+    pub(crate) fn workers(&self) -> &HttpWorkers {
         &self.workers
     }
 
@@ -147,11 +147,11 @@ impl RestServer {
 }
 
 async fn serve(
-    serves: Serves,
+    serves: ServiceKind,
     listener: TcpListener,
     tls: Option<RestTls>,
-    (of_standbys, of_azure): (mpsc::Receiver<Forwarded>, mpsc::Receiver<Forwarded>),
-    workers: Workers,
+    (of_standbys, of_azure): (mpsc::Receiver<ForwardedClientStream>, mpsc::Receiver<ForwardedClientStream>),
+    workers: HttpWorkers,
     started: oneshot::Sender<ServerHandle>,
 ) -> io::Result<()> {
     // Inherited by what is accepted. actix waits for ever for a client that reads nothing; the system does not.
@@ -192,7 +192,7 @@ async fn serve(
 
 /// Like what actix-web's own server does for a plain listener, but that a connection [enters](super::entered) first.
 fn plain(
-    serves: &Serves,
+    serves: &ServiceKind,
     stopping: GracefulShutdownSignal,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = DispatchError, InitError = ()> + use<> {
     let strangers = serves.strangers();
@@ -207,7 +207,7 @@ fn plain(
 /// Builds the HTTP service for connections over TLS. **Invariant:** a connection that does not end its handshake is a stranger like any
 /// other. Nothing of TLS is set up before it has sent something: most of a crowd never does, or has gone by the time it is accepted.
 fn over_tls(
-    serves: &Serves,
+    serves: &ServiceKind,
     stopping: GracefulShutdownSignal,
     tls: RestTls,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = TlsError<io::Error, DispatchError>, InitError = ()>
@@ -221,7 +221,7 @@ fn over_tls(
             agreed.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)
         }
     })
-    .and_then(|stream: TlsStream<Entered>| {
+    .and_then(|stream: TlsStream<TrackedStream>| {
         let (entered, tls) = stream.get_ref();
         let protocol = if tls.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
         let peer = entered.peer();
@@ -234,40 +234,40 @@ fn over_tls(
 ///
 /// # Errors
 /// Also where it is a gateway, which is handed over.
-async fn agree(entered: Entered, tls: RestTls) -> io::Result<TlsStream<Entered>> {
+async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<TrackedStream>> {
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), entered).await?;
     if let Some(gateways) = tls.gateways.filter(|_| is_for_gateways(&hello.client_hello())) {
         let stream = hello.io.into_stream().into_std()?;
-        gateways.hand_over(ForGateways { hello: hello.accepted, stream });
+        gateways.hand_over(GatewayTcpConnection { hello: hello.accepted, stream });
         return Err(io::Error::other("it is a gateway"));
     }
     Ok(hello.into_stream(tls.config).await?.into())
 }
 
 /// A connection that HTTP is served on.
-pub(crate) trait Connection: AsyncRead + AsyncWrite + Unpin + 'static {
+pub(crate) trait HttpConnection: AsyncRead + AsyncWrite + Unpin + 'static {
     /// A standby sends requests on by it. It closes its side only when the client is gone, so that ends what is under way.
     const IS_FORWARDED: bool = false;
 
     /// The client's entry among the unauthenticated connections.
-    fn stranger(&self) -> Stranger;
+    fn stranger(&self) -> AnonymousConnection;
 }
 
-impl Connection for Entered {
-    fn stranger(&self) -> Stranger {
+impl HttpConnection for TrackedStream {
+    fn stranger(&self) -> AnonymousConnection {
         self.stranger()
     }
 }
 
-impl Connection for TlsStream<Entered> {
-    fn stranger(&self) -> Stranger {
+impl HttpConnection for TlsStream<TrackedStream> {
+    fn stranger(&self) -> AnonymousConnection {
         self.get_ref().0.stranger()
     }
 }
 
 /// HTTP over a connection.
-pub(crate) fn http<T: Connection>(
-    serves: Serves,
+pub(crate) fn http<T: HttpConnection>(
+    serves: ServiceKind,
     stopping: GracefulShutdownSignal,
 ) -> impl ServiceFactory<(T, Protocol, Option<SocketAddr>), Config = (), Response = (), Error = DispatchError, InitError = ()>
 {
@@ -284,14 +284,14 @@ pub(crate) fn http<T: Connection>(
         .on_connect_ext(move |connection: &T, extensions| {
             extensions.insert(connection.stranger());
             if T::IS_FORWARDED {
-                extensions.insert(FromStandby);
+                extensions.insert(FromStandbyMarker);
             }
         })
         .finish(map_config(application, |()| AppConfig::default()))
 }
 
 fn application(
-    serves: Serves,
+    serves: ServiceKind,
 ) -> App<
     impl ServiceFactory<
         ServiceRequest,
@@ -302,8 +302,8 @@ fn application(
     >,
 > {
     match serves {
-        Serves::Node(rest) => App::new().app_data(rest.clone()).default_service(Dispatcher::new(rest)),
-        Serves::Azure(rest) => App::new().app_data(rest.clone()).default_service(AzureDispatcher::new(rest)),
-        Serves::Starting(starting) => App::new().app_data(starting).default_service(to(starting::answer)),
+        ServiceKind::Node(rest) => App::new().app_data(rest.clone()).default_service(RouterFactory::new(rest)),
+        ServiceKind::Azure(rest) => App::new().app_data(rest.clone()).default_service(AzureRouterFactory::new(rest)),
+        ServiceKind::Starting(starting) => App::new().app_data(starting).default_service(to(starting::answer)),
     }
 }

@@ -10,22 +10,22 @@ use std::sync::Arc;
 use actix_http::ConnectionType;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
-use twin_storage::Budgets;
+use twin_storage::StorageBudgets;
 
-use super::server::{RestServer, RestTls, Serves};
-use super::strangers::Strangers;
+use super::server::{RestServer, RestTls, ServiceKind};
+use super::strangers::AnonymousConnections;
 use crate::limits::STARTING_QUIETLY;
 use crate::rest::resources::health::{alive, not_ready};
 
 /// The state available while a node starts.
-pub(crate) struct Starting {
-    pub(crate) budgets: Arc<Budgets>,
-    pub(crate) strangers: Strangers,
+pub(crate) struct StartupState {
+    pub(crate) budgets: Arc<StorageBudgets>,
+    pub(crate) strangers: AnonymousConnections,
 }
 
 /// Does the work of a start, and answers in its place once it takes longer than [`STARTING_QUIETLY`].
 pub(crate) async fn answering<T>(
-    budgets: Arc<Budgets>,
+    budgets: Arc<StorageBudgets>,
     listener: &TcpListener,
     tls: Option<RestTls>,
     work: impl Future<Output = T>,
@@ -34,8 +34,9 @@ pub(crate) async fn answering<T>(
     if let Ok(done) = tokio::time::timeout(STARTING_QUIETLY, &mut work).await {
         return done;
     }
-    let starting = Data::new(Starting { budgets: Arc::clone(&budgets), strangers: Strangers::default() });
-    let server = async { RestServer::start(Serves::Starting(starting), listener.try_clone()?, tls).await };
+    let starting =
+        Data::new(StartupState { budgets: Arc::clone(&budgets), strangers: AnonymousConnections::default() });
+    let server = async { RestServer::start(ServiceKind::Starting(starting), listener.try_clone()?, tls).await };
     // Nothing but answers is lost by it: the start goes on.
     let server = server.await.inspect_err(|error| tracing::warn!(%error, "nobody is answered during the start")).ok();
     if let Some(pressure) = budgets.disk_pressure() {
@@ -51,7 +52,7 @@ pub(crate) async fn answering<T>(
 }
 
 /// The answer to whatever is asked.
-pub(crate) fn answer(request: HttpRequest, starting: Data<Starting>) -> Ready<HttpResponse> {
+pub(crate) fn answer(request: HttpRequest, starting: Data<StartupState>) -> Ready<HttpResponse> {
     let mut response = if request.path() == "/healthz" {
         alive().unwrap_or_else(|problem| problem.response())
     } else {

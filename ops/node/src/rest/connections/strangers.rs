@@ -24,43 +24,43 @@ use tokio_util::sync::CancellationToken;
 use twin_transports::open_files;
 use twin_transports::source::source;
 
-use super::entered::Entered;
+use super::entered::TrackedStream;
 use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX, STRANGERS_SHORT_OF_FILES_MAX};
 
 /// All of them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Strangers(Arc<Table>);
+pub(crate) struct AnonymousConnections(Arc<AnonymousConnectionsInner>);
 
 #[derive(Debug, Default)]
-struct Table {
-    kept: Mutex<Kept>,
+struct AnonymousConnectionsInner {
+    kept: Mutex<AnonymousConnectionIndex>,
     open: Gauge,
     cut: Counter,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct AnonymousConnectionIndex {
     last: u64,
-    by_age: BTreeMap<u64, Connection>,
+    by_age: BTreeMap<u64, AnonymousConnectionEntry>,
     by_source: HashMap<IpAddr, usize>,
     /// Connections that showed a token, and are not among these.
     acquainted: usize,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct AnonymousConnectionEntry {
     source: IpAddr,
-    end: Arc<End>,
+    end: Arc<CloseSignal>,
 }
 
 /// How a connection's own task, which alone can close it, hears that it is to go.
 #[derive(Debug, Default)]
-struct End {
+struct CloseSignal {
     is_told: AtomicBool,
     task: AtomicWaker,
 }
 
-impl End {
+impl CloseSignal {
     fn tell(&self) {
         self.is_told.store(true, Ordering::Release);
         self.task.wake();
@@ -73,8 +73,8 @@ impl End {
     }
 }
 
-impl Kept {
-    fn enter(&mut self, connection: Connection) -> u64 {
+impl AnonymousConnectionIndex {
+    fn enter(&mut self, connection: AnonymousConnectionEntry) -> u64 {
         self.last += 1;
         let number = self.last;
         *self.by_source.entry(connection.source).or_default() += 1;
@@ -82,7 +82,7 @@ impl Kept {
         number
     }
 
-    fn leave(&mut self, number: u64) -> Option<Connection> {
+    fn leave(&mut self, number: u64) -> Option<AnonymousConnectionEntry> {
         let connection = self.by_age.remove(&number)?;
         if let Some(has) = self.by_source.get_mut(&connection.source) {
             *has -= 1;
@@ -102,14 +102,14 @@ impl Kept {
 
 /// A connection without a token, or one that was; lives as long as the connection. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Stranger(Arc<Place>);
+pub(crate) struct AnonymousConnection(Arc<AnonymousConnectionSlot>);
 
 #[derive(Debug)]
-struct Place {
+struct AnonymousConnectionSlot {
     /// The connection's number in the table; 0 until it has one.
     number: AtomicU64,
-    end: Arc<End>,
-    all: Strangers,
+    end: Arc<CloseSignal>,
+    all: AnonymousConnections,
     /// The connection has left the table. Cached here because every request asks, and the table is shared.
     is_known: AtomicBool,
     /// The connection took one of the last files that the process may open.
@@ -120,7 +120,7 @@ struct Place {
     left: CancellationToken,
 }
 
-impl Strangers {
+impl AnonymousConnections {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let strangers = Self::default();
         let (open, cut) = (strangers.0.open.clone(), strangers.0.cut.clone());
@@ -130,17 +130,17 @@ impl Strangers {
     }
 
     /// Called with each new connection, before anything is read of it.
-    pub(crate) fn enter(&self, stream: TcpStream) -> Entered {
+    pub(crate) fn enter(&self, stream: TcpStream) -> TrackedStream {
         let stranger = self.stranger_among(!open_files::may_keep(&stream));
-        Entered::new(stream, stranger)
+        TrackedStream::new(stream, stranger)
     }
 
-    pub(crate) fn stranger(&self) -> Stranger {
+    pub(crate) fn stranger(&self) -> AnonymousConnection {
         self.stranger_among(false)
     }
 
-    fn stranger_among(&self, is_short_of_files: bool) -> Stranger {
-        Stranger(Arc::new(Place {
+    fn stranger_among(&self, is_short_of_files: bool) -> AnonymousConnection {
+        AnonymousConnection(Arc::new(AnonymousConnectionSlot {
             is_short_of_files,
             number: AtomicU64::new(0),
             end: Arc::default(),
@@ -156,13 +156,13 @@ fn count(open: usize) -> i64 {
     i64::try_from(open).unwrap_or(i64::MAX)
 }
 
-impl Stranger {
+impl AnonymousConnection {
     /// To be asked before anything is read or written. A task that waits is woken when the answer changes.
     ///
     /// # Errors
     /// [`io::ErrorKind::ConnectionAborted`]: it has to go.
     pub(crate) fn may_stay(&self, cx: &Context<'_>) -> io::Result<()> {
-        let Place { end, is_known, .. } = &*self.0;
+        let AnonymousConnectionSlot { end, is_known, .. } = &*self.0;
         if !is_known.load(Ordering::Relaxed) && end.was_told(cx) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
@@ -174,7 +174,7 @@ impl Stranger {
     /// # Errors
     /// What `peer` says of a connection that is gone already.
     pub(crate) fn is_heard(&self, peer: impl FnOnce() -> io::Result<SocketAddr>) -> io::Result<()> {
-        let Place { number, end, all, is_known, .. } = &*self.0;
+        let AnonymousConnectionSlot { number, end, all, is_known, .. } = &*self.0;
         if is_known.load(Ordering::Relaxed) || number.load(Ordering::Relaxed) > 0 {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl Stranger {
         let strangers_max = if self.0.is_short_of_files { STRANGERS_SHORT_OF_FILES_MAX } else { STRANGERS_MAX };
         let is_full = kept.by_age.len() >= strangers_max;
         let gone = if is_full { kept.next_to_go().and_then(|number| kept.leave(number)) } else { None };
-        number.store(kept.enter(Connection { source, end: end.clone() }), Ordering::Relaxed);
+        number.store(kept.enter(AnonymousConnectionEntry { source, end: end.clone() }), Ordering::Relaxed);
         all.0.open.set(count(kept.by_age.len()));
         drop(kept);
         if let Some(gone) = gone {
@@ -215,7 +215,7 @@ impl Stranger {
 
     /// Notes that the client presented a valid token.
     pub(crate) fn known(&self) {
-        let Place { number, all, is_known, .. } = &*self.0;
+        let AnonymousConnectionSlot { number, all, is_known, .. } = &*self.0;
         if is_known.load(Ordering::Relaxed) {
             return;
         }
@@ -228,15 +228,15 @@ impl Stranger {
     }
 }
 
-impl Strangers {
-    fn forget(&self, kept: &mut Kept, number: u64) {
+impl AnonymousConnections {
+    fn forget(&self, kept: &mut AnonymousConnectionIndex, number: u64) {
         if kept.leave(number).is_some() {
             self.0.open.set(count(kept.by_age.len()));
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for AnonymousConnectionSlot {
     fn drop(&mut self) {
         let mut kept = self.all.0.kept.lock();
         if *self.is_known.get_mut() {
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn the_oldest_of_a_crowd_goes_and_whoever_is_known_or_from_elsewhere_stays() {
-        let strangers = Strangers::default();
+        let strangers = AnonymousConnections::default();
         let mut places = Vec::new();
         for number in 0..STRANGERS_MAX + 3 {
             // The first shows a token, the second is slow, all others are a crowd. The last but one of them has not been read yet.
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn whoever_left_before_it_was_heard_was_not_cut() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let strangers = Strangers::default();
+        let strangers = AnonymousConnections::default();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut accepted, _) = listener.accept().unwrap();
         // It ends with a reset, as a load balancer's check does.

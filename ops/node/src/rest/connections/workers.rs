@@ -9,9 +9,9 @@ use tokio::runtime::Handle;
 
 /// The threads that serve.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Workers(Arc<Mutex<Vec<Handle>>>);
+pub(crate) struct HttpWorkers(Arc<Mutex<Vec<Handle>>>);
 
-impl Workers {
+impl HttpWorkers {
     /// To be called by each thread as it begins.
     pub(crate) fn enter(&self) {
         if let Ok(handle) = Handle::try_current() {
@@ -35,17 +35,17 @@ mod tests {
     use std::time::Duration;
 
     use crate::limits::WORKERS;
-    use crate::rest::connections::server::{RestServer, Serves};
-    use crate::rest::connections::starting::Starting;
-    use crate::rest::connections::strangers::Strangers;
+    use crate::rest::connections::server::{RestServer, ServiceKind};
+    use crate::rest::connections::starting::StartupState;
+    use crate::rest::connections::strangers::AnonymousConnections;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_thread_that_is_stuck_is_seen_and_one_that_goes_on_again_too() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let storage = twin_storage::Storage::open(twin_storage::Options::in_directory(dir.path())).unwrap();
-        let starting = Starting { budgets: storage.budgets(), strangers: Strangers::default() };
-        let serves = Serves::Starting(actix_web::web::Data::new(starting));
+        let storage = twin_storage::Storage::open(twin_storage::StorageOptions::in_directory(dir.path())).unwrap();
+        let starting = StartupState { budgets: storage.budgets(), strangers: AnonymousConnections::default() };
+        let serves = ServiceKind::Starting(actix_web::web::Data::new(starting));
         let server = RestServer::start(serves, listener, None).await.unwrap();
         let workers = server.workers().clone();
         let deadline = tokio::time::Instant::now() + Duration::from_secs(60);

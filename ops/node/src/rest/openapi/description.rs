@@ -15,9 +15,9 @@ use utoipa_swagger_ui::Config;
 use super::section_schema::{SECTION_INPUT, SectionInput, ValueInput};
 use crate::rest::request::body::JSON;
 use crate::rest::request::document;
-use crate::rest::request::once::Keys;
-use crate::rest::request::problem::{PROBLEM_JSON, Problem, ProblemBody};
-use crate::rest::request::query::Query;
+use crate::rest::request::once::AddIdempotencyKeys;
+use crate::rest::request::problem::{HttpProblem, PROBLEM_JSON, ProblemBody};
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_decode;
 use crate::rest::resources::alarms;
 use crate::rest::resources::audit;
@@ -47,7 +47,7 @@ use crate::rest::resources::site_summary;
 use crate::rest::resources::sites;
 use crate::rest::resources::tokens;
 use crate::rest::resources::twins;
-use crate::rest::resources::wait::Waits;
+use crate::rest::resources::wait::AddWaitParameters;
 use crate::rest::routing::routes;
 
 #[derive(OpenApi)]
@@ -71,23 +71,23 @@ use crate::rest::routing::routes;
         gateways::patch, health::healthz, health::readyz, metrics::metrics, openapi_json,
     ),
     components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
-    modifiers(&Sections, &Parameters, &Keys, &Waits, &Problems, &Token, &Scopes),
+    modifiers(&AddSectionPaths, &AddSharedParameters, &AddIdempotencyKeys, &AddWaitParameters, &AddProblemResponses, &AddBearerToken, &AddRequiredScopes),
 )]
-struct Description;
+struct OpenApiDescription;
 
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| serde_json::to_string(&description()).unwrap_or_default());
 
 /// The description of this REST.
 pub(crate) fn description() -> utoipa::openapi::OpenApi {
-    Description::openapi()
+    OpenApiDescription::openapi()
 }
 
 #[utoipa::path(
     get, path = "/openapi.json", tag = "health", operation_id = "openapi", summary = "This description",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value)), security(()),
 )]
-pub(crate) async fn openapi_json(request: HttpRequest) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn openapi_json(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     Ok(HttpResponse::Ok().content_type(JSON).body(DOCUMENT.as_str()))
 }
 
@@ -101,7 +101,7 @@ const DOCS_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'sel
                            base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// A file of the vendored page.
-pub(crate) async fn docs(request: HttpRequest) -> Result<HttpResponse, Problem> {
+pub(crate) async fn docs(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     let file = percent_decode(request.uri().path().trim_start_matches("/docs/"))?;
     let config = Arc::new(Config::new(["/openapi.json"]));
     match utoipa_swagger_ui::serve(&file, config) {
@@ -111,9 +111,9 @@ pub(crate) async fn docs(request: HttpRequest) -> Result<HttpResponse, Problem> 
             .content_type(file.content_type)
             .body(file.bytes.into_owned())),
         Ok(None) => {
-            Err(Problem::new(StatusCode::NOT_FOUND, "route-not-found", format!("the page has no file {file:?}")))
+            Err(HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", format!("the page has no file {file:?}")))
         }
-        Err(error) => Err(Problem::internal(format!("the page cannot be shown: {error}"))),
+        Err(error) => Err(HttpProblem::internal(format!("the page cannot be shown: {error}"))),
     }
 }
 
@@ -123,9 +123,9 @@ fn operations(item: &mut PathItem) -> Vec<&mut Operation> {
 
 /// The sections share their handlers, but each has its own paths: OpenAPI has no parameter that spans segments, and a
 /// `{section}` would also match `delta`.
-struct Sections;
+struct AddSectionPaths;
 
-impl Modify for Sections {
+impl Modify for AddSectionPaths {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         let Some(template) = openapi.paths.paths.remove("/api/v1/twins/{id}/{section}") else { return };
         for (section, name) in [("tags", "Tags"), ("desired", "Desired"), ("reported", "Reported")] {
@@ -158,9 +158,9 @@ fn takes_section(operation: &mut Operation) {
 }
 
 /// Parameters that many operations share.
-struct Parameters;
+struct AddSharedParameters;
 
-impl Modify for Parameters {
+impl Modify for AddSharedParameters {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         for (path, item) in &mut openapi.paths.paths {
             let conditional = path.starts_with("/api/v1/twins/{id}")
@@ -238,9 +238,9 @@ pub(crate) fn text_parameter(
 }
 
 /// Every error is a problem body, and some can befall any operation.
-struct Problems;
+struct AddProblemResponses;
 
-impl Modify for Problems {
+impl Modify for AddProblemResponses {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         for (path, item) in &mut openapi.paths.paths {
             let reads = item.get.is_some();
@@ -301,9 +301,9 @@ fn carry_problem(response: &mut Response) {
 }
 
 /// The bearer token, needed unless an operation says otherwise.
-struct Token;
+struct AddBearerToken;
 
-impl Modify for Token {
+impl Modify for AddBearerToken {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         let scheme = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
         openapi.components.get_or_insert_default().add_security_scheme("token", scheme);
@@ -313,9 +313,9 @@ impl Modify for Token {
 }
 
 /// The scope that each operation needs, as the table of routes has it.
-struct Scopes;
+struct AddRequiredScopes;
 
-impl Modify for Scopes {
+impl Modify for AddRequiredScopes {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         let endpoints = routes::api();
         for (path, item) in &mut openapi.paths.paths {

@@ -9,7 +9,7 @@ use twin_core::merge::strip_reserved;
 use twin_core::path::Path;
 use twin_core::value::{Members, Value};
 
-use super::problem::Problem;
+use super::problem::HttpProblem;
 use crate::limits::{BODY_BYTES_MAX, BODY_DISCARDED_BYTES_MAX, BODY_TIMEOUT};
 
 /// Content type of every JSON body.
@@ -22,7 +22,7 @@ pub(crate) const NDJSON: &str = "application/x-ndjson";
 
 /// The content types that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Accepts {
+pub(crate) enum AcceptedContentType {
     /// `application/json`.
     Json,
     /// Also `application/merge-patch+json`.
@@ -31,7 +31,7 @@ pub(crate) enum Accepts {
     Ndjson,
 }
 
-impl Accepts {
+impl AcceptedContentType {
     const fn types(self) -> &'static [&'static str] {
         match self {
             Self::Json => &[JSON],
@@ -49,29 +49,37 @@ pub(crate) struct JsonBody {
 }
 
 /// Reads and parses the body of a request.
-pub(crate) async fn read_json(request: &HttpRequest, payload: Payload, accepts: Accepts) -> Result<JsonBody, Problem> {
+pub(crate) async fn read_json(
+    request: &HttpRequest,
+    payload: Payload,
+    accepts: AcceptedContentType,
+) -> Result<JsonBody, HttpProblem> {
     let bytes = read_text(request, payload, accepts).await?;
     let value = json::parse(&bytes, "the body").map_err(|error| malformed(&error))?;
     Ok(JsonBody { value, bytes: bytes.len() })
 }
 
 /// Reads the body of a request, which is to be JSON.
-pub(crate) async fn read_text(request: &HttpRequest, payload: Payload, accepts: Accepts) -> Result<Vec<u8>, Problem> {
+pub(crate) async fn read_text(
+    request: &HttpRequest,
+    payload: Payload,
+    accepts: AcceptedContentType,
+) -> Result<Vec<u8>, HttpProblem> {
     check_content_type(request, accepts)?;
     let bytes = read_bytes(request, payload.into_inner()).await?;
     if let Some(mark) = byte_order_mark(&bytes) {
         let detail =
             format!("the body begins with a byte order mark ({mark}), which is no JSON: send it as UTF-8 without one");
-        return Err(Problem::bad_request("malformed-json", detail));
+        return Err(HttpProblem::bad_request("malformed-json", detail));
     }
     Ok(bytes)
 }
 
 /// The whole body of a request.
-pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload) -> Result<Vec<u8>, Problem> {
+pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload) -> Result<Vec<u8>, HttpProblem> {
     tokio::time::timeout(BODY_TIMEOUT, read(request, payload)).await.map_err(|_| {
         let detail = format!("the body did not arrive within {} s", BODY_TIMEOUT.as_secs());
-        Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+        HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
     })?
 }
 
@@ -86,14 +94,14 @@ fn byte_order_mark(bytes: &[u8]) -> Option<&'static str> {
 }
 
 /// A text that is not JSON, or no JSON that a document may hold.
-pub(crate) fn malformed(error: &JsonError) -> Problem {
+pub(crate) fn malformed(error: &JsonError) -> HttpProblem {
     let mut problem = match error {
         JsonError::Utf8 { .. } | JsonError::Syntax { .. } | JsonError::NotFinite { .. } => {
-            Problem::bad_request("malformed-json", error.to_string())
+            HttpProblem::bad_request("malformed-json", error.to_string())
         }
         // Well-formed, but no document may hold it.
         JsonError::Nesting { .. } | JsonError::Integer { .. } | JsonError::Duplicate { .. } => {
-            Problem::rule(error.code(), error.pointer().unwrap_or_default(), error.to_string())
+            HttpProblem::rule(error.code(), error.pointer().unwrap_or_default(), error.to_string())
         }
     };
     if let Some(pointer) = error.pointer() {
@@ -105,10 +113,10 @@ pub(crate) fn malformed(error: &JsonError) -> Problem {
     }
 }
 
-pub(crate) fn check_content_type(request: &HttpRequest, accepts: Accepts) -> Result<(), Problem> {
+pub(crate) fn check_content_type(request: &HttpRequest, accepts: AcceptedContentType) -> Result<(), HttpProblem> {
     let expected = accepts.types().join(" or ");
     let refused =
-        |detail: String| Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
+        |detail: String| Err(HttpProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported-media-type", detail));
     let Some(value) = request.headers().get(header::CONTENT_TYPE) else {
         return refused(format!("the body has no Content-Type; send {expected}"));
     };
@@ -134,21 +142,21 @@ pub(crate) fn check_content_type(request: &HttpRequest, accepts: Accepts) -> Res
 }
 
 /// Refuses a body where none is looked at: a client that sends one expects something of it.
-pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), Problem> {
+pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), HttpProblem> {
     let mut payload = payload.into_inner();
     while let Some(Ok(chunk)) = tokio::time::timeout(BODY_TIMEOUT, payload.next()).await.ok().flatten() {
         if !chunk.is_empty() {
             discard(&mut payload, BODY_DISCARDED_BYTES_MAX).await;
-            return Err(Problem::bad_request("body-not-taken", format!("{what} takes no body; leave it out")));
+            return Err(HttpProblem::bad_request("body-not-taken", format!("{what} takes no body; leave it out")));
         }
     }
     Ok(())
 }
 
-async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<Vec<u8>, Problem> {
+async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<Vec<u8>, HttpProblem> {
     let too_large = |found: String| {
         let detail = format!("the body has {found} bytes, the limit is {BODY_BYTES_MAX}");
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(BODY_BYTES_MAX as u64)
+        HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(BODY_BYTES_MAX as u64)
     };
     let declared = request.get_header::<actix_web::http::header::ContentLength>().map(|length| *length);
     if let Some(length) = declared
@@ -162,7 +170,7 @@ async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<V
     let mut bytes = Vec::with_capacity(declared.unwrap_or(0));
     while let Some(chunk) = payload.next().await {
         let chunk =
-            chunk.map_err(|error| Problem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+            chunk.map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
         if bytes.len() + chunk.len() > BODY_BYTES_MAX {
             discard(&mut payload, BODY_DISCARDED_BYTES_MAX).await;
             return Err(too_large(format!("more than {BODY_BYTES_MAX}")));
@@ -204,19 +212,19 @@ pub(crate) fn without_reserved(mut value: Value) -> Value {
 }
 
 /// The members of a body that must be an object and may have only members `known`.
-pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Members, Problem> {
+pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     members_at(&Path::root(), value, known, what)
 }
 
 /// Checks that the value at `path` in a body is an object with only `known` members, and returns them.
-pub(crate) fn members_at(path: &Path, value: Value, known: &[&str], what: &str) -> Result<Members, Problem> {
+pub(crate) fn members_at(path: &Path, value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     let Value::Object(members) = value else {
-        return Err(Problem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object")));
+        return Err(HttpProblem::rule("not-an-object", path.to_string(), format!("{what} is a JSON object")));
     };
     if let Some(unknown) = members.keys().find(|key| !known.contains(&&***key)) {
         let pointer = path.child(unknown).to_string();
         let detail = format!("{what} has no member {unknown:?}; it takes {}", known.join(", "));
-        return Err(Problem::rule("unknown-member", pointer, detail));
+        return Err(HttpProblem::rule("unknown-member", pointer, detail));
     }
     Ok(members)
 }
@@ -226,35 +234,35 @@ mod tests {
     use super::*;
     use actix_web::test::TestRequest;
 
-    fn content_type(value: Option<&str>, accepts: Accepts) -> Result<(), u16> {
+    fn content_type(value: Option<&str>, accepts: AcceptedContentType) -> Result<(), u16> {
         let request = value.map_or_else(TestRequest::put, |v| TestRequest::put().insert_header(("content-type", v)));
         check_content_type(&request.to_http_request(), accepts).map_err(|p| p.response().status().as_u16())
     }
 
     #[test]
     fn only_json_is_taken_and_a_merge_patch_by_patch() {
-        assert_eq!(content_type(Some("application/json"), Accepts::Json), Ok(()));
-        assert_eq!(content_type(Some("Application/JSON; charset=\"UTF-8\""), Accepts::Json), Ok(()));
-        assert_eq!(content_type(Some(MERGE_PATCH), Accepts::MergePatch), Ok(()));
-        assert_eq!(content_type(Some(MERGE_PATCH), Accepts::Json), Err(415));
+        assert_eq!(content_type(Some("application/json"), AcceptedContentType::Json), Ok(()));
+        assert_eq!(content_type(Some("Application/JSON; charset=\"UTF-8\""), AcceptedContentType::Json), Ok(()));
+        assert_eq!(content_type(Some(MERGE_PATCH), AcceptedContentType::MergePatch), Ok(()));
+        assert_eq!(content_type(Some(MERGE_PATCH), AcceptedContentType::Json), Err(415));
         for bad in ["text/plain", "application/json; charset=latin1", "application/jsonp", ""] {
-            assert_eq!(content_type(Some(bad), Accepts::MergePatch), Err(415), "{bad}");
+            assert_eq!(content_type(Some(bad), AcceptedContentType::MergePatch), Err(415), "{bad}");
         }
-        assert_eq!(content_type(None, Accepts::Json), Err(415));
-        assert_eq!(content_type(Some("application/x-ndjson; charset=utf-8"), Accepts::Ndjson), Ok(()));
-        assert_eq!(content_type(Some(JSON), Accepts::Ndjson), Err(415));
-        assert_eq!(content_type(Some(NDJSON), Accepts::MergePatch), Err(415));
+        assert_eq!(content_type(None, AcceptedContentType::Json), Err(415));
+        assert_eq!(content_type(Some("application/x-ndjson; charset=utf-8"), AcceptedContentType::Ndjson), Ok(()));
+        assert_eq!(content_type(Some(JSON), AcceptedContentType::Ndjson), Err(415));
+        assert_eq!(content_type(Some(NDJSON), AcceptedContentType::MergePatch), Err(415));
     }
 
     async fn parsed(body: &'static [u8]) -> Result<Value, u16> {
         read_body(body).await.map_err(|problem| problem.response().status().as_u16())
     }
 
-    async fn read_body(body: &'static [u8]) -> Result<Value, Problem> {
+    async fn read_body(body: &'static [u8]) -> Result<Value, HttpProblem> {
         let (request, payload) =
             TestRequest::put().insert_header(("content-type", JSON)).set_payload(body).to_http_parts();
         let payload = <Payload as actix_web::FromRequest>::from_request(&request, &mut { payload }).await.unwrap();
-        read_json(&request, payload, Accepts::Json).await.map(|body| body.value)
+        read_json(&request, payload, AcceptedContentType::Json).await.map(|body| body.value)
     }
 
     #[tokio::test]

@@ -10,18 +10,18 @@ use twin_core::payload::Payload;
 use twin_core::value::Members;
 
 use super::body::malformed;
-use super::problem::Problem;
+use super::problem::HttpProblem;
 
 const PAYLOAD: &str = "payload";
 
 /// An object's members, as they stand in a text.
-struct Written<'a>(Vec<(String, &'a RawValue)>);
+struct RawMembers<'a>(Vec<(String, &'a RawValue)>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Written<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct InOrder;
-        impl<'de> Visitor<'de> for InOrder {
-            type Value = Written<'de>;
+        struct OrderedMembersVisitor;
+        impl<'de> Visitor<'de> for OrderedMembersVisitor {
+            type Value = RawMembers<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
@@ -35,20 +35,20 @@ impl<'de: 'a, 'a> Deserialize<'de> for Written<'a> {
                     }
                     members.push((name, value));
                 }
-                Ok(Written(members))
+                Ok(RawMembers(members))
             }
         }
-        deserializer.deserialize_map(InOrder)
+        deserializer.deserialize_map(OrderedMembersVisitor)
     }
 }
 
 /// The members of a method call but for its payload, and the payload.
-pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), Problem> {
+pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
     let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
     let unfit = |error: serde_json::Error| {
-        Problem::rule("not-an-object", "", format!("a method call is a JSON object of different members: {error}"))
+        HttpProblem::rule("not-an-object", "", format!("a method call is a JSON object of different members: {error}"))
     };
-    let Written(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
+    let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
     let (mut members, mut payload) = (Members::new(), Payload::Empty);
     for (name, value) in written {
         let value = value.get().as_bytes();

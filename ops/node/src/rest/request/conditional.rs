@@ -9,7 +9,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use twin_core::command::Precondition;
 
-use super::problem::Problem;
+use super::problem::HttpProblem;
 
 /// Hexadecimal digits of the representation's hash.
 const HASH_DIGITS: usize = 16;
@@ -34,15 +34,15 @@ struct EntityTag {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Condition {
+enum EtagCondition {
     Any,
     Tags(Vec<EntityTag>),
 }
 
-fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Condition>, Problem> {
+fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<EtagCondition>, HttpProblem> {
     let malformed = |why: &str| {
         let detail = format!("header {name}: {why}; it is `*` or a list of entity tags such as \"abc\", \"def\"");
-        Problem::bad_request("bad-condition", detail)
+        HttpProblem::bad_request("bad-condition", detail)
     };
     let mut any = false;
     let mut tags = Vec::new();
@@ -58,8 +58,8 @@ fn condition(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Condition>
     }
     match (given, any, tags.is_empty()) {
         (false, ..) => Ok(None),
-        (true, true, true) => Ok(Some(Condition::Any)),
-        (true, false, false) => Ok(Some(Condition::Tags(tags))),
+        (true, true, true) => Ok(Some(EtagCondition::Any)),
+        (true, false, false) => Ok(Some(EtagCondition::Tags(tags))),
         (true, true, false) => Err(malformed("`*` stands alone")),
         (true, false, true) => Err(malformed("it is empty")),
     }
@@ -103,13 +103,13 @@ fn steering_part(opaque: &str) -> &str {
 }
 
 /// `If-Match` as it stands in a body.
-pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, Problem> {
+pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, HttpProblem> {
     if text.trim() == "*" {
         return Ok(Precondition::Exists);
     }
     let malformed = |why: &str| {
         let detail = format!("ifMatch: {why}; it is `*` or a list of entity tags such as \"abc\", \"def\"");
-        Problem::bad_request("bad-condition", detail)
+        HttpProblem::bad_request("bad-condition", detail)
     };
     let mut tags = Vec::new();
     parse_tags(text, &mut tags).map_err(malformed)?;
@@ -123,17 +123,17 @@ fn any_of(tags: &[EntityTag]) -> Precondition {
 }
 
 /// The condition of a write.
-pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, Problem> {
+pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpProblem> {
     let if_match = condition(request.headers(), &header::IF_MATCH)?;
     let if_none_match = condition(request.headers(), &header::IF_NONE_MATCH)?;
     match (if_match, if_none_match) {
         (None, None) => Ok(Precondition::None),
-        (Some(Condition::Any), None) => Ok(Precondition::Exists),
-        (Some(Condition::Tags(tags)), None) => Ok(any_of(&tags)),
-        (None, Some(Condition::Any)) => Ok(Precondition::Absent),
+        (Some(EtagCondition::Any), None) => Ok(Precondition::Exists),
+        (Some(EtagCondition::Tags(tags)), None) => Ok(any_of(&tags)),
+        (None, Some(EtagCondition::Any)) => Ok(Precondition::Absent),
         // A twin that exists and does not: nothing fulfils both.
-        (Some(_), Some(Condition::Any)) => Ok(Precondition::AnyOf(Vec::new())),
-        (_, Some(Condition::Tags(_))) => Err(Problem::bad_request(
+        (Some(_), Some(EtagCondition::Any)) => Ok(Precondition::AnyOf(Vec::new())),
+        (_, Some(EtagCondition::Tags(_))) => Err(HttpProblem::bad_request(
             "bad-condition",
             "a write takes If-None-Match only as `*` (the twin must not exist); for a known state use If-Match",
         )),
@@ -141,12 +141,12 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, Proble
 }
 
 /// Refuses the conditions of a write that cannot be held to them: ignored, they would promise what nobody keeps.
-pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), Problem> {
+pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     for name in [header::IF_MATCH, header::IF_NONE_MATCH] {
         if request.headers().contains_key(&name) {
             let detail =
                 format!("header {name}: {what} has no etag, so a write to it takes no condition; leave it out");
-            return Err(Problem::bad_request("bad-condition", detail));
+            return Err(HttpProblem::bad_request("bad-condition", detail));
         }
     }
     Ok(())
@@ -162,19 +162,19 @@ pub(crate) enum ReadOutcome {
 }
 
 /// Compares a read's conditions with the representation's ETag header.
-pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ReadOutcome, Problem> {
+pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ReadOutcome, HttpProblem> {
     let current = etag.trim_matches('"');
-    if let Some(Condition::Tags(tags)) = condition(request.headers(), &header::IF_MATCH)?
+    if let Some(EtagCondition::Tags(tags)) = condition(request.headers(), &header::IF_MATCH)?
         && !tags.iter().any(|tag| !tag.weak && steering_part(&tag.opaque) == steering_part(current))
     {
         let detail = format!("If-Match names none of the current etag {etag}");
-        return Err(Problem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail));
+        return Err(HttpProblem::new(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail));
     }
     // Comparison is weak here (RFC 9110 section 13.1.2).
     let has_it = match condition(request.headers(), &header::IF_NONE_MATCH)? {
         None => false,
-        Some(Condition::Any) => true,
-        Some(Condition::Tags(tags)) => tags.iter().any(|tag| tag.opaque == current),
+        Some(EtagCondition::Any) => true,
+        Some(EtagCondition::Tags(tags)) => tags.iter().any(|tag| tag.opaque == current),
     };
     Ok(if has_it { ReadOutcome::NotModified } else { ReadOutcome::Full })
 }

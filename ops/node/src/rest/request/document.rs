@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::body::JSON;
 use super::conditional::{ReadOutcome, etag, read_condition};
-use super::problem::Problem;
+use super::problem::HttpProblem;
 
 /// Bytes of a twin's JSON beside its sections, about.
 const HEAD_BYTES: usize = 512;
@@ -146,12 +146,12 @@ impl<'a> TwinBody<'a> {
     }
 }
 
-pub(crate) fn render<T: Serialize>(body: &T) -> Result<Vec<u8>, Problem> {
+pub(crate) fn render<T: Serialize>(body: &T) -> Result<Vec<u8>, HttpProblem> {
     serde_json::to_vec(body)
-        .map_err(|error| Problem::internal(format!("the answer cannot be written as JSON: {error}")))
+        .map_err(|error| HttpProblem::internal(format!("the answer cannot be written as JSON: {error}")))
 }
 
-impl From<ViewError> for Problem {
+impl From<ViewError> for HttpProblem {
     fn from(error: ViewError) -> Self {
         Self::internal(error.to_string())
     }
@@ -203,7 +203,7 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
 }
 
 /// 200 with any JSON.
-pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> Result<HttpResponse, Problem> {
+pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> Result<HttpResponse, HttpProblem> {
     Ok(HttpResponse::build(status).content_type(JSON).body(render(body)?))
 }
 
@@ -212,12 +212,12 @@ pub(crate) fn answer_read<T: Serialize>(
     request: &HttpRequest,
     document: &TwinDocument,
     representation: &T,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     answer_bytes(request, &document.steering_etag, render(representation)?)
 }
 
 /// Answers a read with a representation that is already rendered, honouring the request's conditions.
-pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>) -> Result<HttpResponse, Problem> {
+pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>) -> Result<HttpResponse, HttpProblem> {
     let etag = etag(steering, &bytes);
     let outcome = read_condition(request, &etag)?;
     let status = match outcome {
@@ -237,7 +237,7 @@ pub(crate) fn answer_write(
     status: StatusCode,
     document: &TwinDocument,
     connected: bool,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     Ok(answer_written(status, &document.steering_etag, render(&TwinBody::new(document, connected))?))
 }
 
@@ -250,7 +250,7 @@ pub(crate) fn answer_written(status: StatusCode, steering: &str, bytes: Vec<u8>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use twin_core::command::{Command, Precondition, Sender, StateBody};
+    use twin_core::command::{MessageSender, Precondition, StateBody, TwinCommand};
     use twin_core::ids::{GatewayName, SiteId};
     use twin_core::json::parse;
     use twin_core::numbers::{AttachmentNo, Boot, Floor, OutboxId, Seq, Stay};
@@ -283,7 +283,7 @@ mod tests {
         };
         let json = |text: &str| parse(text.as_bytes(), "test").unwrap();
         let site = SiteId::new("store-1").unwrap();
-        let put = Command::Put {
+        let put = TwinCommand::Put {
             site: Some(site.clone()),
             tags: json(r#"{"shelf": {"row": [4, "\u00e9\"\n"]}}"#),
             desired: json(r#"{"price": 2, "unit": {"name": "kg", "empty": {}}}"#),
@@ -293,16 +293,16 @@ mod tests {
         check(&twin, true);
         let gateway = GatewayId { site, name: GatewayName::new("gw").unwrap() };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
-        let sender = Sender { gateway, outbox: OutboxId([1; 16]), stay };
+        let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
         let attach =
-            Command::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true };
+            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true };
         step(&mut twin, attach, 1_700_000_001_000);
         check(&twin, true);
         check(&twin, false);
         let set = |key: &str, value| Op::Set { path: Path::from_keys([key]), value };
         let ops = vec![set("price", 2.0.into()), set("!", json("[]")), set("temperature", 21.5.into())];
         let one = Seq::new(1);
-        let report = Command::State { sender, first: one, last: one, body: StateBody::Report(ops) };
+        let report = TwinCommand::State { sender, first: one, last: one, body: StateBody::Report(ops) };
         step(&mut twin, report, 1_700_000_002_345);
         check(&twin, true);
     }

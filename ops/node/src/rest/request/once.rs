@@ -3,11 +3,11 @@
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse};
 use ring::digest::{Context, SHA256};
-use twin_core::command::{ChangeKind, Command, Precondition, SectionChange};
-use twin_core::credentials::{Credentials, Proof};
+use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{IdempotencyKey, SiteId};
 use twin_core::json::to_compact;
-use twin_core::once::{Fingerprint, Once, OnceAnswer, OnceOutcome};
+use twin_core::once::{IdempotentAnswer, IdempotentChange, IdempotentOutcome, RequestFingerprint};
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
 use twin_transports::auth::hex;
@@ -16,7 +16,7 @@ use utoipa::openapi::header::HeaderBuilder;
 use utoipa::openapi::path::{Operation, ParameterIn};
 use utoipa::openapi::{RefOr, ResponseBuilder};
 
-use super::problem::Problem;
+use super::problem::HttpProblem;
 use crate::rest::openapi::description::text_parameter;
 use crate::rest::resources::steer::steered;
 
@@ -30,45 +30,48 @@ const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
 const BAD_KEY: &str = "bad-idempotency-key";
 
 /// A key as it stands in a body.
-pub(crate) fn key_of_text(text: &str) -> Result<IdempotencyKey, Problem> {
-    IdempotencyKey::new(text).map_err(|error| Problem::bad_request(BAD_KEY, error.to_string()))
+pub(crate) fn key_of_text(text: &str) -> Result<IdempotencyKey, HttpProblem> {
+    IdempotencyKey::new(text).map_err(|error| HttpProblem::bad_request(BAD_KEY, error.to_string()))
 }
 
 /// The request's key, with or without the quotes that RFC 9651 puts around a string.
-pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Problem> {
+pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpProblem> {
     let mut given = headers.get_all(KEY);
     let Some(value) = given.next() else { return Ok(None) };
     if given.next().is_some() {
-        return Err(Problem::bad_request(BAD_KEY, "header Idempotency-Key is given twice; a change has one key"));
+        return Err(HttpProblem::bad_request(BAD_KEY, "header Idempotency-Key is given twice; a change has one key"));
     }
     let Ok(text) = value.to_str() else {
-        return Err(Problem::bad_request(BAD_KEY, "header Idempotency-Key has characters that are not visible ASCII"));
+        return Err(HttpProblem::bad_request(
+            BAD_KEY,
+            "header Idempotency-Key has characters that are not visible ASCII",
+        ));
     };
     let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     key_of_text(bare).map(Some)
 }
 
 /// Refuses a key where nothing would keep it: ignored, it would promise what is not so.
-pub(crate) fn keyless(request: &HttpRequest, what: &str) -> Result<(), Problem> {
+pub(crate) fn keyless(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     if !request.headers().contains_key(KEY) {
         return Ok(());
     }
     let detail = format!("header Idempotency-Key: {what} takes no key; leave it out");
-    Err(Problem::bad_request("idempotency-key-not-taken", detail))
+    Err(HttpProblem::bad_request("idempotency-key-not-taken", detail))
 }
 
 /// The change, with its key if it has one.
-pub(crate) fn once(change: Command, key: Option<IdempotencyKey>) -> Command {
+pub(crate) fn once(change: TwinCommand, key: Option<IdempotencyKey>) -> TwinCommand {
     match key {
         None => change,
-        Some(key) => Command::Once(Box::new(Once { key, fingerprint: fingerprint(&change), change })),
+        Some(key) => TwinCommand::Once(Box::new(IdempotentChange { key, fingerprint: fingerprint(&change), change })),
     }
 }
 
 /// The request's key, with the fingerprint of a change that no twin makes: of `kind` and everything that it is to do.
-pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result<Option<KeyedChange>, Problem> {
+pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result<Option<KeyedChange>, HttpProblem> {
     let Some(key) = key(request.headers())? else { return Ok(None) };
-    let mut parts = Parts(Context::new(&SHA256));
+    let mut parts = FingerprintHasher(Context::new(&SHA256));
     parts.add(kind);
     for part in asked {
         parts.add(part);
@@ -78,16 +81,17 @@ pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result
 
 /// Of what the change is to do and under which condition, however its JSON was written. Stored with twins: what is hashed here may
 /// change only together with a new version in its first part.
-fn fingerprint(change: &Command) -> Fingerprint {
-    let mut parts = Parts(Context::new(&SHA256));
+fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
+    let mut parts = FingerprintHasher(Context::new(&SHA256));
     match change {
-        Command::Put { site, tags, desired, precondition } => {
+        TwinCommand::Put { site, tags, desired, precondition } => {
             parts.put(site.as_ref(), [Some(tags), Some(desired)], precondition);
         }
-        Command::PutBriefly { site, tags, desired, precondition, .. } => {
+        TwinCommand::PutBriefly { site, tags, desired, precondition, .. } => {
             parts.put(site.as_ref(), [tags.as_ref(), desired.as_ref()], precondition);
         }
-        Command::Steer { tags, desired, precondition } | Command::SteerBriefly { tags, desired, precondition } => {
+        TwinCommand::Steer { tags, desired, precondition }
+        | TwinCommand::SteerBriefly { tags, desired, precondition } => {
             parts.add("steer 1");
             parts.section(tags.as_ref());
             parts.section(desired.as_ref());
@@ -96,27 +100,27 @@ fn fingerprint(change: &Command) -> Fingerprint {
         // Nothing else takes a key: the twin refuses it.
         _ => {}
     }
-    if let Command::PutBriefly { credentials: Some(credentials), .. } = change {
+    if let TwinCommand::PutBriefly { credentials: Some(credentials), .. } = change {
         parts.credentials(credentials);
     }
     parts.finish()
 }
 
-struct Parts(Context);
+struct FingerprintHasher(Context);
 
-impl Parts {
+impl FingerprintHasher {
     /// With its length before it: no two lists of parts are one text.
     fn add(&mut self, part: &str) {
         self.0.update(&(part.len() as u64).to_be_bytes());
         self.0.update(part.as_bytes());
     }
 
-    fn finish(self) -> Fingerprint {
+    fn finish(self) -> RequestFingerprint {
         let digest = self.0.finish();
         let half = |from: usize| {
             digest.as_ref().iter().skip(from).take(8).fold(0_u64, |number, byte| number << 8 | u64::from(*byte))
         };
-        Fingerprint(half(0), half(8))
+        RequestFingerprint(half(0), half(8))
     }
 
     fn put(&mut self, site: Option<&SiteId>, sections: [Option<&Value>; 2], precondition: &Precondition) {
@@ -149,13 +153,13 @@ impl Parts {
         self.add(&value);
     }
 
-    fn credentials(&mut self, Credentials { proof, is_disabled }: &Credentials) {
+    fn credentials(&mut self, DeviceCredentials { proof, is_disabled }: &DeviceCredentials) {
         self.add(if *is_disabled { "disabled" } else { "enabled" });
         let (kind, parts) = match proof {
-            Proof::DerivedKey => ("derived key", &[][..]),
-            Proof::Keys(keys) => ("keys", &keys[..]),
-            Proof::Certificate(sha256) => ("certificate", &[sha256.to_vec()][..]),
-            Proof::Thumbprints(thumbprints) => ("thumbprints", &thumbprints[..]),
+            AuthenticationMethod::DerivedKey => ("derived key", &[][..]),
+            AuthenticationMethod::Keys(keys) => ("keys", &keys[..]),
+            AuthenticationMethod::Certificate(sha256) => ("certificate", &[sha256.to_vec()][..]),
+            AuthenticationMethod::Thumbprints(thumbprints) => ("thumbprints", &thumbprints[..]),
         };
         self.add(kind);
         for part in parts {
@@ -180,8 +184,8 @@ impl Parts {
 }
 
 /// Says on the answer what came of the change, in the same words each time.
-pub(crate) fn tell(response: &mut HttpResponse, once: &OnceAnswer) {
-    let OnceOutcome { version, desired_version, steering_etag, .. } = &once.outcome;
+pub(crate) fn tell(response: &mut HttpResponse, once: &IdempotentAnswer) {
+    let IdempotentOutcome { version, desired_version, steering_etag, .. } = &once.outcome;
     tell_outcome(
         response,
         &format!("version={version}, desired-version={desired_version}, etag=\"{steering_etag}\""),
@@ -201,9 +205,9 @@ pub(crate) fn tell_outcome(response: &mut HttpResponse, outcome: &str, replayed:
 }
 
 /// Adds idempotency keys to the OpenAPI description.
-pub(crate) struct Keys;
+pub(crate) struct AddIdempotencyKeys;
 
-impl Modify for Keys {
+impl Modify for AddIdempotencyKeys {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         steered(openapi).for_each(|operation| describe(operation, OF_TWINS));
         for (path, what) in KEYED {
@@ -294,26 +298,27 @@ mod tests {
         let json = |text: &str| parse(text.as_bytes(), "x").unwrap();
         let steer = |at: &str, kind, precondition| {
             let desired = Some(SectionChange { at: Path::from_pointer(at).unwrap(), kind });
-            Command::Steer { tags: None, desired, precondition }
+            TwinCommand::Steer { tags: None, desired, precondition }
         };
         let merge = |text: &str| ChangeKind::Merge(json(text));
         let first = fingerprint(&steer("", merge(r#"{"a": 1, "b": 2}"#), Precondition::None));
         assert_eq!(first, fingerprint(&steer("", merge(r#"{"b":2,"a":1}"#), Precondition::None)));
-        let Command::Steer { tags, desired, precondition } = steer("", merge(r#"{"a":1,"b":2}"#), Precondition::None)
+        let TwinCommand::Steer { tags, desired, precondition } =
+            steer("", merge(r#"{"a":1,"b":2}"#), Precondition::None)
         else {
             unreachable!()
         };
         assert_eq!(
             first,
-            fingerprint(&Command::SteerBriefly { tags: tags.clone(), desired: desired.clone(), precondition })
+            fingerprint(&TwinCommand::SteerBriefly { tags: tags.clone(), desired: desired.clone(), precondition })
         );
-        let put = |site: Option<&str>, tags: &str| Command::Put {
+        let put = |site: Option<&str>, tags: &str| TwinCommand::Put {
             site: site.map(|site| SiteId::new(site).unwrap()),
             tags: json(tags),
             desired: Value::empty_object(),
             precondition: Precondition::None,
         };
-        let briefly = |tags: Option<&str>, desired: Option<&str>| Command::PutBriefly {
+        let briefly = |tags: Option<&str>, desired: Option<&str>| TwinCommand::PutBriefly {
             site: None,
             tags: tags.map(json),
             desired: desired.map(json),
@@ -330,12 +335,12 @@ mod tests {
             steer("", ChangeKind::Remove, Precondition::None),
             steer("", merge(r#"{"a": 1, "b": 2}"#), Precondition::Exists),
             steer("", merge(r#"{"a": 1, "b": 2}"#), Precondition::AnyOf(vec!["1-1-1".into()])),
-            Command::Steer { tags: desired, desired: tags, precondition: Precondition::None },
+            TwinCommand::Steer { tags: desired, desired: tags, precondition: Precondition::None },
             put(None, "{}"),
             put(Some("s"), "{}"),
             put(None, r#"{"a":1}"#),
         ];
-        let mut all: Vec<Fingerprint> = others.iter().map(fingerprint).collect();
+        let mut all: Vec<RequestFingerprint> = others.iter().map(fingerprint).collect();
         all.push(first);
         for (at, one) in all.iter().enumerate() {
             assert!(!all[..at].contains(one), "{at}");
@@ -345,12 +350,12 @@ mod tests {
     /// Fingerprints are stored, so the next release must compute the same ones.
     #[test]
     fn a_fingerprint_is_the_same_in_every_release() {
-        let put = Command::Put {
+        let put = TwinCommand::Put {
             site: None,
             tags: Value::empty_object(),
             desired: Value::empty_object(),
             precondition: Precondition::None,
         };
-        assert_eq!(fingerprint(&put), Fingerprint(0x3180_ba96_eb24_9b16, 0x1d7c_b739_2f6e_c199));
+        assert_eq!(fingerprint(&put), RequestFingerprint(0x3180_ba96_eb24_9b16, 0x1d7c_b739_2f6e_c199));
     }
 }

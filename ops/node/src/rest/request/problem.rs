@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, ResponseError};
 use serde::Serialize;
-use twin_cluster::tokens::{Admin, Scope};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 use twin_core::refusal::Refusal;
 use utoipa::ToSchema;
 
@@ -17,10 +17,10 @@ pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// A refusal as HTTP sees it. Boxed: it is the rare side of every result.
 #[derive(Clone, Debug)]
-pub(crate) struct Problem(Box<Parts>);
+pub(crate) struct HttpProblem(Box<HttpProblemFields>);
 
 #[derive(Clone, Debug)]
-struct Parts {
+struct HttpProblemFields {
     status: StatusCode,
     code: &'static str,
     detail: String,
@@ -100,7 +100,7 @@ fn shorten(text: &mut String) {
     }
 }
 
-impl Problem {
+impl HttpProblem {
     /// With texts that are not long, whatever the input that they repeat.
     pub(crate) fn shortened(mut self) -> Self {
         shorten(&mut self.0.detail);
@@ -112,7 +112,7 @@ impl Problem {
 
     /// As one item of a stream has it.
     pub(crate) fn of_item(&self) -> ItemProblem<'_> {
-        let Parts { status, code, detail, rule, pointer, limit, retry_after, .. } = &*self.0;
+        let HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, .. } = &*self.0;
         ItemProblem {
             status: status.as_u16(),
             code,
@@ -139,11 +139,11 @@ impl Problem {
     pub(crate) fn new(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         let (rule, pointer, limit, retry_after, allow, scope) = (None, None, None, None, None, None);
-        Self(Box::new(Parts { status, code, detail, rule, pointer, limit, retry_after, allow, scope }))
+        Self(Box::new(HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, allow, scope }))
     }
 
     /// The token holds, but may not do this.
-    pub(crate) fn scope(admin: &Admin, needed: Scope) -> Self {
+    pub(crate) fn scope(admin: &AuthenticatedAdmin, needed: TokenScope) -> Self {
         let (has, needed) = (admin.scope.as_str(), needed.as_str());
         let detail = format!("this needs a token of scope {needed}, and {} has scope {has}", admin.name);
         let mut problem = Self::new(StatusCode::FORBIDDEN, "insufficient-scope", detail);
@@ -198,7 +198,7 @@ impl Problem {
 
     /// The response that carries it.
     pub(crate) fn response(&self) -> HttpResponse {
-        let Parts { status, code, detail, rule, pointer, limit, retry_after, allow, scope } = &*self.0;
+        let HttpProblemFields { status, code, detail, rule, pointer, limit, retry_after, allow, scope } = &*self.0;
         let mut response = HttpResponse::build(*status);
         response.content_type(PROBLEM_JSON);
         if let Some(after) = retry_after {
@@ -270,7 +270,7 @@ fn status_of(refusal: &Refusal) -> StatusCode {
     }
 }
 
-impl From<Refusal> for Problem {
+impl From<Refusal> for HttpProblem {
     fn from(refusal: Refusal) -> Self {
         let mut problem = Self::new(status_of(&refusal), refusal.code(), refusal.to_string());
         problem.0.retry_after = refusal.retry_after();
@@ -288,13 +288,13 @@ impl From<Refusal> for Problem {
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for HttpProblem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.0.code, self.0.detail)
     }
 }
 
-impl ResponseError for Problem {
+impl ResponseError for HttpProblem {
     fn status_code(&self) -> StatusCode {
         self.0.status
     }
@@ -310,14 +310,14 @@ mod tests {
     use actix_web::body::MessageBody as _;
     use twin_core::refusal::RuleViolation;
 
-    fn body(problem: &Problem) -> serde_json::Value {
+    fn body(problem: &HttpProblem) -> serde_json::Value {
         let response = problem.response();
         serde_json::from_slice(&response.into_body().try_into_bytes().ok().unwrap()).unwrap()
     }
 
     #[test]
     fn a_broken_rule_names_pointer_limit_and_rule() {
-        let problem = Problem::from(Refusal::Rule(RuleViolation {
+        let problem = HttpProblem::from(Refusal::Rule(RuleViolation {
             code: "depth".into(),
             pointer: "/desired/a".into(),
             message: "too deep".into(),
@@ -341,7 +341,7 @@ mod tests {
             (Refusal::Unavailable { message: "no leader".into(), retry_after_ms: 20 }, 503),
         ] {
             let ms = refusal.retry_after().unwrap().as_millis() as u64;
-            let problem = Problem::from(refusal);
+            let problem = HttpProblem::from(refusal);
             let response = problem.response();
             assert_eq!(response.status(), status);
             assert_eq!(response.headers().get("retry-after").unwrap(), ms.div_ceil(1000).to_string().as_str());
@@ -351,14 +351,14 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_for_an_item_and_never_within_a_character() {
-        let problem = Problem::bad_request("bad-id", "\u{20ac}".repeat(1000)).at("/a".repeat(1000)).shortened();
+        let problem = HttpProblem::bad_request("bad-id", "\u{20ac}".repeat(1000)).at("/a".repeat(1000)).shortened();
         let item = problem.of_item();
         assert_eq!((item.detail.len(), item.detail.len() % 3, item.pointer.unwrap().len()), (510, 0, 512));
     }
 
     #[test]
     fn problems_have_the_content_type_of_rfc_9457() {
-        let response = Problem::from(Refusal::OutcomeUnknown).response();
+        let response = HttpProblem::from(Refusal::OutcomeUnknown).response();
         assert_eq!(response.status(), 504);
         assert_eq!(response.headers().get("content-type").unwrap(), PROBLEM_JSON);
     }

@@ -2,16 +2,16 @@
 
 use actix_web::HttpRequest;
 
-use super::problem::Problem;
+use super::problem::HttpProblem;
 use super::segments::percent_decode;
 
 /// The parameters of a request, each at most once.
 #[derive(Debug, Default)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub(crate) struct QueryParameters(Vec<(String, String)>);
 
-impl Query {
+impl QueryParameters {
     /// Reads the request's parameters; only those `known` are allowed.
-    pub(crate) fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, Problem> {
+    pub(crate) fn read(request: &HttpRequest, known: &[&str]) -> Result<Self, HttpProblem> {
         let mut parameters: Vec<(String, String)> = Vec::new();
         for (_, parameter) in self::parameters(request.query_string()) {
             let (name, value) = parameter?;
@@ -22,10 +22,10 @@ impl Query {
                     format!("it takes {}", known.join(", "))
                 };
                 let detail = format!("this resource has no query parameter {name:?}; {allowed}");
-                return Err(Problem::bad_request("unknown-parameter", detail));
+                return Err(HttpProblem::bad_request("unknown-parameter", detail));
             }
             if parameters.iter().any(|(before, _)| *before == name) {
-                return Err(Problem::bad_request(
+                return Err(HttpProblem::bad_request(
                     "repeated-parameter",
                     format!("query parameter {name:?} is given twice"),
                 ));
@@ -44,20 +44,20 @@ impl Query {
     }
 
     /// A parameter that is `true` or `false`.
-    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Problem> {
+    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, HttpProblem> {
         match self.get(name) {
             None => Ok(None),
             Some("true") => Ok(Some(true)),
             Some("false") => Ok(Some(false)),
             Some(text) => {
                 let detail = format!("query parameter {name:?} is true or false, not {text:?}");
-                Err(Problem::bad_request("bad-flag", detail))
+                Err(HttpProblem::bad_request("bad-flag", detail))
             }
         }
     }
 
     /// A parameter that is a number of `range`.
-    pub(crate) fn number(&self, name: &str, range: std::ops::RangeInclusive<u64>) -> Result<Option<u64>, Problem> {
+    pub(crate) fn number(&self, name: &str, range: std::ops::RangeInclusive<u64>) -> Result<Option<u64>, HttpProblem> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         match text.parse::<u64>() {
@@ -65,14 +65,14 @@ impl Query {
             _ => {
                 let (first, last) = (range.start(), range.end());
                 let detail = format!("query parameter {name:?} is a whole number from {first} to {last}, not {text:?}");
-                Err(Problem::bad_request("bad-number", detail).with_limit(*last))
+                Err(HttpProblem::bad_request("bad-number", detail).with_limit(*last))
             }
         }
     }
 }
 
 /// The parameters of a query: each as it was sent, and its name and value decoded.
-pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, Result<(String, String), Problem>)> {
+pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, Result<(String, String), HttpProblem>)> {
     let decoded = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         Ok((percent_decode(&name.replace('+', " "))?, percent_decode(&value.replace('+', " "))?))
@@ -94,8 +94,8 @@ mod tests {
     use super::*;
     use actix_web::test::TestRequest;
 
-    fn read(query: &str, known: &[&str]) -> Result<Query, Problem> {
-        Query::read(&TestRequest::with_uri(&format!("/x?{query}")).to_http_request(), known)
+    fn read(query: &str, known: &[&str]) -> Result<QueryParameters, HttpProblem> {
+        QueryParameters::read(&TestRequest::with_uri(&format!("/x?{query}")).to_http_request(), known)
     }
 
     #[test]

@@ -10,7 +10,7 @@ use twin_core::ids::{ChangeId, GatewayName, SiteId, TokenName, TwinId};
 use twin_core::limits::NAME_BYTES_MAX;
 use twin_core::path::Path;
 
-use super::problem::Problem;
+use super::problem::HttpProblem;
 
 /// Segments before the first one that differs: `/api/v1/twins/{id}` has its id at 3.
 const NAME_AT: usize = 3;
@@ -20,9 +20,9 @@ fn segment(request: &HttpRequest, at: usize) -> &str {
 }
 
 /// Decodes each `%XX` of `text` once.
-pub(crate) fn percent_decode(text: &str) -> Result<String, Problem> {
+pub(crate) fn percent_decode(text: &str) -> Result<String, HttpProblem> {
     let malformed = |at: usize| {
-        Problem::bad_request(
+        HttpProblem::bad_request(
             "bad-percent-encoding",
             format!(
                 "at byte {at} of {text:?}: '%' stands only before two hexadecimal digits; a percent sign itself is %25"
@@ -45,7 +45,7 @@ pub(crate) fn percent_decode(text: &str) -> Result<String, Problem> {
     }
     String::from_utf8(bytes).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
-        Problem::bad_request("bad-percent-encoding", format!("{text:?} is not UTF-8 once decoded (byte {at})"))
+        HttpProblem::bad_request("bad-percent-encoding", format!("{text:?} is not UTF-8 once decoded (byte {at})"))
     })
 }
 
@@ -62,94 +62,94 @@ pub(crate) fn percent_encode(text: &str) -> String {
 }
 
 /// The `{id}` of `/api/v1/twins/{id}...`.
-pub(crate) fn twin_id(request: &HttpRequest) -> Result<TwinId, Problem> {
+pub(crate) fn twin_id(request: &HttpRequest) -> Result<TwinId, HttpProblem> {
     let text = percent_decode(segment(request, NAME_AT))?;
-    TwinId::new(&text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+    TwinId::new(&text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{id}` of `/api/v1/sites/{id}...`.
-pub(crate) fn site_id(request: &HttpRequest) -> Result<SiteId, Problem> {
+pub(crate) fn site_id(request: &HttpRequest) -> Result<SiteId, HttpProblem> {
     parse_site(&percent_decode(segment(request, NAME_AT))?)
 }
 
 /// A site named in a query or body.
-pub(crate) fn parse_site(text: &str) -> Result<SiteId, Problem> {
-    SiteId::new(text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+pub(crate) fn parse_site(text: &str) -> Result<SiteId, HttpProblem> {
+    SiteId::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{name}` of `/api/v1/sites/{id}/gateways/{name}`.
-pub(crate) fn gateway_name(request: &HttpRequest) -> Result<GatewayName, Problem> {
+pub(crate) fn gateway_name(request: &HttpRequest) -> Result<GatewayName, HttpProblem> {
     parse_gateway(&percent_decode(segment(request, NAME_AT + 2))?)
 }
 
 /// The `{id}` of `/api/v1/changes/{id}...`.
-pub(crate) fn change_id(request: &HttpRequest) -> Result<ChangeId, Problem> {
+pub(crate) fn change_id(request: &HttpRequest) -> Result<ChangeId, HttpProblem> {
     let text = percent_decode(segment(request, NAME_AT))?;
-    ChangeId::new(&text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+    ChangeId::new(&text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{id}` of Azure's `/jobs/v2/{id}`, which is that of a change.
-pub(crate) fn job_id(request: &HttpRequest) -> Result<ChangeId, Problem> {
+pub(crate) fn job_id(request: &HttpRequest) -> Result<ChangeId, HttpProblem> {
     let text = percent_decode(segment(request, NAME_AT + 1))?;
-    ChangeId::new(&text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+    ChangeId::new(&text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{sha256}` of `/api/v1/sites/{id}/aws-certificates/{sha256}`.
-pub(crate) fn certificate_sha256(request: &HttpRequest) -> Result<[u8; 32], Problem> {
+pub(crate) fn certificate_sha256(request: &HttpRequest) -> Result<[u8; 32], HttpProblem> {
     let text = percent_decode(segment(request, NAME_AT + 2))?;
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     let digit = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     let bytes: Option<Vec<u8>> = pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect();
     match bytes.map(<[u8; 32]>::try_from) {
         Some(Ok(sha256)) if rest.is_empty() => Ok(sha256),
-        _ => Err(Problem::bad_request("bad-id", format!("{text:?} is no SHA-256: it has 64 hexadecimal digits"))),
+        _ => Err(HttpProblem::bad_request("bad-id", format!("{text:?} is no SHA-256: it has 64 hexadecimal digits"))),
     }
 }
 
 /// A gateway named in a path or body.
-pub(crate) fn parse_gateway(text: &str) -> Result<GatewayName, Problem> {
-    GatewayName::new(text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+pub(crate) fn parse_gateway(text: &str) -> Result<GatewayName, HttpProblem> {
+    GatewayName::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{name}` of `/api/v1/tokens/{name}`.
-pub(crate) fn token_name(request: &HttpRequest) -> Result<TokenName, Problem> {
+pub(crate) fn token_name(request: &HttpRequest) -> Result<TokenName, HttpProblem> {
     parse_token(&percent_decode(segment(request, NAME_AT))?)
 }
 
 /// A token named in a path or body.
-pub(crate) fn parse_token(text: &str) -> Result<TokenName, Problem> {
-    TokenName::new(text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+pub(crate) fn parse_token(text: &str) -> Result<TokenName, HttpProblem> {
+    TokenName::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
 /// The `{name}` of `/api/v1/twins/{id}/methods/{name}`.
-pub(crate) fn node_name(request: &HttpRequest) -> Result<String, Problem> {
+pub(crate) fn node_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     percent_decode(segment(request, NAME_AT))
 }
 
 /// The `{name}` of `/api/v1/cells/{name}`.
-pub(crate) fn cell_name(request: &HttpRequest) -> Result<String, Problem> {
+pub(crate) fn cell_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     percent_decode(segment(request, NAME_AT))
 }
 
 /// A method's name.
-pub(crate) fn method_name(request: &HttpRequest) -> Result<String, Problem> {
+pub(crate) fn method_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     parse_method(percent_decode(segment(request, NAME_AT + 2))?)
 }
 
 /// A method named in a path or body.
-pub(crate) fn parse_method(name: String) -> Result<String, Problem> {
+pub(crate) fn parse_method(name: String) -> Result<String, HttpProblem> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         let detail = format!(
             "a method name has 1 to {NAME_BYTES_MAX} bytes and no control characters, this one has {} bytes",
             name.len()
         );
-        return Err(Problem::bad_request("bad-id", detail).with_limit(NAME_BYTES_MAX as u64));
+        return Err(HttpProblem::bad_request("bad-id", detail).with_limit(NAME_BYTES_MAX as u64));
     }
     Ok(name)
 }
 
 /// The section's name and the path behind it, of `/api/v1/twins/{id}/{section}[/json/pointer]`.
-pub(crate) fn section_path(request: &HttpRequest) -> Result<Path, Problem> {
+pub(crate) fn section_path(request: &HttpRequest) -> Result<Path, HttpProblem> {
     let mut pointer = String::new();
     for raw in request.uri().path().split('/').skip(1 + NAME_AT + 2) {
         pointer.push('/');
@@ -157,7 +157,7 @@ pub(crate) fn section_path(request: &HttpRequest) -> Result<Path, Problem> {
         pointer.push_str(&percent_decode(raw)?);
     }
     Path::from_pointer(&pointer)
-        .map_err(|error| Problem::bad_request("bad-pointer", error.to_string()).at(pointer.as_str()))
+        .map_err(|error| HttpProblem::bad_request("bad-pointer", error.to_string()).at(pointer.as_str()))
 }
 
 /// The name of the section in the request's path.

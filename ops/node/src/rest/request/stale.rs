@@ -8,33 +8,33 @@ use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
 use twin_cluster::{SiteView, TwinPage, TwinQuery};
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
 use super::document::TwinBody;
-use super::problem::Problem;
-use super::query::Query;
+use super::problem::HttpProblem;
+use super::query::QueryParameters;
 use crate::limits::FORWARD_RETRY_AFTER;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::resources::site_bodies::SiteBody;
-use crate::rest::routing::forward::Active;
+use crate::rest::routing::forward::ActiveNode;
 
 /// The query parameter that asks for it, and is answered by the node that is asked.
 pub(crate) const CONSISTENCY: &str = "consistency";
 pub(crate) const STALENESS: HeaderName = HeaderName::from_static("twinmesh-staleness-ms");
 
 /// This node's copy.
-pub(crate) struct NodeCopy<'a> {
-    rest: &'a Rest,
+pub(crate) struct StaleReadSource<'a> {
+    rest: &'a RestState,
     /// How much older than the newest commit it may be; `None`: this node has heard of no active one since it started.
     age: Option<Duration>,
 }
 
-impl<'a> NodeCopy<'a> {
+impl<'a> StaleReadSource<'a> {
     /// `None`: the caller wants what holds now.
-    pub(crate) fn asked(query: &Query, rest: &'a Rest) -> Result<Option<Self>, Problem> {
+    pub(crate) fn asked(query: &QueryParameters, rest: &'a RestState) -> Result<Option<Self>, HttpProblem> {
         let copy = Self::asked_of_any_age(query, rest)?;
         // Each cell says it of its own copy.
         if !rest.is_for_all_cells && copy.as_ref().is_some_and(|copy| copy.age.is_none()) {
@@ -45,26 +45,26 @@ impl<'a> NodeCopy<'a> {
     }
 
     /// The node's copy if the query asks for a stale read, even if the copy's age is unknown.
-    pub(crate) fn asked_of_any_age(query: &Query, rest: &'a Rest) -> Result<Option<Self>, Problem> {
+    pub(crate) fn asked_of_any_age(query: &QueryParameters, rest: &'a RestState) -> Result<Option<Self>, HttpProblem> {
         match query.get(CONSISTENCY) {
             None => Ok(None),
             Some("stale") => Ok(Some(Self { rest, age: rest.nodes.staleness() })),
             Some(other) => {
                 let detail = format!("query parameter \"consistency\" is stale or left out, not {other:?}");
-                Err(Problem::bad_request("bad-parameter", detail))
+                Err(HttpProblem::bad_request("bad-parameter", detail))
             }
         }
     }
 
     /// Runs a read command on the node's copy.
-    pub(crate) async fn read(&self, twin: &TwinId, command: Command) -> Result<Answer, Refusal> {
+    pub(crate) async fn read(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         self.rest.cluster.read_copy(twin, command).await
     }
 
-    pub(crate) async fn twin(&self, twin: &TwinId) -> Result<Box<TwinDocument>, Problem> {
-        match self.read(twin, Command::Read).await? {
-            Answer::Document { document, .. } => Ok(document),
-            other => Err(Problem::internal(format!("the twin answered {other:?} where a document was due"))),
+    pub(crate) async fn twin(&self, twin: &TwinId) -> Result<Box<TwinDocument>, HttpProblem> {
+        match self.read(twin, TwinCommand::Read).await? {
+            CommandAnswer::Document { document, .. } => Ok(document),
+            other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
         }
     }
 
@@ -75,14 +75,14 @@ impl<'a> NodeCopy<'a> {
     /// A twin of it, as clients see it.
     pub(crate) fn body<'d>(&self, document: &'d TwinDocument) -> TwinBody<'d> {
         match self.rest.nodes.active() {
-            Active::Here => TwinBody::new(document, self.rest.cluster.is_connected(document)),
-            Active::There(_) | Active::Nowhere { .. } => TwinBody::of_standby(document),
+            ActiveNode::Here => TwinBody::new(document, self.rest.cluster.is_connected(document)),
+            ActiveNode::There(_) | ActiveNode::Nowhere { .. } => TwinBody::of_standby(document),
         }
     }
 
     /// Is it that of the active node, which also knows who is connected?
     pub(crate) fn is_of_active(&self) -> bool {
-        self.rest.nodes.active() == Active::Here
+        self.rest.nodes.active() == ActiveNode::Here
     }
 
     /// A site of it.
@@ -101,15 +101,15 @@ impl<'a> NodeCopy<'a> {
 }
 
 /// A site of this node's copy, as clients see it.
-pub(crate) fn site_of_copy(rest: &Rest, site: SiteView) -> SiteBody {
+pub(crate) fn site_of_copy(rest: &RestState, site: SiteView) -> SiteBody {
     match rest.nodes.active() {
-        Active::Here => SiteBody::from(site),
-        Active::There(_) | Active::Nowhere { .. } => SiteBody::of_standby(site),
+        ActiveNode::Here => SiteBody::from(site),
+        ActiveNode::There(_) | ActiveNode::Nowhere { .. } => SiteBody::of_standby(site),
     }
 }
 
 /// 503: the copy may lack anything.
-pub(crate) fn unknown() -> Problem {
+pub(crate) fn unknown() -> HttpProblem {
     let detail = "this node cannot know how old its copy is: it has heard of no active node since it started";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "staleness-unknown", detail).retry_after(FORWARD_RETRY_AFTER)
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "staleness-unknown", detail).retry_after(FORWARD_RETRY_AFTER)
 }

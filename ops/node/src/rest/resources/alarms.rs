@@ -5,18 +5,18 @@ use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_core::alarm::TakenAlarm;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use crate::limits::REQUEST_BYTES;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 /// The latest alarms of a twin.
 #[derive(Serialize, ToSchema)]
@@ -70,16 +70,16 @@ impl<'a> From<&'a TakenAlarm> for AlarmBody<'a> {
     params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
     responses((status = 200, description = "The alarms", body = AlarmsBody<'_>), (status = 404, description = "There is no such twin")),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     let answer = match &copy {
-        Some(copy) => Box::pin(copy.read(&twin, Command::ReadAlarms)).await?,
-        None => rest.cluster.call(&twin, Command::ReadAlarms, REQUEST_BYTES).await?,
+        Some(copy) => Box::pin(copy.read(&twin, TwinCommand::ReadAlarms)).await?,
+        None => rest.cluster.call(&twin, TwinCommand::ReadAlarms, REQUEST_BYTES).await?,
     };
     let alarms = match answer {
-        Answer::Alarms(alarms) => alarms,
-        other => return Err(Problem::internal(format!("the twin answered {other:?} where its alarms were due"))),
+        CommandAnswer::Alarms(alarms) => alarms,
+        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where its alarms were due"))),
     };
     let answer = json(StatusCode::OK, &AlarmsBody { alarms: alarms.iter().map(AlarmBody::from).collect() })?;
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })

@@ -4,8 +4,8 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::{NewKey, Touch};
-use twin_core::credentials::Credentials;
+use twin_cluster::{CredentialKind, ThingAccess};
+use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayName, TwinId};
 use twin_core::value::Value;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
@@ -14,12 +14,12 @@ use utoipa::ToSchema;
 
 use super::gateways::{new_key, said};
 use super::mqtt_devices::device_id;
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{certificate_sha256, site_id};
 use crate::rest::routing::guard::audit_detail;
 
@@ -64,38 +64,42 @@ pub(crate) struct ThingBody {
         (status = 409, description = "The thing belongs to another site, or the site is being deleted"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "registering a thing (which may be made again)")?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "allThings"], "a new thing")?;
     let thing = device_id(&given)?;
     let all_things = match given.get("allThings") {
         None | Some(Value::Null) => false,
         Some(Value::Bool(all)) => *all,
-        Some(_) => return Err(Problem::rule("not-a-boolean", "/allThings", "allThings is true or false")),
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/allThings", "allThings is true or false")),
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
-    let NewKey::Certificate(sha256) = key else {
+    let CredentialKind::Certificate(sha256) = key else {
         let detail = "certificate is missing: AWS's clients sign in with nothing else";
-        return Err(Problem::rule("missing-member", "/certificate", detail));
+        return Err(HttpProblem::rule("missing-member", "/certificate", detail));
     };
     let what = if all_things { "and all things of its site" } else { "of AWS's shadows" };
     audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
     rest.cluster.check_touch(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
-    rest.cluster.let_touch(&site, &sha256, Touch::Thing(&thing)).await?;
+    rest.cluster.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;
     if all_things {
-        rest.cluster.let_touch(&site, &sha256, Touch::AllThings).await?;
+        rest.cluster.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
     }
     let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
     json(StatusCode::OK, &ThingBody { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
 }
 
-async fn register(rest: &Rest, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), Problem> {
-    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))?;
-    rest.cluster.add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), Credentials::default()).await?;
+async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), HttpProblem> {
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
+    rest.cluster.add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), DeviceCredentials::default()).await?;
     Ok(())
 }
 
@@ -111,13 +115,13 @@ async fn register(rest: &Rest, site: &twin_core::ids::SiteId, thing: &TwinId) ->
         (status = 404, description = "No such certificate stands for things of this site"),
     ),
 )]
-pub(crate) async fn revoke(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "revoking a certificate (a repeat is 404)")?;
     let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
     if rest.cluster.revoke_aws_certificate(&site, &sha256).await? {
         return Ok(HttpResponse::NoContent().finish());
     }
     let detail = format!("no certificate with this SHA-256 stands for things of site {site}");
-    Err(Problem::new(StatusCode::NOT_FOUND, "certificate-not-found", detail))
+    Err(HttpProblem::new(StatusCode::NOT_FOUND, "certificate-not-found", detail))
 }

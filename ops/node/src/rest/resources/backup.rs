@@ -9,8 +9,8 @@ use actix_web::{HttpRequest, HttpResponse};
 use ring::rand::SecureRandom;
 use tokio::sync::mpsc::{self, Sender};
 use tokio_util::sync::CancellationToken;
-use twin_backup::{Frame, MEDIA_TYPE, Manifest, Writer};
-use twin_cluster::recovery::{Recovery, RecoveryError};
+use twin_backup::{BackupFrame, BackupManifest, BackupWriter, MEDIA_TYPE};
+use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_cluster::secrets::without_secrets;
 use twin_core::time_text::rfc3339;
 use twin_storage::{
@@ -19,19 +19,19 @@ use twin_storage::{
 use twin_transports::auth::hex;
 
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::all_cells::back_up_all_cells;
-use crate::rest::connections::strangers::Stranger;
+use crate::rest::connections::strangers::AnonymousConnection;
 use crate::rest::request::body::bodiless;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::forward::wanted_part;
 use crate::rest::routing::guard::audit_detail;
 use crate::restore::{SALT_BYTES, SEAL_PURPOSE};
 
 /// The resources from which backups are made.
-pub(crate) struct Backups {
+pub(crate) struct BackupContext {
     pub(crate) source: BackupSource,
     /// The node's id.
     pub(crate) node: String,
@@ -55,15 +55,19 @@ pub(crate) struct Backups {
         (status = 429, description = "Another backup is under way"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["keys"])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["keys"])?;
     keyless(&request, "a backup (each is a new one)")?;
     let keys = match query.get("keys") {
         None | Some("true") => true,
         Some("false") => false,
         Some(other) => {
             let detail = format!("query parameter \"keys\" is true or false, not {other:?}");
-            return Err(Problem::bad_request("bad-parameter", detail));
+            return Err(HttpProblem::bad_request("bad-parameter", detail));
         }
     };
     audit_detail(&request, if keys { "with the CA's key" } else { "without keys" });
@@ -81,21 +85,21 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let data = rest.clone();
     let lineage = rest.cluster.lineage();
-    let recovery = Checking::new(lineage, keys)?;
+    let recovery = BackupRowFilter::new(lineage, keys)?;
     let begun = rest.runtime.spawn_blocking(move || {
         // The files are those of the node that merges.
         let (writer, head) = begin(&data, &backup, (keys, keys && !is_part))?;
         let closing = data.closing.clone();
         data.runtime.spawn_blocking(move || run(backup, writer, recovery, head, &to_client, &closing));
-        Ok::<_, Problem>(())
+        Ok::<_, HttpProblem>(())
     });
-    begun.await.map_err(|error| Problem::internal(format!("the backup did not begin: {error}")))??;
+    begun.await.map_err(|error| HttpProblem::internal(format!("the backup did not begin: {error}")))??;
     Ok(streamed(&request, chunks))
 }
 
 /// The answer that a backup is sent in.
 pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
-    request.conn_data::<Stranger>().inspect(|client| client.takes_backup());
+    request.conn_data::<AnonymousConnection>().inspect(|client| client.takes_backup());
     let stream = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
         let chunk = chunks.recv().await?;
         Some((Ok::<_, Infallible>(chunk), chunks))
@@ -108,15 +112,20 @@ pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> 
         .streaming(stream)
 }
 
-pub(crate) fn refused(error: BackupError) -> Problem {
+pub(crate) fn refused(error: BackupError) -> HttpProblem {
     if matches!(error, BackupError::UnderWay) {
-        return Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", error.to_string()).retry_after(BACKUP_RETRY_AFTER);
+        return HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", error.to_string())
+            .retry_after(BACKUP_RETRY_AFTER);
     }
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string()).retry_after(BACKUP_RETRY_AFTER)
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string()).retry_after(BACKUP_RETRY_AFTER)
 }
 
 /// Head of a backup, before its groups: `keys` is whether secrets are in it, and `files` whether those of the CA are. Blocks.
-pub(crate) fn begin(rest: &Rest, backup: &Backup, (keys, files): (bool, bool)) -> Result<(Writer, Vec<u8>), Problem> {
+pub(crate) fn begin(
+    rest: &RestState,
+    backup: &Backup,
+    (keys, files): (bool, bool),
+) -> Result<(BackupWriter, Vec<u8>), HttpProblem> {
     let (rows_estimate, bytes_estimate) = backup.estimate().map_err(refused)?;
     let sealed = match &rest.backups.key {
         Some(key) => {
@@ -126,8 +135,8 @@ pub(crate) fn begin(rest: &Rest, backup: &Backup, (keys, files): (bool, bool)) -
         }
         None => None,
     };
-    let ca = rest.certificates.known_ca().map_err(|error| Problem::internal(error.to_string()))?;
-    let manifest = Manifest {
+    let ca = rest.certificates.known_ca().map_err(|error| HttpProblem::internal(error.to_string()))?;
+    let manifest = BackupManifest {
         node: rest.backups.node.clone(),
         created_at: rfc3339(rest.clock.wall()),
         release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -139,15 +148,15 @@ pub(crate) fn begin(rest: &Rest, backup: &Backup, (keys, files): (bool, bool)) -
         bytes_estimate,
         sealed: sealed.as_ref().map(|(salt, _)| hex(salt)),
     };
-    let (mut writer, mut head) = Writer::begin(&manifest, sealed.as_ref().map(|(_, key)| key));
+    let (mut writer, mut head) = BackupWriter::begin(&manifest, sealed.as_ref().map(|(_, key)| key));
     if files {
         let files = rest.certificates.ca_files(sealed.is_some());
         let files = files.map_err(|error| {
             let detail = format!("the CA cannot be backed up: {error}; a backup without keys needs neither file");
-            Problem::new(StatusCode::CONFLICT, "bad-certificate", detail)
+            HttpProblem::new(StatusCode::CONFLICT, "bad-certificate", detail)
         })?;
         for (name, content) in files {
-            head.extend(writer.frame(&Frame::File { name: name.to_owned(), content: content.into_bytes() }));
+            head.extend(writer.frame(&BackupFrame::File { name: name.to_owned(), content: content.into_bytes() }));
         }
     }
     Ok((writer, head))
@@ -156,8 +165,8 @@ pub(crate) fn begin(rest: &Rest, backup: &Backup, (keys, files): (bool, bool)) -
 /// Sends the backup as fast as it is taken. Blocks.
 fn run(
     mut backup: Backup,
-    mut writer: Writer,
-    mut checking: Checking,
+    mut writer: BackupWriter,
+    mut checking: BackupRowFilter,
     head: Vec<u8>,
     to_client: &Sender<Bytes>,
     closing: &CancellationToken,
@@ -197,17 +206,17 @@ fn run(
 }
 
 /// Checks and filters rows on their way into a backup.
-pub(crate) struct Checking {
-    recovery: Recovery,
+pub(crate) struct BackupRowFilter {
+    recovery: LineageRecovery,
     /// Secrets stay in.
     keys: bool,
 }
 
-impl Checking {
+impl BackupRowFilter {
     /// For rows of a lineage.
-    pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, Problem> {
-        let recovery = Recovery::new(lineage, Recovery::next_lineage(lineage));
-        Ok(Self { recovery: recovery.map_err(|error| Problem::internal(error.to_string()))?, keys })
+    pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, HttpProblem> {
+        let recovery = LineageRecovery::new(lineage, LineageRecovery::next_lineage(lineage));
+        Ok(Self { recovery: recovery.map_err(|error| HttpProblem::internal(error.to_string()))?, keys })
     }
 
     /// Leaves secrets out where they are not wanted, and does with the rows what `twind restore` will do, so that a row which it would refuse
@@ -241,10 +250,10 @@ impl Checking {
     }
 }
 
-pub(crate) fn frame(chunk: BackupChunk) -> Frame {
+pub(crate) fn frame(chunk: BackupChunk) -> BackupFrame {
     match chunk {
-        BackupChunk::Group(group) => Frame::Group(group.get()),
-        BackupChunk::Rows { count, bytes } => Frame::Rows { count, bytes: bytes.into() },
-        BackupChunk::End { group, covered } => Frame::GroupEnd { group: group.get(), covered: covered.into() },
+        BackupChunk::Group(group) => BackupFrame::Group(group.get()),
+        BackupChunk::Rows { count, bytes } => BackupFrame::Rows { count, bytes: bytes.into() },
+        BackupChunk::End { group, covered } => BackupFrame::GroupEnd { group: group.get(), covered: covered.into() },
     }
 }

@@ -8,12 +8,12 @@ use twin_cluster::{CellChangeError, CellView};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, bodiless, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::cell_name;
 use crate::rest::routing::guard::audit_detail;
 
@@ -71,8 +71,8 @@ pub(crate) struct AddBody {
     get, path = "/api/v1/cells", tag = "nodes", operation_id = "listCells", summary = "The cells, and which node leads each",
     responses((status = 200, description = "The cells", body = CellsBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let cells = rest.cluster.cells().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &CellsBody { cells })
 }
@@ -87,27 +87,31 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
         (status = 409, description = "There are not three nodes, or one does not answer or has an earlier release"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "adding a cell (a repeat is refused, as its name is taken)")?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "near", "preview"], "a cell")?;
     let text = |member: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/{member}"), format!("{member} is a name"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is a name"))),
     };
     let (name, near) = (text("name")?, text("near")?);
-    let name = name.ok_or_else(|| Problem::rule("not-a-string", "/name", "a cell has a name"))?;
+    let name = name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "a cell has a name"))?;
     if !matches!(given.get("preview"), None | Some(Value::Null | Value::Bool(_))) {
-        return Err(Problem::rule("not-a-boolean", "/preview", "preview is true or false, and has no effect"));
+        return Err(HttpProblem::rule("not-a-boolean", "/preview", "preview is true or false, and has no effect"));
     }
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.add_cell(&name, near.as_deref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))
 }
 
-impl From<CellChangeError> for Problem {
+impl From<CellChangeError> for HttpProblem {
     fn from(error: CellChangeError) -> Self {
         let detail = error.to_string();
         match error {
@@ -130,8 +134,12 @@ impl From<CellChangeError> for Problem {
         (status = 409, description = "It has sites, or one is on its way to it or from it (`cell-not-empty`)"),
     ),
 )]
-pub(crate) async fn remove(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn remove(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "removing a cell (a repeat is 404 once it is gone)")?;
     bodiless(payload, "the removal of a cell").await?;
     rest.cluster.remove_cell(&cell_name(&request)?).await?;
@@ -160,13 +168,17 @@ pub(crate) struct RecoverBody {
         (status = 409, description = "It has a majority (`cell-not-lost`), or that node does not answer with a copy of it (`no-copy`)"),
     ),
 )]
-pub(crate) async fn recover(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn recover(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "recovering a cell (a repeat changes nothing)")?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["from"], "a recovery")?;
     let from = given.get("from").and_then(Value::as_str);
-    let from = from.ok_or_else(|| Problem::rule("not-a-string", "/from", "from is the name of a node"))?;
+    let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from is the name of a node"))?;
     audit_detail(&request, format!("from node {from}"));
     let cell = rest.cluster.recover_cell(&cell_name(&request)?, from).await?;
     json(StatusCode::ACCEPTED, &CellBody::from(cell))

@@ -6,12 +6,12 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::bodiless;
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;
 
 /// The certificates that new connections are shown.
@@ -37,16 +37,20 @@ pub(crate) struct CertificatesBody {
         (status = 409, description = "A file is missing, or is not what it should be; nothing was changed"),
     ),
 )]
-pub(crate) async fn reload(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn reload(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "reloading certificates (which may be asked for again)")?;
     bodiless(payload, "reloading certificates").await?;
     let certificates = rest.certificates.clone();
     let reloaded = rest.runtime.spawn_blocking(move || certificates.reload()).await;
-    let reloaded = reloaded.map_err(|error| Problem::internal(error.to_string()))?;
+    let reloaded = reloaded.map_err(|error| HttpProblem::internal(error.to_string()))?;
     let reloaded = reloaded.map_err(|error| {
         audit_detail(&request, error.to_string());
-        Problem::new(StatusCode::CONFLICT, "bad-certificate", error.to_string())
+        HttpProblem::new(StatusCode::CONFLICT, "bad-certificate", error.to_string())
     })?;
     audit_detail(&request, format!("gateways see {}, REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256));
     let (quic_sha256, rest_sha256) = (reloaded.quic_sha256, reloaded.rest_sha256);

@@ -11,14 +11,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{Context, SHA256};
 
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// Content policy of the page. Texts become elements only through the DOM, never through a parser.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                               form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// A file: its name, media type and content.
-type File = (&'static str, &'static str, &'static str);
+type ConsoleAsset = (&'static str, &'static str, &'static str);
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
@@ -28,7 +28,7 @@ macro_rules! files {
     };
 }
 
-const FILES: &[File] = &files! {
+const FILES: &[ConsoleAsset] = &files! {
     "index.html": "text/html; charset=utf-8";
     "style.css": "text/css; charset=utf-8";
     "ask.js": SCRIPT;
@@ -67,18 +67,18 @@ static ETAG: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The page itself.
-pub(crate) async fn page(request: HttpRequest) -> Result<HttpResponse, Problem> {
+pub(crate) async fn page(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, "index.html")
 }
 
 /// A file of the page.
-pub(crate) async fn asset(request: HttpRequest) -> Result<HttpResponse, Problem> {
+pub(crate) async fn asset(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, request.path().trim_start_matches("/console/"))
 }
 
-fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, Problem> {
+fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, HttpProblem> {
     let Some((_, media_type, content)) = FILES.iter().find(|(known, ..)| *known == name) else {
-        return Err(Problem::new(
+        return Err(HttpProblem::new(
             StatusCode::NOT_FOUND,
             "route-not-found",
             format!("the console has no file {name:?}"),

@@ -16,19 +16,19 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::SecureRandom;
 use serde::Serialize;
-use twin_cluster::tokens::Admin;
+use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::tokens::NewTokenBody;
-use crate::audit::{Event, Kind, Record};
+use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{CONSOLE_CODE_LIFE, CONSOLE_CODES_MAX};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, JSON, bodiless, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, JSON, bodiless, members, read_json};
 use crate::rest::request::document::render;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::auth::admitted;
 use crate::rest::routing::guard::unaudited;
 
@@ -37,13 +37,13 @@ const CODE_BYTES: usize = 16;
 
 /// The codes that were given out and not used yet, by their hashes.
 pub(crate) struct ConsoleCodes {
-    given: Mutex<HashMap<Vec<u8>, Given>>,
+    given: Mutex<HashMap<Vec<u8>, IssuedConsoleCode>>,
     random: Arc<dyn SecureRandom + Send + Sync>,
 }
 
 /// A code that was given out.
-struct Given {
-    admin: Admin,
+struct IssuedConsoleCode {
+    admin: AuthenticatedAdmin,
     /// By the monotonic clock.
     until: Duration,
 }
@@ -58,7 +58,7 @@ impl ConsoleCodes {
     }
 
     /// A new code for who holds this token. `None`: the system has no random numbers.
-    fn give(&self, admin: Admin, now: Duration) -> Option<String> {
+    fn give(&self, admin: AuthenticatedAdmin, now: Duration) -> Option<String> {
         let mut bytes = [0; CODE_BYTES];
         self.random.fill(&mut bytes).ok()?;
         let code = URL_SAFE_NO_PAD.encode(bytes);
@@ -70,12 +70,12 @@ impl ConsoleCodes {
         if let Some(oldest) = oldest.filter(|_| same().count() >= CONSOLE_CODES_MAX) {
             given.remove(&oldest);
         }
-        given.insert(hash(&code), Given { admin, until: now + CONSOLE_CODE_LIFE });
+        given.insert(hash(&code), IssuedConsoleCode { admin, until: now + CONSOLE_CODE_LIFE });
         Some(code)
     }
 
     /// Ends a code. Gives the admin who asked for it; `None`: there is no such code.
-    fn take(&self, code: &str, now: Duration) -> Option<Admin> {
+    fn take(&self, code: &str, now: Duration) -> Option<AuthenticatedAdmin> {
         self.given.lock().remove(&hash(code)).filter(|code| code.until > now).map(|code| code.admin)
     }
 }
@@ -96,17 +96,21 @@ pub(crate) struct ConsoleCodeBody {
     summary = "Makes a code that signs a browser in to the console, once and within a minute, with the scope of this token",
     responses((status = 201, description = "The code", body = ConsoleCodeBody), (status = 409, description = "It is itself a token of the console")),
 )]
-pub(crate) async fn invite(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn invite(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "a code for the console (each is a new one)")?;
     bodiless(payload, "a code for the console").await?;
     let admin = admitted(&rest, &request)?;
     if rest.cluster.is_of_console(&admin)? {
         let detail = "a token of the console ends within a day, and so makes no other one: ask with an admin token";
-        return Err(Problem::new(StatusCode::CONFLICT, "token-of-console", detail));
+        return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
     }
     let code = rest.codes.give(admin, rest.clock.monotonic());
-    let code = code.ok_or_else(|| Problem::internal("the system gave no random numbers"))?;
+    let code = code.ok_or_else(|| HttpProblem::internal("the system gave no random numbers"))?;
     let body = ConsoleCodeBody { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
     Ok(secret(&render(&body)?))
 }
@@ -115,29 +119,29 @@ pub(crate) async fn invite(request: HttpRequest, payload: Payload, rest: Data<Re
 pub(crate) async fn exchange(
     request: HttpRequest,
     payload: Payload,
-    rest: Data<Rest>,
-) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["code"], "a sign-in")?;
     let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
     let from = request.peer_addr();
     let Some(admin) = rest.codes.take(code, rest.clock.monotonic()) else {
         let from = from.map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
-        rest.watch.seen(Event::TokenRefused, from.clone(), |record| {
+        rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
             record.from = Some(from);
             record.target = Some("POST /console/token".to_owned());
         });
         let detail =
             "the link was used before, is older than a minute, or another node has taken over since: ask for a new one";
-        return Err(Problem::new(StatusCode::UNAUTHORIZED, "code-over", detail));
+        return Err(HttpProblem::new(StatusCode::UNAUTHORIZED, "code-over", detail));
     };
     let mut record = Record::new(Kind::Changes, "POST /console/token".to_owned());
     record.who = Some(admin.name.to_string());
     record.from = from.map(|peer| peer.to_string());
     record.begun = Some(rest.audit.write(record.clone()).await.map_err(|error| unaudited(&error))?);
-    let made = rest.cluster.add_console_token(&admin).await.map_err(Problem::from);
-    record.status = Some(made.as_ref().map_or_else(Problem::status, |_| StatusCode::CREATED).as_u16());
+    let made = rest.cluster.add_console_token(&admin).await.map_err(HttpProblem::from);
+    record.status = Some(made.as_ref().map_or_else(HttpProblem::status, |_| StatusCode::CREATED).as_u16());
     record.detail = made.as_ref().ok().map(|made| format!("token {}", made.view.name));
     // It is done, whatever becomes of the line; a lost one is counted and logged there.
     let _counted = rest.audit.write(record).await;

@@ -4,18 +4,18 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::numbers::Version;
 use utoipa::ToSchema;
 
 use crate::limits::REQUEST_BYTES;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
 use crate::rest::request::ops_json::{OpBody, bodies};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 /// How desired differs from what a client at version `from` knows.
 #[derive(Serialize, ToSchema)]
@@ -39,22 +39,22 @@ pub(crate) struct DeltaBody<'a> {
     ),
     responses((status = 200, description = "The delta", body = DeltaBody<'_>), (status = 404, description = "There is no such twin")),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["since", CONSISTENCY])?;
-    let copy = NodeCopy::asked(&query, &rest)?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["since", CONSISTENCY])?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
     let twin = twin_id(&request)?;
     let Some(since) = query.number("since", 0..=i64::MAX as u64)? else {
         let detail = "query parameter \"since\" is missing: the `$version` of desired that you know, or 0";
-        return Err(Problem::bad_request("missing-parameter", detail));
+        return Err(HttpProblem::bad_request("missing-parameter", detail));
     };
-    let read = Command::ReadDelta { since: Version::new(since) };
+    let read = TwinCommand::ReadDelta { since: Version::new(since) };
     let answer = match &copy {
         Some(copy) => Box::pin(copy.read(&twin, read)).await?,
         None => rest.cluster.call(&twin, read, REQUEST_BYTES).await?,
     };
     let delta = match answer {
-        Answer::Delta(delta) => delta,
-        other => return Err(Problem::internal(format!("the twin answered {other:?} where a delta was due"))),
+        CommandAnswer::Delta(delta) => delta,
+        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a delta was due"))),
     };
     let (from, to, ops) = (delta.from.get(), delta.to.get(), bodies(&delta.ops));
     let answer = json(StatusCode::OK, &DeltaBody { from, to, snapshot: delta.snapshot, ops })?;

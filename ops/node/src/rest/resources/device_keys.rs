@@ -8,12 +8,12 @@ use twin_core::time_text::rfc3339;
 use utoipa::ToSchema;
 
 use super::gateways::overlap;
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_detail;
 
 /// Body of the POST.
@@ -44,10 +44,14 @@ pub(crate) struct RotatedBody {
     request_body(content = RotateBody, content_type = "application/json"),
     responses((status = 200, description = "Devices have new keys", body = RotatedBody)),
 )]
-pub(crate) async fn rotate(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn rotate(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "rotating devices' keys (a repeat rotates them again)")?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["overlapSeconds"], "new keys for devices")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
     audit_detail(&request, format!("the old keys work for {} s", overlap.as_secs()));

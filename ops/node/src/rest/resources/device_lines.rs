@@ -7,21 +7,21 @@ use tokio::time::timeout;
 use twin_cluster::limits::SITE_DEVICES_MAX;
 use twin_core::json;
 
-use super::batch::{Line, Lines, is_blank};
-use super::devices::ListChange;
+use super::batch::{BodyLine, LineSplitter, is_blank};
+use super::devices::DeviceListChange;
 use crate::limits::{BODY_BYTES_MAX, BODY_TIMEOUT, DEVICES_BODY_BYTES_MAX};
 use crate::rest::request::body::malformed;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// Reads all lines into one change.
 ///
 /// With `refusal`, and after a bad line, the rest is read and not kept: a client that is still sending would never see the answer.
-pub(crate) async fn read(payload: Payload, refusal: Option<Problem>) -> Result<ListChange, Problem> {
-    let mut change = refusal.map_or_else(|| Ok(ListChange::default()), Err);
-    let (mut payload, mut lines, mut bytes) = (payload.into_inner(), Lines::new(BODY_BYTES_MAX), 0);
+pub(crate) async fn read(payload: Payload, refusal: Option<HttpProblem>) -> Result<DeviceListChange, HttpProblem> {
+    let mut change = refusal.map_or_else(|| Ok(DeviceListChange::default()), Err);
+    let (mut payload, mut lines, mut bytes) = (payload.into_inner(), LineSplitter::new(BODY_BYTES_MAX), 0);
     while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| stalled())? {
         let chunk =
-            chunk.map_err(|error| Problem::bad_request("broken-body", format!("the body broke off: {error}")))?;
+            chunk.map_err(|error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}")))?;
         bytes += chunk.len();
         if bytes > DEVICES_BODY_BYTES_MAX {
             return Err(too_large(
@@ -37,16 +37,16 @@ pub(crate) async fn read(payload: Payload, refusal: Option<Problem>) -> Result<L
     lines.last().into_iter().try_fold(change?, with_line)
 }
 
-fn with_line(mut change: ListChange, (number, line): (u64, Line)) -> Result<ListChange, Problem> {
+fn with_line(mut change: DeviceListChange, (number, line): (u64, BodyLine)) -> Result<DeviceListChange, HttpProblem> {
     let bytes = match line {
-        Line::Whole(bytes) if is_blank(&bytes) => return Ok(change),
-        Line::Whole(bytes) => bytes,
-        Line::TooLong(length) => {
+        BodyLine::Whole(bytes) if is_blank(&bytes) => return Ok(change),
+        BodyLine::Whole(bytes) => bytes,
+        BodyLine::TooLong(length) => {
             let detail = format!("line {number} has {length} bytes, the limit is {BODY_BYTES_MAX}");
             return Err(too_large(detail, BODY_BYTES_MAX));
         }
     };
-    let part = json::parse(&bytes, "the line").map_err(|error| malformed(&error)).and_then(ListChange::read);
+    let part = json::parse(&bytes, "the line").map_err(|error| malformed(&error)).and_then(DeviceListChange::read);
     // Pointers lead into the body as if it were an array of its lines.
     let part = part.map_err(|problem| problem.below(&format!("/{}", number - 1)))?;
     change.add.extend(part.add);
@@ -58,11 +58,11 @@ fn with_line(mut change: ListChange, (number, line): (u64, Line)) -> Result<List
     Ok(change)
 }
 
-fn too_large(detail: String, limit: usize) -> Problem {
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(limit as u64)
+fn too_large(detail: String, limit: usize) -> HttpProblem {
+    HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail).with_limit(limit as u64)
 }
 
-fn stalled() -> Problem {
+fn stalled() -> HttpProblem {
     let detail = format!("nothing more of the body came for {} s; nothing was changed", BODY_TIMEOUT.as_secs());
-    Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+    HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }

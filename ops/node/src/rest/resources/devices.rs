@@ -10,14 +10,14 @@ use utoipa::ToSchema;
 
 use super::device_lines;
 use crate::limits::{BATCH_RETRY_AFTER, DEVICES_PAGE_DEFAULT, DEVICES_PAGE_MAX};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, check_content_type, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, check_content_type, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::guard::audit_detail;
 
 /// A change of the list.
@@ -66,9 +66,9 @@ pub(crate) struct PageBody {
     ),
     responses((status = 200, description = "A page", body = PageBody), (status = 404, description = "There is no such site")),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["limit", "after", CONSISTENCY])?;
-    let copy = NodeCopy::asked(&query, &rest)?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["limit", "after", CONSISTENCY])?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
     let limit = query.number("limit", 1..=DEVICES_PAGE_MAX)?.unwrap_or(DEVICES_PAGE_DEFAULT) as usize;
     let after = query.get("after").map(parse).transpose()?;
     let site = site_id(&request)?;
@@ -90,14 +90,19 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     request_body(content((PostBody = "application/json"), (PostBody = "application/x-ndjson"))),
     responses((status = 200, description = "Changed", body = ChangedBody), (status = 404, description = "There is no such site")),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "a change of a site's list (which may be made again: ids that are as asked already stay so)")?;
     let site = site_id(&request)?;
-    let permit = check_content_type(&request, Accepts::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
-    let ListChange { add, remove } = match &permit {
+    let permit =
+        check_content_type(&request, AcceptedContentType::Ndjson).is_ok().then(|| rest.long_lists.try_acquire());
+    let DeviceListChange { add, remove } = match &permit {
         Some(permit) => device_lines::read(payload, permit.is_err().then(busy)).await?,
-        None => ListChange::read(read_json(&request, payload, Accepts::Json).await?.value)?,
+        None => DeviceListChange::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?,
     };
     let changed = rest.cluster.change_devices(&site, &add, &remove).await?;
     audit_detail(&request, format!("{} added, {} removed, {} on it", changed.added, changed.removed, changed.total));
@@ -106,37 +111,39 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
 
 /// Ids to add to a list, and ids to remove.
 #[derive(Default)]
-pub(crate) struct ListChange {
+pub(crate) struct DeviceListChange {
     pub(crate) add: Vec<TwinId>,
     pub(crate) remove: Vec<TwinId>,
 }
 
-impl ListChange {
+impl DeviceListChange {
     /// Reads a body, or a line of one.
-    pub(crate) fn read(value: Value) -> Result<Self, Problem> {
+    pub(crate) fn read(value: Value) -> Result<Self, HttpProblem> {
         let mut given = members(value, &["add", "remove"], "a change of a list")?;
         Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })
     }
 }
 
-fn busy() -> Problem {
+fn busy() -> HttpProblem {
     let detail = "another change of a list is coming in lines; nothing was changed, try again later";
-    Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BATCH_RETRY_AFTER)
+    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BATCH_RETRY_AFTER)
 }
 
-fn parse(text: &str) -> Result<TwinId, Problem> {
-    TwinId::new(text).map_err(|error| Problem::bad_request("bad-id", error.to_string()))
+fn parse(text: &str) -> Result<TwinId, HttpProblem> {
+    TwinId::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
-fn ids(name: &str, given: Option<Value>) -> Result<Vec<TwinId>, Problem> {
+fn ids(name: &str, given: Option<Value>) -> Result<Vec<TwinId>, HttpProblem> {
     let items = match given {
         None | Some(Value::Null) => return Ok(Vec::new()),
         Some(Value::Array(items)) => items,
-        Some(_) => return Err(Problem::rule("not-an-array", format!("/{name}"), format!("{name} is an array of ids"))),
+        Some(_) => {
+            return Err(HttpProblem::rule("not-an-array", format!("/{name}"), format!("{name} is an array of ids")));
+        }
     };
     let id = |(at, item): (usize, &Value)| match item {
         Value::String(text) => parse(text).map_err(|problem| problem.at(format!("/{name}/{at}"))),
-        _ => Err(Problem::rule("not-a-string", format!("/{name}/{at}"), "an id is a string")),
+        _ => Err(HttpProblem::rule("not-a-string", format!("/{name}/{at}"), "an id is a string")),
     };
     items.iter().enumerate().map(id).collect()
 }

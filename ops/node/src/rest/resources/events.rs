@@ -10,25 +10,25 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use twin_cluster::FIRST_CELL;
-use twin_cluster::event_ring::{Event, EventId, GatewayChange, Observed, Reset};
-use twin_core::command::Command;
-use twin_core::event::{Outbound, OutboundKind};
+use twin_cluster::event_ring::{EventId, EventWithId, GatewayChange, ObserverEvent, StreamResetReason};
+use twin_core::command::TwinCommand;
+use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::op::Op;
 use twin_core::payload::Payload;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use super::events_filter::Filter;
+use super::events_filter::EventFilter;
 use super::events_stream::stream;
 use super::site_bodies::link;
 use super::twins::document_of;
 use crate::limits::EVENTS_GONE_AFTER;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::all_cells::{self, EVENTS, EXISTENCE};
 use crate::rest::request::ops_json::{OpBody, bodies};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
 use crate::rest::routing::forward::wanted_part;
 
@@ -164,9 +164,11 @@ struct What<'a> {
         (status = 404, description = "There is no such site"),
     ),
 )]
-pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let filter =
-        Filter::of_those(&Query::read(&request, &["site", "prefix", "path", "where", "reports"])?, &rest.cluster)?;
+pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let filter = EventFilter::of_those(
+        &QueryParameters::read(&request, &["site", "prefix", "path", "where", "reports"])?,
+        &rest.cluster,
+    )?;
     if rest.is_for_all_cells {
         let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
         return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
@@ -191,23 +193,23 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         (status = 404, description = "There is no such twin"),
     ),
 )]
-pub(crate) async fn of_twin(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["path"])?;
+pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["path"])?;
     let twin = twin_id(&request)?;
-    let mut filter = Filter::of_twin(Some(twin.clone()), &query)?;
+    let mut filter = EventFilter::of_twin(Some(twin.clone()), &query)?;
     // The id may have been another site's before, and may be again.
     filter.site = rest.cluster.site_limit().cloned();
     if rest.is_for_all_cells {
         return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
     }
     let Some(place) = take_place(&request, &rest)? else {
-        document_of(&rest, &twin, Command::Read, 0).await?;
+        document_of(&rest, &twin, TwinCommand::Read, 0).await?;
         return Ok(head().finish());
     };
     // Observing begins before the twin is looked for: whatever is committed after that look is seen.
     let observation = rest.cluster.observe_with(&filter.reports(), last_event(&request)).await;
     if !is_part(&request) {
-        document_of(&rest, &twin, Command::Read, 0).await?;
+        document_of(&rest, &twin, TwinCommand::Read, 0).await?;
     }
     Ok(stream(&rest, &request, place, observation, filter))
 }
@@ -228,7 +230,7 @@ pub(crate) fn head() -> HttpResponseBuilder {
 }
 
 /// A place among the observers. `None`: who asks for the head observes nothing.
-fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphorePermit>, Problem> {
+fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
     if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
     }
@@ -239,11 +241,11 @@ fn take_place(request: &HttpRequest, rest: &Rest) -> Result<Option<OwnedSemaphor
 ///
 /// # Errors
 /// 429: none is free.
-pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, Problem> {
+pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, HttpProblem> {
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
             format!("{observers_max} observers are connected, which is the limit; close one, or try again later");
-        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(observers_max as u64);
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(observers_max as u64);
         return Err(problem.retry_after(EVENTS_GONE_AFTER));
     };
     Ok(permit)
@@ -251,17 +253,17 @@ pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Resu
 
 /// The last event that the observer received before it was cut off. An invalid id leads to a reset rather than a refusal: browsers send
 /// back whatever they got last, from wherever, and would never stop.
-fn last_event(request: &HttpRequest) -> Option<Result<EventId, Reset>> {
+fn last_event(request: &HttpRequest) -> Option<Result<EventId, StreamResetReason>> {
     let value = request.headers().get("Last-Event-ID").filter(|value| !value.is_empty())?;
-    Some(value.to_str().map_err(|_| Reset::Unknown).and_then(str::parse))
+    Some(value.to_str().map_err(|_| StreamResetReason::Unknown).and_then(str::parse))
 }
 
-pub(crate) fn write_event(chunk: &mut String, Observed { id, event }: &Observed) {
+pub(crate) fn write_event(chunk: &mut String, EventWithId { id, event }: &EventWithId) {
     let (kind, data) = match event {
-        Event::Twin(event) => twin_data(event),
-        Event::Gateway(change) => ("gateway", gateway_data(change)),
-        Event::MoreReports => return,
-        Event::Arrival(arrival) => {
+        ObserverEvent::Twin(event) => twin_data(event),
+        ObserverEvent::Gateway(change) => ("gateway", gateway_data(change)),
+        ObserverEvent::MoreReports => return,
+        ObserverEvent::Arrival(arrival) => {
             let _ = write!(chunk, "id: {id}\n{ARRIVAL}{} {}\n\n", arrival.from.get(), arrival.after);
             return;
         }
@@ -282,9 +284,9 @@ fn gateway_data(change: &GatewayChange) -> serde_json::Result<String> {
     })
 }
 
-fn twin_data(event: &Outbound) -> (&'static str, serde_json::Result<String>) {
+fn twin_data(event: &TwinEvent) -> (&'static str, serde_json::Result<String>) {
     let reported = match &event.kind {
-        OutboundKind::Reported { ops, .. } => ops.unpack(),
+        TwinEventKind::Reported { ops, .. } => ops.unpack(),
         _ => Vec::new(),
     };
     let (kind, what) = describe(&event.kind, &reported);
@@ -299,7 +301,7 @@ fn twin_data(event: &Outbound) -> (&'static str, serde_json::Result<String>) {
 }
 
 /// `reported`: the operations of a report.
-fn describe<'a>(kind: &'a OutboundKind, reported: &'a [Op]) -> (&'static str, What<'a>) {
+fn describe<'a>(kind: &'a TwinEventKind, reported: &'a [Op]) -> (&'static str, What<'a>) {
     let section = |version: &twin_core::numbers::Version, ops: &'a [Op]| What {
         version: Some(version.get()),
         ops: Some(bodies(ops)),
@@ -307,24 +309,24 @@ fn describe<'a>(kind: &'a OutboundKind, reported: &'a [Op]) -> (&'static str, Wh
     };
     let upto = |version: &twin_core::numbers::Version| What { version: Some(version.get()), ..What::default() };
     match kind {
-        OutboundKind::Created => ("created", What::default()),
-        OutboundKind::Deleted { .. } => ("deleted", What::default()),
-        OutboundKind::Reported { version, .. } => ("reported", section(version, reported)),
-        OutboundKind::Desired { version, ops, .. } => ("desired", section(version, ops)),
-        OutboundKind::Tags { version, ops } => ("tags", section(version, ops)),
-        OutboundKind::Delivered { version } => ("delivered", upto(version)),
-        OutboundKind::Applied { version } => ("applied", upto(version)),
-        OutboundKind::Rejected { path, version, reason } => {
+        TwinEventKind::Created => ("created", What::default()),
+        TwinEventKind::Deleted { .. } => ("deleted", What::default()),
+        TwinEventKind::Reported { version, .. } => ("reported", section(version, reported)),
+        TwinEventKind::Desired { version, ops, .. } => ("desired", section(version, ops)),
+        TwinEventKind::Tags { version, ops } => ("tags", section(version, ops)),
+        TwinEventKind::Delivered { version } => ("delivered", upto(version)),
+        TwinEventKind::Applied { version } => ("applied", upto(version)),
+        TwinEventKind::Rejected { path, version, reason } => {
             ("rejected", What { path: Some(path.to_string()), reason: Some(reason), ..upto(version) })
         }
-        OutboundKind::Attached { gateway, attachment, .. } => (
+        TwinEventKind::Attached { gateway, attachment, .. } => (
             "attached",
             What { gateway: Some(gateway.name.as_str()), attachment: Some(attachment.get()), ..What::default() },
         ),
-        OutboundKind::Detached { gateway } => {
+        TwinEventKind::Detached { gateway } => {
             ("detached", What { gateway: Some(gateway.name.as_str()), ..What::default() })
         }
-        OutboundKind::Alarm { alarm: taken } => (
+        TwinEventKind::Alarm { alarm: taken } => (
             "alarm",
             What {
                 name: Some(&taken.alarm.name),
@@ -336,7 +338,7 @@ fn describe<'a>(kind: &'a OutboundKind, reported: &'a [Op]) -> (&'static str, Wh
                 ..What::default()
             },
         ),
-        OutboundKind::Event { name, payload } => {
+        TwinEventKind::Event { name, payload } => {
             ("event", What { name: Some(name), payload: Some(payload.into()), ..What::default() })
         }
     }
@@ -354,7 +356,7 @@ mod tests {
     fn the_payload_of_an_event_is_written_as_the_device_wrote_it() {
         for text in [r#"{"b":1.10,"a":1,"a":12345678901234567890}"#, "1e2"] {
             let text = twin_core::json::JsonText::parse(text.as_bytes(), "test").unwrap();
-            let kind = OutboundKind::Event { name: "telemetry".into(), payload: Payload::Text(text.clone()) };
+            let kind = TwinEventKind::Event { name: "telemetry".into(), payload: Payload::Text(text.clone()) };
             let what = serde_json::to_string(&describe(&kind, &[]).1).unwrap();
             assert_eq!(what, format!(r#"{{"name":"telemetry","payload":{}}}"#, text.as_str()));
         }
@@ -363,17 +365,17 @@ mod tests {
     #[test]
     fn an_event_is_one_block_of_kind_and_compact_json() {
         let ops = [Op::Set { path: Path::from_pointer("/a").unwrap(), value: "x\ny".into() }];
-        let event = Outbound {
+        let event = TwinEvent {
             twin: TwinId::new("t").unwrap(),
             site: SiteId::default_site(),
             incarnation: Incarnation::new(1),
             at: WallTime::new(0),
-            kind: OutboundKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) },
+            kind: TwinEventKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) },
             no: None,
         };
         let mut chunk = String::new();
         let id = EventId { start: 26, number: 7, kept: None };
-        write_event(&mut chunk, &Observed { id, event: Event::Twin(event) });
+        write_event(&mut chunk, &EventWithId { id, event: ObserverEvent::Twin(event) });
         assert_eq!(
             chunk,
             "id: 000000000000001a-7\nevent: reported\ndata: {\"deviceId\":\"t\",\"site\":\"default\",\"incarnation\":1,\

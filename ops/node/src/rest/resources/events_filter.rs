@@ -1,41 +1,41 @@
 //! Filters the events for an observer.
 
-use twin_cluster::event_ring::Event;
-use twin_cluster::{Cluster, ReportsOf};
-use twin_core::event::{Outbound, OutboundKind};
+use twin_cluster::event_ring::ObserverEvent;
+use twin_cluster::{Cluster, ReportSelection};
+use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::limits::TWIN_ID_BYTES_MAX;
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::report::PackedReport;
 use twin_core::section::SectionKind;
-use twin_query::{Field, Question};
+use twin_query::{ParsedQuery, TwinField};
 
 use super::questions::not_understood;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
 
 /// The observer's criteria; one that it did not give passes everything.
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
+pub(crate) struct EventFilter {
     pub(crate) site: Option<SiteId>,
     pub(crate) twin: Option<TwinId>,
     prefix: Option<String>,
-    place: Option<Place>,
+    place: Option<DocumentPath>,
     /// Leaves out `reported`, which most events are.
     skips_reports: bool,
     /// Must hold for the twin. [`Self::passes`] does not look at it, as that reads the twin.
-    condition: Option<Condition>,
+    condition: Option<TwinCondition>,
 }
 
 /// A condition for twins, and the cluster that has them.
-struct Condition {
-    question: Question,
+struct TwinCondition {
+    question: ParsedQuery,
     cluster: Cluster,
 }
 
-impl std::fmt::Debug for Condition {
+impl std::fmt::Debug for TwinCondition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.question.fmt(f)
     }
@@ -43,27 +43,27 @@ impl std::fmt::Debug for Condition {
 
 /// A place in the twin's document.
 #[derive(Debug)]
-struct Place {
-    section: Section,
+struct DocumentPath {
+    section: FilterSection,
     path: Path,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Section {
+enum FilterSection {
     Tags,
     Desired,
     Reported,
 }
 
-impl Filter {
+impl EventFilter {
     /// From the query of all twins' events.
-    pub(crate) fn of_all(query: &Query) -> Result<Self, Problem> {
+    pub(crate) fn of_all(query: &QueryParameters) -> Result<Self, HttpProblem> {
         let prefix = query.get("prefix").map(str::to_owned);
         if prefix.as_ref().is_some_and(|prefix| prefix.len() > TWIN_ID_BYTES_MAX) {
             let detail = format!(
                 "a twin id has at most {TWIN_ID_BYTES_MAX} characters, so that no twin begins with this prefix"
             );
-            return Err(Problem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
+            return Err(HttpProblem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
         }
         let (site, skips_reports) =
             (query.get("site").map(parse_site).transpose()?, query.flag("reports")? == Some(false));
@@ -71,51 +71,54 @@ impl Filter {
     }
 
     /// Builds the filter from the query, limited to twins for which its condition holds.
-    pub(crate) fn of_those(query: &Query, cluster: &Cluster) -> Result<Self, Problem> {
-        let question = query.get("where").map(Question::parse_condition).transpose();
+    pub(crate) fn of_those(query: &QueryParameters, cluster: &Cluster) -> Result<Self, HttpProblem> {
+        let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
         let question = question.map_err(|error| not_understood(&error))?;
-        let is_told = |field: &Field| {
-            matches!(field, Field::DeviceId | Field::Site | Field::Gateway | Field::Section(SectionKind::Tags, _))
+        let is_told = |field: &TwinField| {
+            matches!(
+                field,
+                TwinField::DeviceId | TwinField::Site | TwinField::Gateway | TwinField::Section(SectionKind::Tags, _)
+            )
         };
         if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_told)) {
             let detail =
                 "events are asked for by deviceId, site, gateway and tags; with `path` you hear of one property";
-            return Err(Problem::bad_request("bad-question", detail));
+            return Err(HttpProblem::bad_request("bad-question", detail));
         }
-        let condition = question.map(|question| Condition { question, cluster: cluster.clone() });
+        let condition = question.map(|question| TwinCondition { question, cluster: cluster.clone() });
         Ok(Self { condition, ..Self::of_all(query)? })
     }
 
     /// From the query of one twin's events.
-    pub(crate) fn of_twin(twin: Option<TwinId>, query: &Query) -> Result<Self, Problem> {
-        let place = query.get("path").map(Place::read).transpose()?;
+    pub(crate) fn of_twin(twin: Option<TwinId>, query: &QueryParameters) -> Result<Self, HttpProblem> {
+        let place = query.get("path").map(DocumentPath::read).transpose()?;
         Ok(Self { twin, place, ..Self::default() })
     }
 
-    pub(crate) fn passes(&self, event: &Event) -> bool {
+    pub(crate) fn passes(&self, event: &ObserverEvent) -> bool {
         match event {
-            Event::Twin(event) => self.passes_twin(event),
+            ObserverEvent::Twin(event) => self.passes_twin(event),
             // Who asks for twins by name or for a place in them asks for no gateways.
-            Event::Gateway(change) => {
+            ObserverEvent::Gateway(change) => {
                 self.site.as_ref().is_none_or(|site| *site == change.gateway.site)
                     && self.twin.is_none()
                     && self.prefix.is_none()
                     && self.place.is_none()
                     && self.condition.is_none()
             }
-            Event::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
-            Event::MoreReports => false,
+            ObserverEvent::Arrival(arrival) => self.site.as_ref().is_none_or(|site| *site == arrival.site),
+            ObserverEvent::MoreReports => false,
         }
     }
 
     /// The twins whose reports may pass.
-    pub(crate) fn reports(&self) -> ReportsOf {
+    pub(crate) fn reports(&self) -> ReportSelection {
         match (&self.place, &self.twin, &self.site) {
-            _ if self.skips_reports => ReportsOf::None,
-            (Some(place), ..) if place.section != Section::Reported => ReportsOf::None,
-            (_, Some(twin), _) => ReportsOf::Twin(twin.clone()),
-            (_, None, Some(site)) => ReportsOf::Site(site.clone()),
-            (_, None, None) => ReportsOf::All,
+            _ if self.skips_reports => ReportSelection::None,
+            (Some(place), ..) if place.section != FilterSection::Reported => ReportSelection::None,
+            (_, Some(twin), _) => ReportSelection::Twin(twin.clone()),
+            (_, None, Some(site)) => ReportSelection::Site(site.clone()),
+            (_, None, None) => ReportSelection::All,
         }
     }
 
@@ -126,12 +129,12 @@ impl Filter {
 
     /// Does the condition hold for this twin now? Blocks.
     pub(crate) fn concerns(&self, twin: &TwinId, site: &SiteId) -> bool {
-        let holds = |condition: &Condition| condition.cluster.may_concern(&condition.question, twin, site);
+        let holds = |condition: &TwinCondition| condition.cluster.may_concern(&condition.question, twin, site);
         self.condition.as_ref().is_none_or(holds)
     }
 
-    fn passes_twin(&self, event: &Outbound) -> bool {
-        !(self.skips_reports && matches!(event.kind, OutboundKind::Reported { .. }))
+    fn passes_twin(&self, event: &TwinEvent) -> bool {
+        !(self.skips_reports && matches!(event.kind, TwinEventKind::Reported { .. }))
             && self.names(&event.twin, &event.site)
             && self.place.as_ref().is_none_or(|place| place.concerns(&event.kind))
     }
@@ -148,43 +151,43 @@ impl Filter {
     }
 }
 
-impl Place {
-    fn read(pointer: &str) -> Result<Self, Problem> {
+impl DocumentPath {
+    fn read(pointer: &str) -> Result<Self, HttpProblem> {
         let wrong = |why: String| {
             let detail =
                 format!("query parameter \"path\": {why}; it is a JSON pointer such as /desired/price or /reported");
-            Problem::bad_request("bad-pointer", detail)
+            HttpProblem::bad_request("bad-pointer", detail)
         };
         let whole = Path::from_pointer(pointer).map_err(|error| wrong(error.to_string()))?;
         let Some((section, keys)) = whole.keys().split_first() else {
             return Err(wrong("it points at the whole twin".to_owned()));
         };
         let section = match &**section {
-            "tags" => Section::Tags,
-            "desired" => Section::Desired,
-            "reported" => Section::Reported,
+            "tags" => FilterSection::Tags,
+            "desired" => FilterSection::Desired,
+            "reported" => FilterSection::Reported,
             other => return Err(wrong(format!("a twin has no {other:?} that changes"))),
         };
         Ok(Self { section, path: Path::from_keys(keys.iter().cloned()) })
     }
 
     /// May the event change what stands at the place, or how far it has come? An event is passed on whole: it is a version.
-    fn concerns(&self, kind: &OutboundKind) -> bool {
+    fn concerns(&self, kind: &TwinEventKind) -> bool {
         let touches = |path: &Path| path.covers(&self.path) || self.path.covers(path);
         let changes = |section, ops: &[Op]| self.section == section && ops.iter().any(|op| touches(op.path()));
-        let reports = |ops: &PackedReport| self.section == Section::Reported && ops.paths().any(touches);
+        let reports = |ops: &PackedReport| self.section == FilterSection::Reported && ops.paths().any(touches);
         match kind {
             // Everything begins and ends with the twin.
-            OutboundKind::Created | OutboundKind::Deleted { .. } => true,
-            OutboundKind::Reported { ops, .. } => reports(ops),
-            OutboundKind::Desired { ops, .. } => changes(Section::Desired, ops),
-            OutboundKind::Tags { ops, .. } => changes(Section::Tags, ops),
-            OutboundKind::Delivered { .. } | OutboundKind::Applied { .. } => self.section == Section::Desired,
-            OutboundKind::Rejected { path, .. } => self.section == Section::Desired && touches(path),
-            OutboundKind::Attached { .. }
-            | OutboundKind::Detached { .. }
-            | OutboundKind::Alarm { .. }
-            | OutboundKind::Event { .. } => false,
+            TwinEventKind::Created | TwinEventKind::Deleted { .. } => true,
+            TwinEventKind::Reported { ops, .. } => reports(ops),
+            TwinEventKind::Desired { ops, .. } => changes(FilterSection::Desired, ops),
+            TwinEventKind::Tags { ops, .. } => changes(FilterSection::Tags, ops),
+            TwinEventKind::Delivered { .. } | TwinEventKind::Applied { .. } => self.section == FilterSection::Desired,
+            TwinEventKind::Rejected { path, .. } => self.section == FilterSection::Desired && touches(path),
+            TwinEventKind::Attached { .. }
+            | TwinEventKind::Detached { .. }
+            | TwinEventKind::Alarm { .. }
+            | TwinEventKind::Event { .. } => false,
         }
     }
 }
@@ -197,45 +200,45 @@ mod tests {
     use twin_core::ids::{GatewayId, GatewayName};
     use twin_core::numbers::{Incarnation, Version, WallTime};
 
-    fn filter(query: &str) -> Result<Filter, &'static str> {
+    fn filter(query: &str) -> Result<EventFilter, &'static str> {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
-        let query = Query::read(&request, &["site", "prefix", "path", "reports"]).unwrap();
-        Filter::of_all(&query).map_err(|problem| problem.code())
+        let query = QueryParameters::read(&request, &["site", "prefix", "path", "reports"]).unwrap();
+        EventFilter::of_all(&query).map_err(|problem| problem.code())
     }
 
     #[test]
     fn reports_are_wanted_where_they_may_pass() {
-        let of_site = ReportsOf::Site(SiteId::new("s").unwrap());
+        let of_site = ReportSelection::Site(SiteId::new("s").unwrap());
         for (query, wanted) in [
-            ("prefix=a", ReportsOf::All),
+            ("prefix=a", ReportSelection::All),
             ("site=s", of_site.clone()),
             ("site=s&path=/reported/a", of_site),
-            ("site=s&path=/desired", ReportsOf::None),
-            ("path=/tags", ReportsOf::None),
-            ("site=s&reports=false", ReportsOf::None),
+            ("site=s&path=/desired", ReportSelection::None),
+            ("path=/tags", ReportSelection::None),
+            ("site=s&reports=false", ReportSelection::None),
         ] {
             assert_eq!(filter(query).unwrap().reports(), wanted, "{query}");
         }
     }
 
-    fn event(twin: &str, kind: OutboundKind) -> Outbound {
+    fn event(twin: &str, kind: TwinEventKind) -> TwinEvent {
         let (twin, site) = (TwinId::new(twin).unwrap(), SiteId::new("s").unwrap());
-        Outbound { twin, site, incarnation: Incarnation::new(1), at: WallTime::new(1), kind, no: None }
+        TwinEvent { twin, site, incarnation: Incarnation::new(1), at: WallTime::new(1), kind, no: None }
     }
 
-    fn reported(pointer: &str) -> OutboundKind {
+    fn reported(pointer: &str) -> TwinEventKind {
         let ops = [Op::Set { path: Path::from_pointer(pointer).unwrap(), value: 1.into() }];
-        OutboundKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) }
+        TwinEventKind::Reported { version: Version::new(2), ops: PackedReport::from(&ops[..]) }
     }
 
-    fn passes(query: &str, twin: &str, kind: OutboundKind) -> bool {
-        filter(query).unwrap().passes(&Event::Twin(event(twin, kind)))
+    fn passes(query: &str, twin: &str, kind: TwinEventKind) -> bool {
+        filter(query).unwrap().passes(&ObserverEvent::Twin(event(twin, kind)))
     }
 
     #[test]
     fn gateways_are_told_of_where_no_twins_are_asked_for() {
         let gateway = GatewayId { site: SiteId::new("s").unwrap(), name: GatewayName::new("g").unwrap() };
-        let came = Event::Gateway(GatewayChange { gateway, at: WallTime::new(1), way: None });
+        let came = ObserverEvent::Gateway(GatewayChange { gateway, at: WallTime::new(1), way: None });
         let passes = |query| filter(query).unwrap().passes(&came);
         assert!(passes("") && passes("site=s"));
         assert!(!passes("site=t") && !passes("prefix=g") && !passes("path=/reported"));
@@ -244,17 +247,17 @@ mod tests {
     #[test]
     fn reports_can_be_left_out() {
         assert!(!passes("reports=false", "t", reported("/a")) && passes("reports=true", "t", reported("/a")));
-        assert!(passes("reports=false", "t", OutboundKind::Applied { version: Version::new(1) }));
+        assert!(passes("reports=false", "t", TwinEventKind::Applied { version: Version::new(1) }));
         assert_eq!(filter("reports=no").unwrap_err(), "bad-flag");
     }
 
     #[test]
     fn site_and_prefix_must_both_hold() {
-        assert!(passes("", "label-7", OutboundKind::Created));
-        assert!(passes("site=s&prefix=label-", "label-7", OutboundKind::Created));
-        assert!(!passes("site=t&prefix=label-", "label-7", OutboundKind::Created));
-        assert!(!passes("site=s&prefix=label-8", "label-7", OutboundKind::Created));
-        assert!(!passes("prefix=label-77", "label-7", OutboundKind::Created));
+        assert!(passes("", "label-7", TwinEventKind::Created));
+        assert!(passes("site=s&prefix=label-", "label-7", TwinEventKind::Created));
+        assert!(!passes("site=t&prefix=label-", "label-7", TwinEventKind::Created));
+        assert!(!passes("site=s&prefix=label-8", "label-7", TwinEventKind::Created));
+        assert!(!passes("prefix=label-77", "label-7", TwinEventKind::Created));
     }
 
     #[test]
@@ -267,16 +270,16 @@ mod tests {
         for path in ["/reported/a/c", "/reported/ab", "/desired/a/b", "/tags"] {
             assert!(!passes(&format!("path={path}"), "t", reported("/a/b")), "{path}");
         }
-        let rejected = |pointer| OutboundKind::Rejected {
+        let rejected = |pointer| TwinEventKind::Rejected {
             path: Path::from_pointer(pointer).unwrap(),
             version: Version::new(1),
             reason: String::new(),
         };
         assert!(passes("path=/desired/p", "t", rejected("/p")) && !passes("path=/desired/p", "t", rejected("/q")));
-        let applied = || OutboundKind::Applied { version: Version::new(1) };
+        let applied = || TwinEventKind::Applied { version: Version::new(1) };
         assert!(passes("path=/desired/p", "t", applied()) && !passes("path=/reported/p", "t", applied()));
-        assert!(passes("path=/tags/x", "t", OutboundKind::Deleted { gateway: None }));
-        let button = OutboundKind::Event { name: "button".into(), payload: "pressed".into() };
+        assert!(passes("path=/tags/x", "t", TwinEventKind::Deleted { gateway: None }));
+        let button = TwinEventKind::Event { name: "button".into(), payload: "pressed".into() };
         assert!(!passes("path=/reported", "t", button));
         let (twin, site) = (TwinId::new("t").unwrap(), SiteId::new("s").unwrap());
         let happened = |query| filter(query).unwrap().passes_what_happened_to(&twin, &site);

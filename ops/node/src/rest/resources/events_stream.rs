@@ -17,29 +17,29 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
-use twin_cluster::event_ring::{Event, EventId, KeptUpTo, Observed, Reset};
+use twin_cluster::event_ring::{EventId, EventWithId, ObserverEvent, StoredEventCursor, StreamResetReason};
 use twin_cluster::event_stream::EventStream;
-use twin_cluster::observers::Observation;
-use twin_cluster::replay::{Replay, ReplayPage, Wants};
+use twin_cluster::observers::EventSubscription;
+use twin_cluster::replay::{EventPredicate, EventReplay, ReplayPage};
 use twin_core::event::EventNo;
 
 use super::events::{head, is_part, write_event};
-use super::events_filter::Filter;
+use super::events_filter::EventFilter;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_FILTERED_PAUSE, EVENTS_KEEP_ALIVE, EVENTS_PER_CHUNK};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::routing::forward::another_leads;
 
 /// The answer to an observer.
 pub(crate) fn stream(
-    rest: &Rest,
+    rest: &RestState,
     request: &HttpRequest,
     place: OwnedSemaphorePermit,
-    observation: Observation,
-    filter: Filter,
+    observation: EventSubscription,
+    filter: EventFilter,
 ) -> HttpResponse {
     let mut silence = interval(EVENTS_KEEP_ALIVE);
     silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let Observation { reset, heard, begun_at, mut missed, events } = observation;
+    let EventSubscription { reset, heard, begun_at, mut missed, events } = observation;
     let missed_up_to = if missed.is_empty() { 0 } else { begun_at.number };
     missed.truncate(EVENTS_PER_CHUNK);
     missed.shrink_to_fit();
@@ -49,14 +49,14 @@ pub(crate) fn stream(
     if let Some(reset) = reset {
         // The ring gives nothing after number 0: an observer that is cut off before it has the kept events has to read anew again.
         let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
-        at = EventId { number: 0, kept: Some(KeptUpTo { life, no: heard.unwrap_or_default() }), ..begun_at };
+        at = EventId { number: 0, kept: Some(StoredEventCursor { life, no: heard.unwrap_or_default() }), ..begun_at };
         let replay = rest.cluster.replay(heard, wants(&filter));
-        catching_up = Some(CatchingUp { replay, reset: Some(reset), then: begun_at });
+        catching_up = Some(ReplayState { replay, reset: Some(reset), then: begun_at });
     } else if missed.is_empty() {
         // Also who hears nothing for long, or nothing of what it filters, knows where it was.
         write_id(&mut greeting, begun_at);
     }
-    let observer = Observer {
+    let observer = EventObserver {
         greeting,
         catching_up,
         replayed_up_to: EventNo::default(),
@@ -75,21 +75,21 @@ pub(crate) fn stream(
     head().streaming(observer.chunks())
 }
 
-struct Observer {
+struct EventObserver {
     greeting: String,
     /// There are kept events that it lacks; before anything else.
-    catching_up: Option<CatchingUp>,
+    catching_up: Option<ReplayState>,
     /// The observer was sent the kept events up to this number; some of them arrive again live.
     replayed_up_to: EventNo,
     /// The next few of the events that it missed while it was away. The others stay in the ring, so that a slow observer keeps none in memory.
-    missed: VecDeque<Arc<Observed>>,
+    missed: VecDeque<Arc<EventWithId>>,
     /// Number in the ring of the last event that it missed; 0: it has them all.
     missed_up_to: u64,
     /// Since before the kept events were read, so that nothing lies between the two.
     events: EventStream,
     /// The last event that it passed, sent or filtered out.
     at: EventId,
-    filter: Arc<Filter>,
+    filter: Arc<EventFilter>,
     silence: Interval,
     /// The observer is a node that merges all cells, and is sent the marks of sites' arrivals.
     is_part: bool,
@@ -101,15 +101,15 @@ struct Observer {
 }
 
 /// An observer is sent kept events.
-struct CatchingUp {
-    replay: Replay,
+struct ReplayState {
+    replay: EventReplay,
     /// The reason why the observer must read anew, if it has not been told yet.
-    reset: Option<Reset>,
+    reset: Option<StreamResetReason>,
     /// The observer's position in the ring once it has caught up.
     then: EventId,
 }
 
-impl Observer {
+impl EventObserver {
     fn chunks(self) -> impl Stream<Item = Result<Bytes, Infallible>> {
         futures_util::stream::unfold(self, async |mut observer| {
             let chunk = observer.next_chunk().await?;
@@ -191,7 +191,7 @@ impl Observer {
     }
 
     /// The next event that the observer missed while it was away. Where the ring has given it up since, the observer has lagged.
-    fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<Observed>> {
+    fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<EventWithId>> {
         if self.missed.is_empty() && self.missed_up_to > 0 {
             let left = self.missed_up_to.saturating_sub(self.at.number);
             match self.cluster.events_after(self.at, EVENTS_PER_CHUNK.min(left as usize)) {
@@ -206,7 +206,7 @@ impl Observer {
         self.missed.pop_front()
     }
 
-    async fn write(&mut self, chunk: &mut String, observed: &Arc<Observed>) {
+    async fn write(&mut self, chunk: &mut String, observed: &Arc<EventWithId>) {
         self.at = at_kept(observed.id, self.replayed_up_to);
         let is_replayed = observed.event.kept_no().is_some_and(|no| no <= self.replayed_up_to);
         if !is_replayed && self.passes(&observed.event) && self.holds(observed).await {
@@ -214,20 +214,20 @@ impl Observer {
         }
     }
 
-    fn passes(&self, event: &Event) -> bool {
-        (self.is_part || !matches!(event, Event::Arrival(_))) && self.filter.passes(event)
+    fn passes(&self, event: &ObserverEvent) -> bool {
+        (self.is_part || !matches!(event, ObserverEvent::Arrival(_))) && self.filter.passes(event)
     }
 
     /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
-    async fn holds(&self, observed: &Arc<Observed>) -> bool {
+    async fn holds(&self, observed: &Arc<EventWithId>) -> bool {
         if !self.filter.has_condition() {
             return true;
         }
         let (filter, observed) = (Arc::clone(&self.filter), Arc::clone(observed));
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
-            Event::Twin(event) => filter.concerns(&event.twin, &event.site),
-            Event::Gateway(_) | Event::MoreReports => false,
-            Event::Arrival(_) => true,
+            ObserverEvent::Twin(event) => filter.concerns(&event.twin, &event.site),
+            ObserverEvent::Gateway(_) | ObserverEvent::MoreReports => false,
+            ObserverEvent::Arrival(_) => true,
         });
         looked.await.unwrap_or(true)
     }
@@ -237,10 +237,10 @@ impl Observer {
         let _ = write!(chunk, "event: lagged\ndata: {{\"missed\":{missed}}}\n\n");
         let heard = self.at.kept.map(|kept| kept.no);
         let replay = self.cluster.replay(heard, wants(&self.filter));
-        self.catching_up = Some(CatchingUp { replay, reset: None, then: self.at });
+        self.catching_up = Some(ReplayState { replay, reset: None, then: self.at });
     }
 
-    fn write_page(&mut self, chunk: &mut String, mut catching_up: CatchingUp, page: ReplayPage) {
+    fn write_page(&mut self, chunk: &mut String, mut catching_up: ReplayState, page: ReplayPage) {
         let up_to = catching_up.replay.up_to();
         if page.events.is_empty() && !page.more {
             self.at = at_kept(catching_up.then, up_to);
@@ -248,13 +248,13 @@ impl Observer {
         match catching_up.reset.take() {
             Some(reset) => write_reset(chunk, self.at, reset, !page.lacks_some),
             // They were deleted while it was sent those before them.
-            None if page.lacks_some => write_reset(chunk, self.at, Reset::TooOld, false),
+            None if page.lacks_some => write_reset(chunk, self.at, StreamResetReason::TooOld, false),
             None => {}
         }
-        let arrival = page.arrival.map(Event::Arrival).filter(|arrival| self.passes(arrival));
-        for event in page.events.into_iter().map(Event::Twin).chain(arrival) {
+        let arrival = page.arrival.map(ObserverEvent::Arrival).filter(|arrival| self.passes(arrival));
+        for event in page.events.into_iter().map(ObserverEvent::Twin).chain(arrival) {
             self.at = at_kept(self.at, event.kept_no().unwrap_or_default());
-            write_event(chunk, &Observed { id: self.at, event });
+            write_event(chunk, &EventWithId { id: self.at, event });
         }
         if page.more {
             self.at = at_kept(self.at, up_to);
@@ -271,7 +271,7 @@ impl Observer {
 }
 
 /// The predicate that selects the kept events that an observer wants.
-fn wants(filter: &Arc<Filter>) -> Wants {
+fn wants(filter: &Arc<EventFilter>) -> EventPredicate {
     let filter = Arc::clone(filter);
     Arc::new(move |twin, site| filter.passes_what_happened_to(twin, site))
 }
@@ -279,7 +279,7 @@ fn wants(filter: &Arc<Filter>) -> Wants {
 /// The id of the same position in the ring, for an observer that has at least the kept events up to `no`.
 fn at_kept(id: EventId, no: EventNo) -> EventId {
     let kept = id.kept.unwrap_or_default();
-    EventId { kept: Some(KeptUpTo { no: kept.no.max(no), ..kept }), ..id }
+    EventId { kept: Some(StoredEventCursor { no: kept.no.max(no), ..kept }), ..id }
 }
 
 /// An id by itself: no event, but where a stream that ends here is to be taken up.
@@ -287,11 +287,11 @@ fn write_id(chunk: &mut String, id: EventId) {
     let _ = write!(chunk, "id: {id}\n\n");
 }
 
-fn write_reset(chunk: &mut String, id: EventId, reset: Reset, events_follow: bool) {
+fn write_reset(chunk: &mut String, id: EventId, reset: StreamResetReason, events_follow: bool) {
     let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
 }
 
 /// The lines of a `reset` behind its id.
-pub(crate) fn reset_event(reset: Reset, events_follow: bool) -> String {
+pub(crate) fn reset_event(reset: StreamResetReason, events_follow: bool) -> String {
     format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
 }

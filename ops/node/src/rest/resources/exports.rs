@@ -14,12 +14,12 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use twin_cluster::{Cluster, ExportPage, ExportPlace, ExportQuery};
+use twin_cluster::{Cluster, ExportCursor, ExportPage, ExportQuery};
 use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewError};
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use twin_storage::StorageFailure;
 use utoipa::ToSchema;
 
@@ -32,13 +32,13 @@ use crate::limits::{
     EXPORTS_MAX, PREFIX_BYTES_MAX, UNREAD_TIMEOUT,
 };
 use crate::metrics::BatchMetrics;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::all_cells;
 use crate::rest::request::body::NDJSON;
-use crate::rest::request::problem::{ItemProblem, Problem};
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::{HttpProblem, ItemProblem};
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 /// A twin in an export, in the form that `POST /api/v1/imports` accepts.
 #[derive(Serialize, ToSchema)]
@@ -90,7 +90,7 @@ pub(crate) struct ExportBroken<'a> {
 }
 
 impl<'a> ExportBroken<'a> {
-    pub(crate) fn new(problem: &'a Problem) -> Self {
+    pub(crate) fn new(problem: &'a HttpProblem) -> Self {
         Self { end: false, problem: problem.of_item() }
     }
 }
@@ -126,13 +126,13 @@ pub(crate) enum ExportLine<'a> {
         (status = 404, description = "There is no such site"),
     ),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["site", "prefix", "where", "history", "cursor", CONSISTENCY])?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["site", "prefix", "where", "history", "cursor", CONSISTENCY])?;
     let with_history = query.flag("history")?.unwrap_or(false);
-    let copy = NodeCopy::asked(&query, &rest)?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;
     let prefix = query.get("prefix").map(parse_prefix).transpose()?.unwrap_or_default();
-    let condition = query.get("where").map(Question::parse_condition).transpose();
+    let condition = query.get("where").map(ParsedQuery::parse_condition).transpose();
     let condition = condition.map_err(|error| not_understood(&error))?.map(Arc::new);
     let cursor = query.get("cursor").map(|cursor| parse_cursor(cursor, site.as_ref())).transpose()?;
     if rest.is_for_all_cells {
@@ -154,7 +154,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
     }
     let Ok(permit) = Arc::clone(&rest.exports).try_acquire_owned() else {
         let detail = format!("{EXPORTS_MAX} exports are under way, which is the limit; try again later");
-        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(EXPORTS_MAX as u64);
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(EXPORTS_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };
     let query = ExportQuery { site, prefix, condition, after, limit: EXPORT_PAGE_TWINS, with_history };
@@ -170,7 +170,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         None => false,
     };
     let (to_client, chunks) = tokio::sync::mpsc::channel(BATCH_CHUNKS_MAX);
-    let export = Export {
+    let export = RunningExport {
         cluster: rest.cluster.clone(),
         metrics: rest.metrics.batches.clone(),
         closing: rest.closing.clone(),
@@ -190,35 +190,35 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 
-fn parse_prefix(text: &str) -> Result<String, Problem> {
+fn parse_prefix(text: &str) -> Result<String, HttpProblem> {
     // What an id may begin with: also "." and "..", which are none themselves.
     match TwinId::new(&format!("{text}-")) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => {
-            let problem = Problem::bad_request("bad-prefix", format!("no id can begin with {text:?}: {error}"));
+            let problem = HttpProblem::bad_request("bad-prefix", format!("no id can begin with {text:?}: {error}"));
             Err(problem.with_limit(PREFIX_BYTES_MAX as u64))
         }
     }
 }
 
-fn parse_cursor(text: &str, site: Option<&SiteId>) -> Result<(SiteId, ExportPlace), Problem> {
+fn parse_cursor(text: &str, site: Option<&SiteId>) -> Result<(SiteId, ExportCursor), HttpProblem> {
     text.split_once('/')
         .filter(|_| text.len() <= CURSOR_BYTES_MAX)
         .and_then(|(site, twin)| Some((SiteId::new(site).ok()?, TwinId::new(twin).ok()?)))
         .filter(|(of, _)| site.is_none_or(|site| site == of))
         .map(|(site, twin)| {
-            let place = ExportPlace::at(&site, &twin);
+            let place = ExportCursor::at(&site, &twin);
             (site, place)
         })
         .ok_or_else(|| {
             let detail =
                 "a cursor is `<site>/<id>` of the last whole line that came, from an export with the same `site`";
-            Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
+            HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
         })
 }
 
 /// The state of a running export.
-struct Export {
+struct RunningExport {
     cluster: Cluster,
     metrics: BatchMetrics,
     closing: CancellationToken,
@@ -230,37 +230,37 @@ struct Export {
 }
 
 /// The client is gone, or reads nothing.
-struct Unread;
+struct ClientGone;
 
 /// No 503, which says to try again: a node that starts anew would meet the same, and stop again.
-fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<Problem> {
+fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<HttpProblem> {
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }
 
 /// The permanent problem for a single twin that cannot be read.
-fn unreadable(refusal: &Refusal) -> Problem {
+fn unreadable(refusal: &Refusal) -> HttpProblem {
     match refusal {
-        Refusal::Unavailable { message, .. } => Problem::internal(message.clone()),
-        other => Problem::internal(other.to_string()),
+        Refusal::Unavailable { message, .. } => HttpProblem::internal(message.clone()),
+        other => HttpProblem::internal(other.to_string()),
     }
 }
 
-impl Export {
+impl RunningExport {
     async fn run(mut self, first: ExportPage) {
-        if let Err(Unread) = self.send_all(first).await {
+        if let Err(ClientGone) = self.send_all(first).await {
             tracing::info!("an export ends, as it is not read");
         }
         self.metrics.exports_open.dec();
     }
 
-    async fn send_all(&mut self, mut page: ExportPage) -> Result<(), Unread> {
+    async fn send_all(&mut self, mut page: ExportPage) -> Result<(), ClientGone> {
         let mut twins = 0;
         loop {
             for (at, (twin, view)) in page.twins.iter().enumerate() {
                 let from = self.out.len();
                 if let Err(error) = write_twin(twin, view, page.histories.get(at), &mut self.out) {
                     self.out.truncate(from);
-                    let problem = Problem::internal(format!("twin {twin} cannot be read: {error}"));
+                    let problem = HttpProblem::internal(format!("twin {twin} cannot be read: {error}"));
                     return self.end(&ExportBroken::new(&problem)).await;
                 }
                 twins += 1;
@@ -285,11 +285,11 @@ impl Export {
     }
 
     /// The next page. A node that cannot read at the moment has some time.
-    async fn read(&self) -> Result<ExportPage, Problem> {
+    async fn read(&self) -> Result<ExportPage, HttpProblem> {
         let give_up_at = Instant::now() + BATCH_PATIENCE;
         loop {
             if self.closing.is_cancelled() {
-                let stopping = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is stopping");
+                let stopping = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is stopping");
                 // Which may be why.
                 return Err(for_good(&self.failure).unwrap_or_else(|| stopping.retry_after(BATCH_RETRY_AFTER)));
             }
@@ -310,7 +310,7 @@ impl Export {
         }
     }
 
-    async fn end(&mut self, line: &impl Serialize) -> Result<(), Unread> {
+    async fn end(&mut self, line: &impl Serialize) -> Result<(), ClientGone> {
         if let Err(error) = serde_json::to_writer(&mut self.out, line) {
             // Without its last line the answer is not whole, which is so.
             tracing::error!(%error, "an export's last line cannot be written as JSON");
@@ -319,11 +319,11 @@ impl Export {
         self.send().await
     }
 
-    async fn send(&mut self) -> Result<(), Unread> {
+    async fn send(&mut self) -> Result<(), ClientGone> {
         let chunk = std::mem::take(&mut self.out).into();
         match timeout(UNREAD_TIMEOUT, self.to_client.send(chunk)).await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Unread),
+            Ok(Err(_)) | Err(_) => Err(ClientGone),
         }
     }
 }
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn a_cursor_is_a_site_and_an_id_of_the_same_export() {
         let site = |id| SiteId::new(id).unwrap();
-        let at = (site("s"), ExportPlace::at(&site("s"), &TwinId::new("a#1").unwrap()));
+        let at = (site("s"), ExportCursor::at(&site("s"), &TwinId::new("a#1").unwrap()));
         assert_eq!(parse_cursor("s/a#1", None).unwrap(), at);
         assert_eq!(parse_cursor("s/a#1", Some(&site("s"))).unwrap(), at);
         assert!(parse_cursor("s/a#1", Some(&site("other"))).is_err());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_cluster::{NewGateway, NewKey};
+use twin_cluster::{CredentialKind, NewGateway};
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_core::value::{Number, Value};
@@ -18,12 +18,12 @@ use utoipa::ToSchema;
 use super::site_bodies::GatewayBody;
 use super::sites::{RemovalBody, removed, title};
 use crate::limits::{KEY_OVERLAP_DEFAULT, KEY_OVERLAP_MAX};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, JSON, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::{keyed, keyless};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{gateway_name, parse_gateway, site_id};
 use crate::rest::routing::guard::audit_detail;
 
@@ -84,16 +84,24 @@ pub(crate) struct CredentialsBody {
         (status = 409, description = "The site has a gateway of that name, or is being deleted"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "title", "certificate"], "a new gateway")?;
     let name = match given.get("name") {
         Some(Value::String(text)) => parse_gateway(text).map_err(|problem| problem.at("/name"))?,
-        Some(_) => return Err(Problem::rule("not-a-string", "/name", "name is a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/name", "name is a string")),
         None => {
-            return Err(Problem::rule("missing-member", "/name", "name is missing: what the gateway shall be called"));
+            return Err(HttpProblem::rule(
+                "missing-member",
+                "/name",
+                "name is missing: what the gateway shall be called",
+            ));
         }
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
@@ -128,12 +136,17 @@ pub(crate) struct PatchBody {
         (status = 404, description = "There is no such site, or no such gateway in it"),
     ),
 )]
-pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "a gateway's title (which may be set again)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
-    let given = members(read_json(&request, payload, Accepts::MergePatch).await?.value, &["title"], "a gateway")?;
-    let missing = || Problem::rule("missing-member", "/title", "title is missing: a text, or null for none");
+    let given =
+        members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
+    let missing = || HttpProblem::rule("missing-member", "/title", "title is missing: a text, or null for none");
     let title = title(given.get("title").ok_or_else(missing)?)?;
     audit_detail(&request, format!("title {title:?}"));
     json(StatusCode::OK, &GatewayBody::from(rest.cluster.set_gateway_title(&site, &name, title).await?))
@@ -141,12 +154,12 @@ pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Res
 
 /// By a certificate, if one is given. One that has ended is refused, as no session would ever be opened with it. One that has not begun
 /// is taken: that is not looked at later either, because the clocks of stores are wrong.
-pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<NewKey, Problem> {
+pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
     match given {
-        None | Some(Value::Null) => Ok(NewKey::Secret),
+        None | Some(Value::Null) => Ok(CredentialKind::Secret),
         Some(Value::String(pem)) if pem.len() as u64 > PEM_BYTES_MAX => {
             let detail = format!("certificate has {} bytes, the limit is {PEM_BYTES_MAX}", pem.len());
-            Err(Problem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX))
+            Err(HttpProblem::rule("too-long", "/certificate", detail).with_limit(PEM_BYTES_MAX))
         }
         Some(Value::String(pem)) => match read_certificate_pem(pem) {
             Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
@@ -154,20 +167,20 @@ pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<NewKey, Pr
                 let detail = format!(
                     "the certificate ended at {ended}, and this node's clock says {now}: issue a new one; it may be for the same key"
                 );
-                Err(Problem::rule("certificate-expired", "/certificate", detail))
+                Err(HttpProblem::rule("certificate-expired", "/certificate", detail))
             }
-            Ok(key) => Ok(NewKey::Certificate(key.sha256)),
-            Err(error) => Err(Problem::rule("not-a-certificate", "/certificate", error.to_string())),
+            Ok(key) => Ok(CredentialKind::Certificate(key.sha256)),
+            Err(error) => Err(HttpProblem::rule("not-a-certificate", "/certificate", error.to_string())),
         },
-        Some(_) => Err(Problem::rule("not-a-string", "/certificate", "certificate is a string: PEM text")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/certificate", "certificate is a string: PEM text")),
     }
 }
 
 /// For the audit log.
-pub(crate) fn said(key: NewKey) -> String {
+pub(crate) fn said(key: CredentialKind) -> String {
     match key {
-        NewKey::Secret => String::new(),
-        NewKey::Certificate(sha256) => {
+        CredentialKind::Secret => String::new(),
+        CredentialKind::Certificate(sha256) => {
             let sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
             format!(", by a certificate with public key SHA-256 {sha256}")
         }
@@ -175,12 +188,13 @@ pub(crate) fn said(key: NewKey) -> String {
 }
 
 /// The credentials file.
-fn shown_once(rest: &Rest, made: NewGateway) -> Result<HttpResponse, Problem> {
+fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
     let (ca, server_name) = (rest.certificates.ca_pem(), rest.certificates.server_name().to_owned());
     let NewGateway { site, name, product_key, secret } = made;
     let file = match secret {
         Some(secret) => {
-            let secret = GatewaySecret::from_bytes(&secret).map_err(|error| Problem::internal(error.to_string()))?;
+            let secret =
+                GatewaySecret::from_bytes(&secret).map_err(|error| HttpProblem::internal(error.to_string()))?;
             Credentials { site, name, product_key, identity: secret.into(), ca, server_name, file: None }.to_json()
         }
         None => CredentialsFile::of_certificate(site, name, product_key, ca, server_name).to_json(),
@@ -207,8 +221,8 @@ fn shown_once(rest: &Rest, made: NewGateway) -> Result<HttpResponse, Problem> {
         (status = 404, description = "There is no such site, or no such gateway in it"),
     ),
 )]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["cascade"])?;
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["cascade"])?;
     keyless(&request, "revoking credentials (a repeat is 404 once they are gone)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     if !query.flag("cascade")?.unwrap_or(false) {
@@ -247,10 +261,14 @@ pub(crate) struct RotateBody {
         (status = 409, description = "The idempotency key made credentials before"),
     ),
 )]
-pub(crate) async fn rotate(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn rotate(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["overlapSeconds", "certificate"], "a new key")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
@@ -270,14 +288,14 @@ pub(crate) async fn rotate(request: HttpRequest, payload: Payload, rest: Data<Re
         (status = 404, description = "There is no such site, or no such gateway in it"),
     ),
 )]
-pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "ending old credentials (which may be asked for again)")?;
     rest.cluster.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, Problem> {
+pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, HttpProblem> {
     let longest = KEY_OVERLAP_MAX.as_secs();
     match given {
         None | Some(Value::Null) => Ok(KEY_OVERLAP_DEFAULT),
@@ -286,7 +304,7 @@ pub(crate) fn overlap(given: Option<&Value>) -> Result<Duration, Problem> {
         }
         Some(_) => {
             let detail = format!("overlapSeconds is a whole number from 0 to {longest}");
-            Err(Problem::rule("out-of-range", "/overlapSeconds", detail).with_limit(longest))
+            Err(HttpProblem::rule("out-of-range", "/overlapSeconds", detail).with_limit(longest))
         }
     }
 }

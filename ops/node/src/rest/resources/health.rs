@@ -9,14 +9,14 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use twin_cluster::AddressConflict;
-use twin_storage::{Budgets, StorageFailure};
+use twin_storage::{StorageBudgets, StorageFailure};
 use utoipa::ToSchema;
 
 use crate::limits::READY_TIMEOUT;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 
 /// When to ask again whether the node is ready.
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -60,12 +60,12 @@ impl From<AddressConflict> for ConflictBody {
     get, path = "/healthz", tag = "health", operation_id = "health", summary = "Does the process answer?",
     responses((status = 200, description = "Yes", body = HealthBody)), security(()),
 )]
-pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     alive()
 }
 
-pub(crate) fn alive() -> Result<HttpResponse, Problem> {
+pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
     json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None })
 }
 
@@ -73,8 +73,8 @@ pub(crate) fn alive() -> Result<HttpResponse, Problem> {
     get, path = "/readyz", tag = "health", operation_id = "ready", summary = "Would a request be answered now, here or by the active node?",
     responses((status = 200, description = "Yes", body = HealthBody), (status = 503, description = "No; `disk-full`: the disk has no room, and reads go on; `storage-failed`: it stops; `address-conflict`: nodes of another cluster take it, which is empty, for a member")), security(()),
 )]
-pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
         return Err(failed);
     }
@@ -92,7 +92,7 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
     let conflict = rest.cluster.address_conflict();
     if let Some(AddressConflict::Callers { is_empty: true, .. }) = &conflict {
         let detail = conflict.map(|conflict| format!("{conflict}: {}", conflict.remedy())).unwrap_or_default();
-        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
+        let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
         return Err(problem.retry_after(READY_RETRY_AFTER));
     }
     // A standby sends on what its own disk has no room for.
@@ -103,16 +103,19 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
 }
 
 /// The problem that describes a permanent storage failure, if there was one.
-pub(crate) fn storage_failed(failure: &watch::Receiver<Option<StorageFailure>>, status: StatusCode) -> Option<Problem> {
+pub(crate) fn storage_failed(
+    failure: &watch::Receiver<Option<StorageFailure>>,
+    status: StatusCode,
+) -> Option<HttpProblem> {
     let detail = failure.borrow().as_ref()?.to_string();
-    Some(Problem::new(status, "storage-failed", detail))
+    Some(HttpProblem::new(status, "storage-failed", detail))
 }
 
 /// Why no write would commit now: the disk, if that is why, or else what is said.
-pub(crate) fn not_ready(budgets: &Budgets, or_else: &str) -> Problem {
+pub(crate) fn not_ready(budgets: &StorageBudgets, or_else: &str) -> HttpProblem {
     let (code, detail, after) = match budgets.disk_pressure() {
         Some(pressure) => ("disk-full", pressure.to_string(), pressure.retry_after()),
         None => ("not-ready", or_else.to_owned(), READY_RETRY_AFTER),
     };
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, detail).retry_after(after)
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, code, detail).retry_after(after)
 }

@@ -6,19 +6,19 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::tokens::Admin;
+use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::history::{Author, HistoryEntry, SectionDiff};
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 use twin_transports::auth::hex;
 use utoipa::ToSchema;
 
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::twin_id;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 /// The latest changes of a twin's `tags` and `desired`.
 #[derive(Serialize, ToSchema)]
@@ -120,8 +120,8 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
 }
 
 /// The author of the changes that a request makes.
-pub(crate) fn author(request: &HttpRequest, rest: &Rest) -> Arc<Author> {
-    let author = request.extensions().get::<Admin>().map(|admin| rest.cluster.author(admin.name.as_str()));
+pub(crate) fn author(request: &HttpRequest, rest: &RestState) -> Arc<Author> {
+    let author = request.extensions().get::<AuthenticatedAdmin>().map(|admin| rest.cluster.author(admin.name.as_str()));
     Arc::new(author.unwrap_or_default())
 }
 
@@ -131,8 +131,8 @@ pub(crate) fn author(request: &HttpRequest, rest: &Rest) -> Arc<Author> {
     params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
     responses((status = 200, description = "The history", body = HistoryBody<'_>), (status = 404, description = "There is no such twin")),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     let entries = match &copy {
         Some(_) => rest.cluster.history_of_copy(&twin).await?,

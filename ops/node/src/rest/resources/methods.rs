@@ -9,7 +9,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio_util::sync::CancellationToken;
-use twin_cluster::{KeyedAnswer, MethodCall};
+use twin_cluster::{IdempotentCallAnswer, MethodCall};
 use twin_core::ids::TwinId;
 use twin_core::json::{parse, to_compact};
 use twin_core::payload::Payload as SentPayload;
@@ -17,13 +17,13 @@ use twin_core::value::{Number, Value};
 use utoipa::ToSchema;
 
 use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, malformed, members, read_text};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, malformed, members, read_text};
 use crate::rest::request::call_body::split;
 use crate::rest::request::document::json;
 use crate::rest::request::once::{keyed, tell_outcome};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{method_name, twin_id};
 
 /// A method call.
@@ -68,10 +68,14 @@ pub(crate) struct AnswerBody<'a> {
         (status = 504, description = "The device did not answer in time, or the link was lost: whether it acted is unknown"),
     ),
 )]
-pub(crate) async fn call(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn call(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let (twin, method) = (twin_id(&request)?, method_name(&request)?);
-    let body = read_text(&request, payload, Accepts::Json).await?;
+    let body = read_text(&request, payload, AcceptedContentType::Json).await?;
     let value = parse(&body, "the body").map_err(|error| malformed(&error))?;
     let mut given = members(value, &["payload", "timeoutSeconds"], "a method call")?;
     let range = METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX;
@@ -83,10 +87,10 @@ pub(crate) async fn call(request: HttpRequest, payload: Payload, rest: Data<Rest
 /// Carries out a call, once if the request has an idempotency key; the answer is the device's.
 pub(crate) async fn call_device(
     request: &HttpRequest,
-    rest: &Rest,
+    rest: &RestState,
     twin: &TwinId,
     call: MethodCall,
-) -> Result<HttpResponse, Problem> {
+) -> Result<HttpResponse, HttpProblem> {
     // How long the caller waits is no part of what is asked.
     let asked = call.payload.to_value().map_or_else(|_| call.payload.to_text(), |value| to_compact(&value));
     let once = keyed(request, "call 1", &[&call.method, &asked])?;
@@ -96,7 +100,7 @@ pub(crate) async fn call_device(
         let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: false };
         return json(StatusCode::OK, &body);
     };
-    let KeyedAnswer { call, replayed, answer } = rest.cluster.call_method_once(twin, call, once).await?;
+    let IdempotentCallAnswer { call, replayed, answer } = rest.cluster.call_method_once(twin, call, once).await?;
     let payload = raw(&answer.payload)?;
     let body = AnswerBody { status: answer.status, payload: &payload, payload_cut: answer.is_cut };
     let mut response = json(StatusCode::OK, &body)?;
@@ -105,8 +109,8 @@ pub(crate) async fn call_device(
 }
 
 /// A payload as it stands in an answer.
-pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, Problem> {
-    RawValue::from_string(payload.to_text()).map_err(|error| Problem::internal(error.to_string()))
+pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, HttpProblem> {
+    RawValue::from_string(payload.to_text()).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
 /// A time that is given in seconds, as the member `name` of a body.
@@ -114,20 +118,20 @@ pub(crate) fn seconds(
     given: Option<Value>,
     name: &str,
     range: RangeInclusive<Duration>,
-) -> Result<Option<Duration>, Problem> {
+) -> Result<Option<Duration>, HttpProblem> {
     let seconds = match given {
         None | Some(Value::Null) => return Ok(None),
         Some(Value::Number(Number::Integer(seconds))) => seconds as f64,
         Some(Value::Number(Number::Float(seconds))) => seconds,
         Some(_) => {
             let detail = format!("{name} is a number of seconds");
-            return Err(Problem::rule("not-a-number", format!("/{name}"), detail));
+            return Err(HttpProblem::rule("not-a-number", format!("/{name}"), detail));
         }
     };
     let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
     if !(min..=max).contains(&seconds) {
         let detail = format!("{name} is from {min} to {max}, not {seconds}");
-        return Err(Problem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
+        return Err(HttpProblem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));
     }
     Ok(Some(Duration::from_secs_f64(seconds)))
 }

@@ -4,10 +4,10 @@ use actix_web::http::header::{ACCEPT, VARY};
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 
-use crate::metrics::Format;
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::metrics::MetricsFormat;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 
 /// Media types, without their parameters.
 const OPEN_METRICS: &str = "application/openmetrics-text";
@@ -19,20 +19,20 @@ const PLAIN: &str = "text/plain";
     responses((status = 200, description = "The metrics", content((String = "text/plain"), (String = "application/openmetrics-text")))),
     security(()),
 )]
-pub(crate) async fn metrics(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let accepts = request.headers().get_all(ACCEPT).filter_map(|value| value.to_str().ok());
     let format = preferred(&accepts.collect::<Vec<_>>().join(","));
-    let text = rest.metrics.text(format).map_err(|_| Problem::internal("the metrics cannot be written"))?;
+    let text = rest.metrics.text(format).map_err(|_| HttpProblem::internal("the metrics cannot be written"))?;
     let content_type = match format {
-        Format::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
-        Format::Plain => "text/plain; version=0.0.4; charset=utf-8",
+        MetricsFormat::OpenMetrics => "application/openmetrics-text; version=1.0.0; charset=utf-8",
+        MetricsFormat::Plain => "text/plain; version=0.0.4; charset=utf-8",
     };
     Ok(HttpResponse::Ok().content_type(content_type).insert_header((VARY, "Accept")).body(text))
 }
 
 /// OpenMetrics only if it is named, and not valued less than plain text. A client that accepts anything gets plain text, which all read.
-fn preferred(accept: &str) -> Format {
+fn preferred(accept: &str) -> MetricsFormat {
     let (mut open, mut plain) = (0.0_f32, 0.0_f32);
     for range in accept.split(',') {
         let mut parts = range.split(';').map(str::trim);
@@ -47,7 +47,7 @@ fn preferred(accept: &str) -> Format {
             plain = plain.max(quality);
         }
     }
-    if open > 0.0 && open >= plain { Format::OpenMetrics } else { Format::Plain }
+    if open > 0.0 && open >= plain { MetricsFormat::OpenMetrics } else { MetricsFormat::Plain }
 }
 
 #[cfg(test)]
@@ -64,7 +64,7 @@ mod tests {
             "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,application/openmetrics-text;version=0.0.1;\
              q=0.4,text/plain;version=1.0.0;escaping=allow-utf-8;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",
         ] {
-            assert_eq!(preferred(accept), Format::OpenMetrics, "{accept}");
+            assert_eq!(preferred(accept), MetricsFormat::OpenMetrics, "{accept}");
         }
         for accept in [
             "",
@@ -76,7 +76,7 @@ mod tests {
             "application/openmetrics-text;q=0.1, text/plain;q=0.9",
             ";;=,,",
         ] {
-            assert_eq!(preferred(accept), Format::Plain, "{accept}");
+            assert_eq!(preferred(accept), MetricsFormat::Plain, "{accept}");
         }
     }
 }

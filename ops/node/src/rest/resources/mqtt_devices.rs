@@ -4,8 +4,8 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::NewKey;
-use twin_core::credentials::{Credentials, Proof};
+use twin_cluster::CredentialKind;
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::{GatewayName, TwinId};
 use twin_core::value::{Members, Value};
 use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
@@ -13,12 +13,12 @@ use twin_transports::auth::GatewayKey;
 use utoipa::ToSchema;
 
 use super::gateways::{new_key, said};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;
 use crate::rest::routing::authentication;
 use crate::rest::routing::guard::audit_detail;
@@ -76,11 +76,15 @@ pub(crate) struct DeviceBody {
         (status = 409, description = "The device belongs to another site, or the site is being deleted"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "registering an MQTT device (which may be made again)")?;
     let site = site_id(&request)?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["id", "certificate", "derivedKey", "status"], "a new device")?;
     let device = device_id(&given)?;
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
@@ -89,23 +93,23 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
         is_disabled.map_or_else(String::new, |is_disabled| format!(", {}", authentication::status(is_disabled)));
     audit_detail(&request, format!("MQTT device {device}{}{asked}", said(key)));
     let proof = match (key, given.get("derivedKey")) {
-        (NewKey::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
-            Some(Proof::Certificate(sha256))
+        (CredentialKind::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
+            Some(AuthenticationMethod::Certificate(sha256))
         }
-        (NewKey::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
-        (NewKey::Secret, Some(Value::Bool(true))) => Some(Proof::DerivedKey),
+        (CredentialKind::Secret, None | Some(Value::Null | Value::Bool(false))) => None,
+        (CredentialKind::Secret, Some(Value::Bool(true))) => Some(AuthenticationMethod::DerivedKey),
         (_, Some(_)) => {
             let detail = "derivedKey is true or false, and not true together with a certificate";
-            return Err(Problem::rule("bad-derived-key", "/derivedKey", detail));
+            return Err(HttpProblem::rule("bad-derived-key", "/derivedKey", detail));
         }
     };
-    let in_place_of = |present: Credentials| Credentials {
+    let in_place_of = |present: DeviceCredentials| DeviceCredentials {
         proof: proof.clone().unwrap_or(present.proof),
         is_disabled: is_disabled.unwrap_or(present.is_disabled),
     };
     // It may have had a twin before.
     let new = in_place_of(rest.cluster.device_credentials(&device)?);
-    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| Problem::internal(error.to_string()))?;
+    let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
     let added = rest.cluster.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
     let present = rest.cluster.device_credentials(&device)?;
     let asked = in_place_of(present.clone());
@@ -113,7 +117,7 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
         rest.cluster.set_device_credentials(&device, asked.clone()).await?;
     }
     let certificate_sha256 = match &asked.proof {
-        Proof::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),
+        AuthenticationMethod::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),
         _ => None,
     };
     let body = DeviceBody {
@@ -129,12 +133,12 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
 }
 
 /// The id in a body.
-pub(crate) fn device_id(given: &Members) -> Result<TwinId, Problem> {
+pub(crate) fn device_id(given: &Members) -> Result<TwinId, HttpProblem> {
     match given.get("id") {
         Some(Value::String(id)) => {
-            TwinId::new(id).map_err(|error| Problem::bad_request("bad-id", error.to_string()).at("/id"))
+            TwinId::new(id).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))
         }
-        Some(_) => Err(Problem::rule("not-a-string", "/id", "id is a string")),
-        None => Err(Problem::rule("missing-member", "/id", "id is missing: the device's id")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "/id", "id is a string")),
+        None => Err(HttpProblem::rule("missing-member", "/id", "id is missing: the device's id")),
     }
 }

@@ -10,14 +10,14 @@ use twin_cluster::{DiskView, GatewaysSummary, GroupView, NodeView};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, bodiless, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, bodiless, members, read_json};
 use crate::rest::request::document::{json, render, time};
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::node_name;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 /// All nodes.
 #[derive(Serialize, ToSchema)]
@@ -182,9 +182,9 @@ impl From<ClusterView> for NodesBody {
     params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says; without that header nobody knows", pattern = "^(stale)?$")),
     responses((status = 200, description = "The nodes", body = NodesBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // After a power cut that is all there is to see, until a majority is back.
-    if let Some(copy) = NodeCopy::asked_of_any_age(&Query::read(&request, &[CONSISTENCY])?, &rest)? {
+    if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &NodesBody::from(rest.cluster.overview_of_copy().await?))?));
     }
     json(StatusCode::OK, &NodesBody::from(rest.cluster.overview_of_all_cells().await?))
@@ -211,7 +211,7 @@ pub(crate) struct InvitedBody {
     expires_at: Option<String>,
 }
 
-impl From<NodeChangeError> for Problem {
+impl From<NodeChangeError> for HttpProblem {
     fn from(error: NodeChangeError) -> Self {
         let detail = error.to_string();
         match error {
@@ -227,16 +227,20 @@ impl From<NodeChangeError> for Problem {
     request_body(content = InviteBody, content_type = "application/json"),
     responses((status = 201, description = "Its token, for an hour", body = InvitedBody), (status = 400, description = "There is no node that could be replaced"), (status = 409, description = "The node to be replaced answers")),
 )]
-pub(crate) async fn invite(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn invite(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     // A standby would send it again where its answer was lost.
     keyless(&request, "inviting a node (each invitation is a new one)")?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["replace"], "an invitation")?;
     let replace = match given.get("replace") {
         None | Some(Value::Null) => None,
         Some(Value::String(name)) => Some(name.to_string()),
-        Some(_) => return Err(Problem::rule("not-a-string", "/replace", "replace is the name of a node")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/replace", "replace is the name of a node")),
     };
     let (token, until) = rest.cluster.invite_node(rest.certificates.ca_pem(), replace).await?;
     let body = InvitedBody { token: token.to_text(), expires_at: time(until) };
@@ -251,8 +255,12 @@ pub(crate) async fn invite(request: HttpRequest, payload: Payload, rest: Data<Re
     params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It is no member any more"), (status = 409, description = "The cluster needs it"), (status = 404, description = "There is none of that name")),
 )]
-pub(crate) async fn remove(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn remove(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "removing a node (a repeat is 404 once it is gone)")?;
     bodiless(payload, "the removal of a node").await?;
     rest.cluster.remove_node(&node_name(&request)?).await?;
@@ -260,7 +268,7 @@ pub(crate) async fn remove(request: HttpRequest, payload: Payload, rest: Data<Re
 }
 
 /// This node is asked about itself: requests about others were sent on to them.
-fn is_this_node(request: &HttpRequest, rest: &Rest) -> Result<(), NodeChangeError> {
+fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), NodeChangeError> {
     let name = node_name(request).unwrap_or_default();
     if name == rest.cluster.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }) }
 }
@@ -271,8 +279,12 @@ fn is_this_node(request: &HttpRequest, rest: &Rest) -> Result<(), NodeChangeErro
     params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It is not the active one any more"), (status = 404, description = "There is none of that name"), (status = 409, description = "It is the only node"), (status = 503, description = "No other node can take over, or it does not answer")),
 )]
-pub(crate) async fn drain(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn drain(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "draining a node (which may be asked for again)")?;
     bodiless(payload, "draining a node").await?;
     is_this_node(&request, &rest)?;
@@ -286,8 +298,12 @@ pub(crate) async fn drain(request: HttpRequest, payload: Payload, rest: Data<Res
     params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It is not drained"), (status = 404, description = "There is none of that name"), (status = 503, description = "It does not answer")),
 )]
-pub(crate) async fn resume(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn resume(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "the end of a drain (which may be asked for again)")?;
     bodiless(payload, "the end of a drain").await?;
     is_this_node(&request, &rest)?;
@@ -300,8 +316,12 @@ pub(crate) async fn resume(request: HttpRequest, payload: Payload, rest: Data<Re
     params(("name" = String, Path, description = "Its name")),
     responses((status = 204, description = "It is the active one"), (status = 404, description = "There is none of that name"), (status = 409, description = "It is drained, or is about to take the place of another node"), (status = 503, description = "It has not caught up")),
 )]
-pub(crate) async fn prefer(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn prefer(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "preferring a node (which may be asked for again)")?;
     bodiless(payload, "preferring a node").await?;
     rest.cluster.prefer_node(&node_name(&request)?).await?;

@@ -9,25 +9,25 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::Instant;
 use tokio::time::sleep_until;
-use twin_cluster::{Answer, AnswerRow, Ask, AskError, PartialAnswer};
+use twin_cluster::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
 use twin_core::view::TwinView;
-use twin_query::{Collection, Question, QuestionError};
+use twin_query::{Collection, ParsedQuery, QueryParseError};
 use utoipa::ToSchema;
 
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
-use crate::rest::Rest;
-use crate::rest::all_cells::{Asking, CONDITION, ask_all_cells, write_part};
+use crate::rest::RestState;
+use crate::rest::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 use crate::rest::azure::ask_device_jobs;
-use crate::rest::connections::strangers::Stranger;
-use crate::rest::request::body::{Accepts, JSON, members, read_json};
+use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
 use crate::rest::request::document::{ConnectionState, render, render_view};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::forward::wanted_part;
 
 /// A question.
@@ -75,17 +75,24 @@ pub(crate) struct AnswerBody {
     request_body(content = QueryBody, content_type = "application/json"),
     responses((status = 200, description = "The answer, or a page of it", body = AnswerBody)),
 )]
-pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
-    let mut given =
-        members(read_json(&request, payload, Accepts::Json).await?.value, &["query", "limit", "cursor"], "a question")?;
+pub(crate) async fn query(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let mut given = members(
+        read_json(&request, payload, AcceptedContentType::Json).await?.value,
+        &["query", "limit", "cursor"],
+        "a question",
+    )?;
     let Some(Value::String(text)) = given.remove("query") else {
         let detail = "query is the question, as a string: SELECT … FROM devices …";
-        return Err(Problem::rule("missing-member", "/query", detail));
+        return Err(HttpProblem::rule("missing-member", "/query", detail));
     };
     let question = match wanted_part(&request) {
-        Some(CONDITION) => Question::parse_condition(&text),
-        _ => Question::parse(&text),
+        Some(CONDITION) => ParsedQuery::parse_condition(&text),
+        _ => ParsedQuery::parse(&text),
     };
     let question = question.map_err(|error| not_understood(&error).at("/query"))?;
     let limit = match given.remove("limit") {
@@ -95,18 +102,28 @@ pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
         }
         Some(_) => {
             let detail = format!("limit is a whole number from 1 to {PAGE_LIMIT_MAX}");
-            return Err(Problem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
+            return Err(HttpProblem::rule("bad-number", "/limit", detail).with_limit(PAGE_LIMIT_MAX));
         }
     };
     let after = match given.remove("cursor") {
         None | Some(Value::Null) => None,
         Some(Value::String(cursor)) => Some(String::from(cursor)),
         Some(_) => {
-            return Err(Problem::rule("not-a-string", "/cursor", "cursor is `next` of the page before, as a string"));
+            return Err(HttpProblem::rule(
+                "not-a-string",
+                "/cursor",
+                "cursor is `next` of the page before, as a string",
+            ));
         }
     };
     let question = Arc::new(question);
-    let ask = Ask { question: question.clone(), site: None, after, are_versions_short: false, limit: limit as usize };
+    let ask = QueryRequest {
+        question: question.clone(),
+        site: None,
+        after,
+        are_versions_short: false,
+        limit: limit as usize,
+    };
     if wanted_part(&request).is_some() {
         let part = part_of_answer(&request, &rest, copy.as_ref(), ask).await?;
         return write_part(part, |row| render_row(&rest, copy.as_ref(), row));
@@ -124,7 +141,7 @@ pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
         response
     };
     if rest.is_for_all_cells && question.collection() != Collection::Jobs {
-        let answer = ask_all_cells(&request, &rest, Asking::question(&text, copy.is_some()), &ask).await?;
+        let answer = ask_all_cells(&request, &rest, CellQueryRequest::question(&text, copy.is_some()), &ask).await?;
         answer.write_page("items", &mut body)?;
         return Ok(answer.staleness.tell(no_store(body)));
     }
@@ -135,8 +152,8 @@ pub(crate) async fn query(request: HttpRequest, payload: Payload, rest: Data<Res
 }
 
 /// A text that is no question, or one that is not served.
-pub(crate) fn not_understood(error: &QuestionError) -> Problem {
-    let problem = Problem::bad_request("bad-question", error.to_string());
+pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
+    let problem = HttpProblem::bad_request("bad-question", error.to_string());
     match error.limit {
         Some(limit) => problem.with_limit(limit as u64),
         None => problem,
@@ -146,16 +163,16 @@ pub(crate) fn not_understood(error: &QuestionError) -> Problem {
 /// The answer to a question: of this node's copy, or of what holds now.
 pub(crate) async fn ask_fleet(
     request: &HttpRequest,
-    rest: &Rest,
-    copy: Option<&NodeCopy<'_>>,
-    ask: Ask,
-) -> Result<Answer, Problem> {
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
+    ask: QueryRequest,
+) -> Result<QueryPage, HttpProblem> {
     check_cursor(&ask)?;
     match ask.question.collection() {
         Collection::Devices => {}
         Collection::Jobs => return ask_device_jobs(rest, &ask).await,
         // Devices have no modules.
-        Collection::Modules => return Ok(Answer { rows: Vec::new(), next: None }),
+        Collection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
     }
     let asked = async {
         match copy {
@@ -169,18 +186,18 @@ pub(crate) async fn ask_fleet(
 /// This cell's part of the answer that all cells give.
 pub(crate) async fn part_of_answer(
     request: &HttpRequest,
-    rest: &Rest,
-    copy: Option<&NodeCopy<'_>>,
-    ask: Ask,
-) -> Result<PartialAnswer, Problem> {
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
+    ask: QueryRequest,
+) -> Result<PartialAnswer, HttpProblem> {
     check_cursor(&ask)?;
     while_waited_for(request, rest.cluster.ask_part(ask, copy.is_some())).await
 }
 
-pub(crate) fn check_cursor(ask: &Ask) -> Result<(), Problem> {
+pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
     if ask.after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
         let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
-        return Err(Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
+        return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
     }
     Ok(())
 }
@@ -188,25 +205,25 @@ pub(crate) fn check_cursor(ask: &Ask) -> Result<(), Problem> {
 /// An answer, unless the client goes before it is there.
 async fn while_waited_for<A>(
     request: &HttpRequest,
-    asked: impl Future<Output = Result<A, AskError>>,
-) -> Result<A, Problem> {
+    asked: impl Future<Output = Result<A, QueryError>>,
+) -> Result<A, HttpProblem> {
     let answered = tokio::select! {
         answered = asked => answered,
         () = has_gone(request) => {
-            return Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection"));
+            return Err(HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", "the client has closed the connection"));
         }
     };
     answered.map_err(unanswered)
 }
 
 /// The reason why there is no answer.
-pub(crate) fn unanswered(error: AskError) -> Problem {
+pub(crate) fn unanswered(error: QueryError) -> HttpProblem {
     match error {
         // All else was checked before.
-        AskError::Refusal(Refusal::Invalid { message }) => Problem::bad_request("bad-cursor", message),
-        AskError::Refusal(refusal) => refusal.into(),
-        AskError::Answer(error) => {
-            let problem = Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", error.to_string());
+        QueryError::Refusal(Refusal::Invalid { message }) => HttpProblem::bad_request("bad-cursor", message),
+        QueryError::Refusal(refusal) => refusal.into(),
+        QueryError::Answer(error) => {
+            let problem = HttpProblem::new(StatusCode::UNPROCESSABLE_ENTITY, "answer-too-large", error.to_string());
             match error.limit() {
                 Some(limit) => problem.with_limit(limit as u64),
                 None => problem,
@@ -217,7 +234,7 @@ pub(crate) fn unanswered(error: AskError) -> Problem {
 
 /// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
 async fn has_gone(request: &HttpRequest) {
-    match request.conn_data::<Stranger>() {
+    match request.conn_data::<AnonymousConnection>() {
         Some(stranger) => stranger.left().await,
         None => std::future::pending().await,
     }
@@ -226,12 +243,12 @@ async fn has_gone(request: &HttpRequest) {
 
 /// Appends `"items": […], "next": …}`, with another name for the items where that is so.
 pub(crate) fn write_page(
-    rest: &Rest,
-    copy: Option<&NodeCopy<'_>>,
+    rest: &RestState,
+    copy: Option<&StaleReadSource<'_>>,
     name: &str,
-    answer: &Answer,
+    answer: &QueryPage,
     body: &mut Vec<u8>,
-) -> Result<(), Problem> {
+) -> Result<(), HttpProblem> {
     body.extend_from_slice(format!("\"{name}\":[").as_bytes());
     for (at, row) in answer.rows.iter().enumerate() {
         if at > 0 {
@@ -246,24 +263,24 @@ pub(crate) fn write_page(
 }
 
 /// A row as JSON.
-fn render_row(rest: &Rest, copy: Option<&NodeCopy<'_>>, row: &AnswerRow) -> Result<Vec<u8>, Problem> {
+fn render_row(rest: &RestState, copy: Option<&StaleReadSource<'_>>, row: &QueryRow) -> Result<Vec<u8>, HttpProblem> {
     match row {
-        AnswerRow::Twin { id, view, last_activity, .. } => {
-            let knows_sessions = copy.is_none_or(NodeCopy::is_of_active);
+        QueryRow::Twin { id, view, last_activity, .. } => {
+            let knows_sessions = copy.is_none_or(StaleReadSource::is_of_active);
             write_twin(rest, knows_sessions, id, view, *last_activity)
         }
-        AnswerRow::Fields(members) => Ok(render(members)?),
+        QueryRow::Fields(members) => Ok(render(members)?),
     }
 }
 
 /// A twin as `GET /api/v1/twins/{id}` shows it.
 pub(crate) fn write_twin(
-    rest: &Rest,
+    rest: &RestState,
     knows_sessions: bool,
     id: &TwinId,
     view: &TwinView,
     last_activity: WallTime,
-) -> Result<Vec<u8>, Problem> {
+) -> Result<Vec<u8>, HttpProblem> {
     let view = view.open()?;
     let connection = |gateway: &_| {
         if knows_sessions { rest.cluster.is_connected_through(gateway, id).into() } else { ConnectionState::Unknown }

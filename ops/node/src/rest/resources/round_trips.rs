@@ -7,10 +7,10 @@ use serde::Serialize;
 use twin_cluster::RoundTrip;
 use utoipa::ToSchema;
 
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 
 /// The round trips between nodes.
 #[derive(Serialize, ToSchema)]
@@ -38,8 +38,8 @@ pub(crate) struct RoundTripBody {
                    where the first does not answer the active node.",
     responses((status = 200, description = "One for each ordered pair of nodes", body = RoundTripsBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let body = |RoundTrip { from, to, time }| RoundTripBody { from, to, ms: time.as_micros() as f64 / 1000.0 };
     let round_trips = rest.cluster.round_trips().await?.into_iter().map(body).collect();
     json(StatusCode::OK, &RoundTripsBody { round_trips })

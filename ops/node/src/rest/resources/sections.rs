@@ -2,38 +2,40 @@
 
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_core::command::{ChangeKind, Command, SectionChange};
+use twin_core::command::{ChangeKind, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::path::Path;
 use twin_core::value::Value;
 
-use super::steer::{Steering, steer};
+use super::steer::{WriteOptions, steer};
 use super::twins::document_of;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::openapi::section_schema::ValueInput;
-use crate::rest::request::body::{Accepts, read_json, without_reserved};
+use crate::rest::request::body::{AcceptedContentType, read_json, without_reserved};
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::document::{TwinBody, answer_read};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{section_name, section_path, twin_id};
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Section {
+enum SectionName {
     Tags,
     Desired,
     Reported,
 }
 
-impl Section {
-    fn of(request: &HttpRequest) -> Result<Self, Problem> {
+impl SectionName {
+    fn of(request: &HttpRequest) -> Result<Self, HttpProblem> {
         // Percent-encoded letters would have been routed here, too.
         match crate::rest::request::segments::percent_decode(section_name(request))?.as_str() {
             "tags" => Ok(Self::Tags),
             "desired" => Ok(Self::Desired),
             "reported" => Ok(Self::Reported),
-            other => Err(Problem::internal(format!("a route leads to the section {other:?}, which does not exist"))),
+            other => {
+                Err(HttpProblem::internal(format!("a route leads to the section {other:?}, which does not exist")))
+            }
         }
     }
 
@@ -79,12 +81,12 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
         (status = 412, description = "`If-Match` does not hold"),
     ),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
-    let (twin, section, path) = (twin_id(&request)?, Section::of(&request)?, section_path(&request)?);
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
+    let (twin, section, path) = (twin_id(&request)?, SectionName::of(&request)?, section_path(&request)?);
     let document = match &copy {
         Some(copy) => Box::pin(copy.twin(&twin)).await?,
-        None => document_of(&rest, &twin, Command::Read, 0).await?.0,
+        None => document_of(&rest, &twin, TwinCommand::Read, 0).await?.0,
     };
     let Some(value) = find(section.value(&document), &path) else {
         let pointer = format!("/{}{path}", section.name());
@@ -104,8 +106,12 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    change(request, Some((payload, Accepts::Json)), rest, ChangeKind::Replace).await
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    change(request, Some((payload, AcceptedContentType::Json)), rest, ChangeKind::Replace).await
 }
 
 #[utoipa::path(
@@ -118,8 +124,12 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    change(request, Some((payload, Accepts::MergePatch)), rest, ChangeKind::Merge).await
+pub(crate) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    change(request, Some((payload, AcceptedContentType::MergePatch)), rest, ChangeKind::Merge).await
 }
 
 #[utoipa::path(
@@ -131,18 +141,18 @@ pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Res
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     change(request, None, rest, |_| ChangeKind::Remove).await
 }
 
 async fn change(
     request: HttpRequest,
-    body: Option<(Payload, Accepts)>,
-    rest: Data<Rest>,
+    body: Option<(Payload, AcceptedContentType)>,
+    rest: Data<RestState>,
     kind: impl FnOnce(Value) -> ChangeKind,
-) -> Result<HttpResponse, Problem> {
-    let how = Steering::read(&request)?;
-    let (twin, section, at) = (twin_id(&request)?, Section::of(&request)?, section_path(&request)?);
+) -> Result<HttpResponse, HttpProblem> {
+    let how = WriteOptions::read(&request)?;
+    let (twin, section, at) = (twin_id(&request)?, SectionName::of(&request)?, section_path(&request)?);
     let precondition = precondition(&request)?;
     let (value, bytes) = match body {
         None => (Value::Null, 0),
@@ -154,11 +164,13 @@ async fn change(
     };
     let change = Some(SectionChange { at, kind: kind(value) });
     let (tags, desired) = match section {
-        Section::Tags => (change, None),
-        Section::Desired => (None, change),
-        Section::Reported => return Err(Problem::internal("a route writes to reported, which only devices may")),
+        SectionName::Tags => (change, None),
+        SectionName::Desired => (None, change),
+        SectionName::Reported => {
+            return Err(HttpProblem::internal("a route writes to reported, which only devices may"));
+        }
     };
-    let command = Command::Steer { tags, desired, precondition };
+    let command = TwinCommand::Steer { tags, desired, precondition };
     steer(&rest, &twin, command, bytes, how).await
 }
 

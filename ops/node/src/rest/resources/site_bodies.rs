@@ -2,9 +2,10 @@
 
 use serde::Serialize;
 use twin_cluster::{
-    ConflictPolicy, Enrolment, GatewayStatus, GatewayView, PlaceView, PlacedBy, SiteView, UplinkLack, UplinkView,
+    ConflictPolicy, EnrolmentPolicy, GatewayStatus, GatewayView, PlacedBy, PlacementView, SiteView,
+    UnmetUplinkRequirement, UplinkView,
 };
-use twin_transports::link::Way;
+use twin_transports::link::LinkRoute;
 use utoipa::ToSchema;
 
 use crate::rest::request::document::time;
@@ -98,8 +99,8 @@ pub(crate) struct PlaceBody {
     why: &'static str,
 }
 
-impl From<PlaceView> for PlaceBody {
-    fn from(PlaceView { cell, node, since, moving, reason, by }: PlaceView) -> Self {
+impl From<PlacementView> for PlaceBody {
+    fn from(PlacementView { cell, node, since, moving, reason, by }: PlacementView) -> Self {
         let why = match by {
             PlacedBy::Default => "default",
             PlacedBy::Nearest => "nearest",
@@ -169,9 +170,9 @@ impl From<UplinkView> for UplinkBody {
             why: uplink.why,
             connections: Some(uplink.connections),
             proxy_lacks: uplink.pinned_lacks.map(|lack| match lack {
-                UplinkLack::Session => "session",
-                UplinkLack::LanAddress => "lan-address",
-                UplinkLack::Neighbours => "reached-by-fewer",
+                UnmetUplinkRequirement::Session => "session",
+                UnmetUplinkRequirement::LanAddress => "lan-address",
+                UnmetUplinkRequirement::Neighbours => "reached-by-fewer",
             }),
         }
     }
@@ -245,11 +246,11 @@ pub(crate) struct GatewayBody {
 }
 
 /// The way of a session in a word.
-pub(crate) fn link(way: &Way) -> String {
+pub(crate) fn link(way: &LinkRoute) -> String {
     match way {
-        Way::Direct => "direct".to_owned(),
-        Way::Tcp => "tcp".to_owned(),
-        Way::Via(gateway) => format!("via {gateway}"),
+        LinkRoute::Direct => "direct".to_owned(),
+        LinkRoute::Tcp => "tcp".to_owned(),
+        LinkRoute::Via(gateway) => format!("via {gateway}"),
     }
 }
 
@@ -356,9 +357,9 @@ impl From<SiteView> for SiteBody {
             id: site.id.to_string(),
             title: Some(site.title).filter(|title| !title.is_empty()),
             enrolment: match site.enrolment {
-                Enrolment::Registered => EnrolmentBody::Registered,
-                Enrolment::Open => EnrolmentBody::Open,
-                Enrolment::List => EnrolmentBody::List,
+                EnrolmentPolicy::Registered => EnrolmentBody::Registered,
+                EnrolmentPolicy::Open => EnrolmentBody::Open,
+                EnrolmentPolicy::List => EnrolmentBody::List,
             },
             credential_conflict: site.conflict.into(),
             cell: site.cell.get(),

@@ -13,13 +13,13 @@ use twin_core::ids::SiteId;
 
 use super::site_bodies::{SiteBody, SitesBody};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, SITES_PART};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::all_cells::list_sites;
 use crate::rest::request::body::JSON;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy, site_of_copy};
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource, site_of_copy};
 
 #[utoipa::path(
     get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Sites with their gateways, by id",
@@ -32,9 +32,9 @@ use crate::rest::request::stale::{CONSISTENCY, NodeCopy, site_of_copy};
     ),
     responses((status = 200, description = "The sites", body = SitesBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["limit", "cursor", CONSISTENCY])?;
-    let copy = NodeCopy::asked(&query, &rest)?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["limit", "cursor", CONSISTENCY])?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
     let after = query.get("cursor").map(cursor).transpose()?;
     let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.or(after.as_ref().map(|_| PAGE_LIMIT_DEFAULT));
     if rest.is_for_all_cells {
@@ -56,19 +56,19 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }
 
-fn cursor(text: &str) -> Result<SiteId, Problem> {
+fn cursor(text: &str) -> Result<SiteId, HttpProblem> {
     SiteId::new(text).map_err(|_| {
         let detail = format!("{text:?} is not a cursor of this listing: take it from `next` of the page before");
-        Problem::bad_request("bad-cursor", detail).shortened()
+        HttpProblem::bad_request("bad-cursor", detail).shortened()
     })
 }
 
-fn bodies(rest: &Rest, is_copy: bool, page: SitePage) -> impl Iterator<Item = SiteBody> {
+fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = SiteBody> {
     page.sites.into_iter().map(move |site| if is_copy { site_of_copy(rest, site) } else { site.into() })
 }
 
 /// The next part of an answer with all sites.
-enum Next {
+enum NextSitePage {
     /// The beginning, with these sites.
     First(SitePage),
     /// The sites behind this one.
@@ -77,16 +77,16 @@ enum Next {
 }
 
 /// The body of an answer with all sites. An error breaks the connection off, so that nobody takes a part for all.
-fn parts(rest: Data<Rest>, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
-    stream::try_unfold(Next::First(first), move |next| {
+fn parts(rest: Data<RestState>, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(NextSitePage::First(first), move |next| {
         let rest = rest.clone();
         async move {
             let (mut out, page) = match next {
-                Next::First(page) => (br#"{"sites":["#.to_vec(), page),
-                Next::Behind(site) => {
+                NextSitePage::First(page) => (br#"{"sites":["#.to_vec(), page),
+                NextSitePage::Behind(site) => {
                     (Vec::new(), rest.cluster.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
                 }
-                Next::Nothing => return Ok(None),
+                NextSitePage::Nothing => return Ok(None),
             };
             let next = page.next.clone();
             for site in bodies(&rest, is_copy, page) {
@@ -95,8 +95,8 @@ fn parts(rest: Data<Rest>, is_copy: bool, first: SitePage) -> impl Stream<Item =
                 }
                 serde_json::to_writer(&mut out, &site)?;
             }
-            let next = next.map_or(Next::Nothing, Next::Behind);
-            if matches!(next, Next::Nothing) {
+            let next = next.map_or(NextSitePage::Nothing, NextSitePage::Behind);
+            if matches!(next, NextSitePage::Nothing) {
                 out.extend_from_slice(br#"],"next":null}"#);
             }
             Ok(Some((out.into(), next)))

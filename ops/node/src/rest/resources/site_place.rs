@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::{CellDistance, Explanation, PlaceRule, PlacedBy, SiteView};
+use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementRule, SiteView};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -14,15 +14,15 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::site_bodies::PlaceBody;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::members_at;
 use crate::rest::request::document::{json, time};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;
 
 /// The place that an operator asks for.
-pub(crate) struct PlaceAsked {
+pub(crate) struct PlacementRequest {
     /// The name of a cell; `None`: the site's present one.
     pub(crate) cell: Option<String>,
     pub(crate) by: PlacedBy,
@@ -30,36 +30,36 @@ pub(crate) struct PlaceAsked {
 }
 
 /// Reads the member `place`.
-pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlaceAsked>, Problem> {
+pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, HttpProblem> {
     let Some(place) = given.filter(|place| **place != Value::Null) else { return Ok(None) };
     let given = members_at(&Path::root().child("place"), place.clone(), &["cell", "reason", "auto"], "a place")?;
     let text = |member: &str, what: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/place/{member}"), format!("a place has {what}"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/place/{member}"), format!("a place has {what}"))),
     };
     let (cell, reason) = (text("cell", "the name of a cell")?, text("reason", "a reason in words")?);
     let by = match given.get("auto") {
         None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
         Some(Value::Bool(true)) => PlacedBy::Default,
-        Some(_) => return Err(Problem::rule("not-a-boolean", "/place/auto", "auto is true or false")),
+        Some(_) => return Err(HttpProblem::rule("not-a-boolean", "/place/auto", "auto is true or false")),
     };
     match (&cell, &reason, by) {
         (None, Some(_), PlacedBy::Pinned) => {
-            Err(Problem::rule("no-cell", "/place/cell", "a reason goes with the cell that it is for"))
+            Err(HttpProblem::rule("no-cell", "/place/cell", "a reason goes with the cell that it is for"))
         }
         (None, None, PlacedBy::Pinned) => Ok(None),
-        _ => Ok(Some(PlaceAsked { cell, by, reason: reason.unwrap_or_default() })),
+        _ => Ok(Some(PlacementRequest { cell, by, reason: reason.unwrap_or_default() })),
     }
 }
 
 /// Begins to move a site that is in another cell than asked for, or has it stay in this one, and shows that in `site`.
 pub(crate) async fn put_in_place(
-    rest: &Rest,
+    rest: &RestState,
     site: &mut SiteView,
     cell: Option<CellId>,
-    asked: PlaceAsked,
-) -> Result<(), Problem> {
+    asked: PlacementRequest,
+) -> Result<(), HttpProblem> {
     let Some(place) = &mut site.place else { return Ok(()) };
     let (here, cell) = (rest.cluster.id(), cell.unwrap_or(rest.cluster.id()));
     let stays = cell == here && place.moving.is_none();
@@ -126,18 +126,18 @@ impl From<CellDistance> for DistanceBody {
     summary = "Why the site is in its cell: its distance to each cell, and the rule that decides",
     responses((status = 200, description = "The reasons", body = ExplanationBody), (status = 404, description = "There is no such site")),
 )]
-pub(crate) async fn explain(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let Explanation { place, rule, detail, measured, distances } =
+pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let PlacementExplanation { place, rule, detail, measured, distances } =
         rest.cluster.explain_site(&site_id(&request)?).await?;
     let rule = match rule {
-        PlaceRule::OneCell => "one-cell",
-        PlaceRule::Pinned => "pinned",
-        PlaceRule::Unmeasured => "unmeasured",
-        PlaceRule::Nearest => "nearest",
-        PlaceRule::Waiting => "waiting",
-        PlaceRule::Held => "held",
-        PlaceRule::Moving => "moving",
+        PlacementRule::OneCell => "one-cell",
+        PlacementRule::Pinned => "pinned",
+        PlacementRule::Unmeasured => "unmeasured",
+        PlacementRule::Nearest => "nearest",
+        PlacementRule::Waiting => "waiting",
+        PlacementRule::Held => "held",
+        PlacementRule::Moving => "moving",
     };
     let (measured_by, measured_at) = measured.map(|(gateway, at)| (gateway.to_string(), time(at))).unzip();
     let cells = distances.into_iter().map(Into::into).collect();

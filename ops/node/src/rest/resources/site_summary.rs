@@ -15,12 +15,12 @@ use twin_core::numbers::{CellId, WallTime};
 use utoipa::ToSchema;
 
 use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL, TITLE_CHARS_MAX};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::all_cells::summarize_sites;
 use crate::rest::request::body::JSON;
 use crate::rest::request::document::{json, render, time};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
 
 /// Every site in a few numbers.
@@ -185,7 +185,7 @@ struct TwinCounts {
 
 /// The summary that was computed last.
 #[derive(Default)]
-struct Latest {
+struct CachedSummary {
     counts: Option<Arc<TwinCounts>>,
     is_counting: bool,
     /// When counting ended, by the monotonic clock.
@@ -202,7 +202,7 @@ struct Latest {
 
 /// The summary of a cell's sites, which all who look share.
 #[derive(Clone, Default)]
-struct SiteSummary(Arc<Mutex<Latest>>);
+struct SiteSummary(Arc<Mutex<CachedSummary>>);
 
 /// The summaries of all cells that this node was asked about.
 #[derive(Clone, Default)]
@@ -216,7 +216,7 @@ impl SiteSummaries {
 
 impl SiteSummary {
     /// Counts the twins, unless that is under way or was done lately.
-    fn count(&self, latest: &mut Latest, rest: &Data<Rest>) {
+    fn count(&self, latest: &mut CachedSummary, rest: &Data<RestState>) {
         let now = rest.clock.monotonic();
         if latest.is_counting || latest.counted.is_some_and(|at| now.saturating_sub(at) < SUMMARY_INTERVAL) {
             return;
@@ -243,9 +243,9 @@ impl SiteSummary {
     }
 }
 
-impl Latest {
+impl CachedSummary {
     /// Looks at the sites anew, unless that was done lately.
-    async fn look(&mut self, rest: &Rest) -> Result<(), Problem> {
+    async fn look(&mut self, rest: &RestState) -> Result<(), HttpProblem> {
         let now = rest.clock.monotonic();
         if !self.is_outdated && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
             return Ok(());
@@ -282,14 +282,14 @@ impl Latest {
         (status = 404, description = "There is no such site"),
     ),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["site", "gatewayTitle"])?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["site", "gatewayTitle"])?;
     let only = query.get("site").map(parse_site).transpose()?;
     let sought = query.get("gatewayTitle");
     if sought.is_some_and(|text| text.chars().count() > TITLE_CHARS_MAX) {
         let detail =
             format!("query parameter \"gatewayTitle\" has at most {TITLE_CHARS_MAX} characters, as a title has");
-        return Err(Problem::bad_request("bad-parameter", detail).with_limit(TITLE_CHARS_MAX as u64));
+        return Err(HttpProblem::bad_request("bad-parameter", detail).with_limit(TITLE_CHARS_MAX as u64));
     }
     if rest.is_for_all_cells {
         return summarize_sites(&request, &rest, sought).await;

@@ -5,7 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::{ConflictPolicy, Enrolment, FIRST_CELL, Removal, SiteChange, SiteMade};
+use twin_cluster::{ConflictPolicy, EnrolmentPolicy, FIRST_CELL, Removal, SiteChange, SiteChangeOutcome};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -15,15 +15,15 @@ use utoipa::ToSchema;
 use super::site_bodies::{PutBody, SiteBody};
 use super::site_place::{place, put_in_place};
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, members, members_at, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, members, members_at, read_json};
 use crate::rest::request::conditional::unconditional;
 use crate::rest::request::document::json;
 use crate::rest::request::once::{keyed, keyless, tell_outcome};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::site_id;
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::guard::audit_detail;
 use crate::rest::routing::of_cell::cell_named;
 
@@ -33,9 +33,9 @@ use crate::rest::routing::of_cell::cell_named;
     params(("consistency" = Option<String>, Query, description = "`stale`: as this node has it, which may be as old as `Twinmesh-Staleness-Ms` says", pattern = "^(stale)?$")),
     responses((status = 200, description = "The site", body = SiteBody), (status = 404, description = "There is no such site")),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
-    if let Some(copy) = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)? {
+    if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &copy.site(rest.cluster.site_of_copy(&id)?))?));
     }
     json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
@@ -53,11 +53,15 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
         (status = 429, description = "It is on its way to another cell"),
     ),
 )]
-pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["title", "enrolment", "credentialConflict", "uplink", "place"], "a site")?;
     let title = given.get("title").map(title).transpose()?;
     let place = place(given.get("place"))?;
@@ -68,7 +72,11 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
     let enrolment = one_of(
         given.get("enrolment"),
         ("not-an-enrolment", "enrolment"),
-        &[("registered", Enrolment::Registered), ("open", Enrolment::Open), ("list", Enrolment::List)],
+        &[
+            ("registered", EnrolmentPolicy::Registered),
+            ("open", EnrolmentPolicy::Open),
+            ("list", EnrolmentPolicy::List),
+        ],
     )?;
     let conflict = one_of(
         given.get("credentialConflict"),
@@ -91,8 +99,8 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
     is_placed(&rest, &id, asked_cell).await?;
     // While a site is on its way it takes no change but this one.
     let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
-    let SiteMade { created, replayed } = if only_moves {
-        SiteMade { created: false, replayed: false }
+    let SiteChangeOutcome { created, replayed } = if only_moves {
+        SiteChangeOutcome { created: false, replayed: false }
     } else {
         let change = SiteChange { enrolment, conflict, one_uplink, pinned, title };
         rest.cluster.put_site_once(&id, change, once.clone()).await?
@@ -112,7 +120,7 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
 }
 
 /// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
-async fn is_placed(rest: &Rest, site: &SiteId, asked: Option<CellId>) -> Result<(), Problem> {
+async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
     let here = rest.cluster.id();
     if here == FIRST_CELL || rest.cluster.cell_of_site(site)?.is_some() {
         return Ok(());
@@ -125,7 +133,7 @@ async fn is_placed(rest: &Rest, site: &SiteId, asked: Option<CellId>) -> Result<
     while rest.cluster.cell_of_site(site)? != Some(asked) {
         if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
             let detail = format!("node {} has not heard yet that the site may be made", rest.cluster.this_node().name);
-            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
+            let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
             return Err(problem.retry_after(FORWARD_RETRY_AFTER));
         }
         looks.tick().await;
@@ -134,8 +142,8 @@ async fn is_placed(rest: &Rest, site: &SiteId, asked: Option<CellId>) -> Result<
 }
 
 /// Title that a site or a gateway is to have for people.
-pub(crate) fn title(given: &Value) -> Result<String, Problem> {
-    let refused = |detail: String| Problem::rule("title", "/title", detail);
+pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
+    let refused = |detail: String| HttpProblem::rule("title", "/title", detail);
     let title = match given {
         Value::Null => return Ok(String::new()),
         Value::String(title) => title.trim(),
@@ -197,8 +205,8 @@ pub(crate) struct RemovalBody<'a> {
         (status = 409, description = "It has twins or gateways (`site-not-empty`), or always exists (`site-needed`)"),
     ),
 )]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["cascade"])?;
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["cascade"])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
@@ -209,7 +217,7 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<Htt
 }
 
 /// Waits for the end of a deletion, but not for long, and not for the next leader, which goes on with it.
-pub(crate) async fn removed(rest: &Rest, removal: Removal, id: &str) -> Result<HttpResponse, Problem> {
+pub(crate) async fn removed(rest: &RestState, removal: Removal, id: &str) -> Result<HttpResponse, HttpProblem> {
     let is_gone = tokio::select! {
         done = removal.done() => done.is_ok(),
         () = sleep_until(Instant::now() + REMOVAL_WAIT) => false,
@@ -222,8 +230,8 @@ pub(crate) async fn removed(rest: &Rest, removal: Removal, id: &str) -> Result<H
 }
 
 /// A gateway that is to hold the uplink, or any.
-fn proxy(value: &Value) -> Result<Option<GatewayName>, Problem> {
-    let refused = |detail: String| Problem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
+fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
+    let refused = |detail: String| HttpProblem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
     match value {
         Value::Null => Ok(None),
         value => {
@@ -238,7 +246,7 @@ fn one_of<T: Copy>(
     given: Option<&Value>,
     (rule, name): (&str, &str),
     words: &[(&str, T)],
-) -> Result<Option<T>, Problem> {
+) -> Result<Option<T>, HttpProblem> {
     let value = match given {
         None | Some(Value::Null) => return Ok(None),
         Some(value) => value,
@@ -251,5 +259,5 @@ fn one_of<T: Copy>(
         found = format!("{}...", found.chars().take(40).collect::<String>());
     }
     let known: Vec<String> = words.iter().map(|(word, _)| format!("{word:?}")).collect();
-    Err(Problem::rule(rule, format!("/{name}"), format!("{name} is {}, not {found}", known.join(" or "))))
+    Err(HttpProblem::rule(rule, format!("/{name}"), format!("{name} is {}, not {found}", known.join(" or "))))
 }

@@ -2,7 +2,7 @@
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse};
-use twin_core::command::{Answer, ChangeKind, Command, SectionChange};
+use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -11,50 +11,50 @@ use utoipa::openapi::path::Operation;
 
 use super::history::author;
 use super::twins::document_of;
-use super::wait::Wait;
+use super::wait::WaitRequest;
 use crate::limits::REQUEST_BYTES;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::answer_write;
 use crate::rest::request::once::{key, once, tell};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 
 /// Query parameter: what is set to what it is already counts as set.
 pub(crate) const AGAIN: &str = "again";
 
 /// How a change is to be carried out.
-pub(crate) struct Steering {
+pub(crate) struct WriteOptions {
     key: Option<IdempotencyKey>,
-    wait: Option<Wait>,
+    wait: Option<WaitRequest>,
     /// A desired value that is set to what it is counts as a change.
     is_again: bool,
     request: HttpRequest,
 }
 
-impl Steering {
+impl WriteOptions {
     /// Reads the request's query and its key.
-    pub(crate) fn read(request: &HttpRequest) -> Result<Self, Problem> {
-        let query = Query::read(request, &["wait", "timeout", AGAIN])?;
+    pub(crate) fn read(request: &HttpRequest) -> Result<Self, HttpProblem> {
+        let query = QueryParameters::read(request, &["wait", "timeout", AGAIN])?;
         let is_again = query.flag(AGAIN)?.unwrap_or(false);
-        Ok(Self { wait: Wait::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
+        Ok(Self { wait: WaitRequest::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
     }
 
     /// The change, as the request wants it.
-    async fn change(&self, rest: &Rest, twin: &TwinId, change: Command) -> Result<Command, Problem> {
+    async fn change(&self, rest: &RestState, twin: &TwinId, change: TwinCommand) -> Result<TwinCommand, HttpProblem> {
         let again = |SectionChange { at, kind }| SectionChange { at, kind: kind.again() };
         Ok(match change {
             change if !self.is_again => change,
-            Command::Steer { tags, desired, precondition } => {
-                Command::Steer { tags, desired: desired.map(again), precondition }
+            TwinCommand::Steer { tags, desired, precondition } => {
+                TwinCommand::Steer { tags, desired: desired.map(again), precondition }
             }
-            Command::Put { site, tags, desired, precondition } => {
+            TwinCommand::Put { site, tags, desired, precondition } => {
                 // It has the site for as long as it lives.
-                let (document, _) = document_of(rest, twin, Command::Read, 0).await?;
+                let (document, _) = document_of(rest, twin, TwinCommand::Read, 0).await?;
                 if site.is_some_and(|site| site != document.site) {
                     return Err(Refusal::OtherSite { site: document.site }.into());
                 }
                 let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
-                Command::Steer { tags: Some(whole(tags)), desired: Some(again(whole(desired))), precondition }
+                TwinCommand::Steer { tags: Some(whole(tags)), desired: Some(again(whole(desired))), precondition }
             }
             change => change,
         })
@@ -63,23 +63,23 @@ impl Steering {
 
 /// Carries out a change; the answer is the document, at the earliest when it is committed.
 pub(crate) async fn steer(
-    rest: &Rest,
+    rest: &RestState,
     twin: &TwinId,
-    change: Command,
+    change: TwinCommand,
     body_bytes: usize,
-    how: Steering,
-) -> Result<HttpResponse, Problem> {
+    how: WriteOptions,
+) -> Result<HttpResponse, HttpProblem> {
     let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request, rest));
     // Before the change: what happens to it then is not missed, and where there is no room nothing was done.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
     let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;
     let (document, created, once) = match answer {
-        Answer::Document { document, created } => (document, created, None),
-        Answer::Once(mut answer) => match answer.document.take() {
+        CommandAnswer::Document { document, created } => (document, created, None),
+        CommandAnswer::Once(mut answer) => match answer.document.take() {
             Some(document) => (document, answer.outcome.created, Some(answer)),
-            None => return Err(Problem::internal("the twin answered a change with a key without its document")),
+            None => return Err(HttpProblem::internal("the twin answered a change with a key without its document")),
         },
-        other => return Err(Problem::internal(format!("the twin answered {other:?} where a document was due"))),
+        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
     };
     let done = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = match waiting {

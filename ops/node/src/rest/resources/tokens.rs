@@ -6,18 +6,18 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::tokens::{NewToken, Scope, TokenError, TokenView, TokenWanted};
+use twin_cluster::tokens::{NewToken, TokenError, TokenRequest, TokenScope, TokenView};
 use twin_core::ids::SiteId;
 use twin_core::value::{Members, Number, Value};
 use utoipa::ToSchema;
 
 use crate::limits::TOKEN_LIFE_MAX;
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, members, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::{json, render, time};
 use crate::rest::request::once::{keyed, keyless};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_site, parse_token, token_name};
 use crate::rest::routing::auth::admitted;
 use crate::rest::routing::guard::audit_detail;
@@ -35,12 +35,12 @@ pub(crate) enum ScopeBody {
     Operate,
 }
 
-impl From<Scope> for ScopeBody {
-    fn from(scope: Scope) -> Self {
+impl From<TokenScope> for ScopeBody {
+    fn from(scope: TokenScope) -> Self {
         match scope {
-            Scope::Read => Self::Read,
-            Scope::Steer => Self::Steer,
-            Scope::Operate => Self::Operate,
+            TokenScope::Read => Self::Read,
+            TokenScope::Steer => Self::Steer,
+            TokenScope::Operate => Self::Operate,
         }
     }
 }
@@ -136,7 +136,7 @@ impl From<TokenView> for TokenBody {
     }
 }
 
-impl From<TokenError> for Problem {
+impl From<TokenError> for HttpProblem {
     fn from(error: TokenError) -> Self {
         let detail = error.to_string();
         match error {
@@ -155,8 +155,8 @@ impl From<TokenError> for Problem {
     get, path = "/api/v1/token", tag = "access", operation_id = "getOwnToken", summary = "The token that the request shows: what it may do",
     responses((status = 200, description = "The token", body = TokenBody)),
 )]
-pub(crate) async fn shown(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let admin = admitted(&rest, &request)?;
     let own = rest.cluster.token(&admin.name).await?;
     json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
@@ -166,8 +166,8 @@ pub(crate) async fn shown(request: HttpRequest, rest: Data<Rest>) -> Result<Http
     get, path = "/api/v1/tokens", tag = "access", operation_id = "listTokens", summary = "All admin tokens, without the tokens",
     responses((status = 200, description = "The tokens", body = TokensBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let tokens = rest.cluster.tokens().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &TokensBody { tokens })
 }
@@ -181,20 +181,24 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
         (status = 409, description = "The name is taken, the site is being deleted, or there are as many tokens as there may be"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
-    let body = read_json(&request, payload, Accepts::Json).await?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site"], "a new token")?;
     let name = parse_token(text(&given, "name", "what the token shall be called")?).map_err(|p| p.at("/name"))?;
     let scope = text(&given, "scope", "what it may do: \"read\", \"steer\" or \"operate\"")?;
-    let scope = Scope::from_text(scope)
-        .ok_or_else(|| Problem::rule("not-a-scope", "/scope", "scope is \"read\", \"steer\" or \"operate\""))?;
+    let scope = TokenScope::from_text(scope)
+        .ok_or_else(|| HttpProblem::rule("not-a-scope", "/scope", "scope is \"read\", \"steer\" or \"operate\""))?;
     let lives_for = life(given.get("expiresInSeconds"))?;
     let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
     let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
-    if site.is_some() && (scope == Scope::Operate || policy_site.is_some()) {
+    if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
         let detail = "a token of a site has scope \"read\" or \"steer\", and no azureSite";
-        return Err(Problem::rule("token-of-site", "/site", detail));
+        return Err(HttpProblem::rule("token-of-site", "/site", detail));
     }
     let limited = site.as_ref().map(|site| format!(", site {site}"));
     let mut asked = vec![name.as_str(), scope.as_str(), &ends];
@@ -203,7 +207,7 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     let once = keyed(&request, "token 1", &asked)?;
     let what = if policy_site.is_some() { "policy" } else { "token" };
     audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
-    let made = rest.cluster.add_token(TokenWanted { name, scope, lives_for, policy_site, site }, once).await?;
+    let made = rest.cluster.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
     let body = NewTokenBody::from(made);
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
@@ -221,30 +225,30 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
         (status = 409, description = "Nobody could make tokens any more"),
     ),
 )]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "revoking a token (a repeat is 404 once it is gone)")?;
     rest.cluster.revoke_token(&token_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
-fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, Problem> {
+fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, HttpProblem> {
     match given.get(name) {
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/{name}"), format!("{name} is a string"))),
-        None => Err(Problem::rule("missing-member", format!("/{name}"), format!("{name} is missing: {what}"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{name}"), format!("{name} is a string"))),
+        None => Err(HttpProblem::rule("missing-member", format!("/{name}"), format!("{name} is missing: {what}"))),
     }
 }
 
 /// The site that a member names, if it is given.
-fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, Problem> {
+fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
     if matches!(given.get(name), None | Some(Value::Null)) {
         return Ok(None);
     }
     parse_site(text(given, name, "the id of a site")?).map(Some).map_err(|problem| problem.at(format!("/{name}")))
 }
 
-fn life(given: Option<&Value>) -> Result<Option<Duration>, Problem> {
+fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
     let longest = TOKEN_LIFE_MAX.as_secs();
     match given {
         None | Some(Value::Null) => Ok(None),
@@ -253,7 +257,7 @@ fn life(given: Option<&Value>) -> Result<Option<Duration>, Problem> {
         }
         Some(_) => {
             let detail = format!("expiresInSeconds is a whole number from 1 to {longest}");
-            Err(Problem::rule("out-of-range", "/expiresInSeconds", detail).with_limit(longest))
+            Err(HttpProblem::rule("out-of-range", "/expiresInSeconds", detail).with_limit(longest))
         }
     }
 }

@@ -6,32 +6,32 @@ use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::{Ask, TwinQuery};
-use twin_core::command::{Answer, ChangeKind, Command, SectionChange};
+use twin_cluster::{QueryRequest, TwinQuery};
+use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::Audience;
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use utoipa::ToSchema;
 
 use super::questions::{ask_fleet, not_understood, write_page};
-use super::steer::{Steering, steer};
-use super::written_elsewhere::{OfTwin, as_patch, in_our_form, of_twin, tell_ignored};
+use super::steer::{WriteOptions, steer};
+use super::written_elsewhere::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
-use crate::rest::Rest;
-use crate::rest::all_cells::{Asking, ask_all_cells, list_twins};
+use crate::rest::RestState;
+use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
 use crate::rest::openapi::section_schema::SectionInput;
-use crate::rest::request::body::{Accepts, JSON, JsonBody, members, read_json, without_reserved};
+use crate::rest::request::body::{AcceptedContentType, JSON, JsonBody, members, read_json, without_reserved};
 use crate::rest::request::conditional::precondition;
 use crate::rest::request::document::{TwinBody, answer_bytes, answer_read, json, render_view};
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::{parse_site, twin_id};
-use crate::rest::request::stale::{CONSISTENCY, NodeCopy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::rest::routing::site_tokens::{site_of_put, without_other_site};
 
 /// The request body for creating or replacing a twin.
@@ -76,14 +76,14 @@ pub(crate) struct PageBody<'a> {
 
 /// Gives the command to the twin's grain; the answer is a document.
 pub(crate) async fn document_of(
-    rest: &Rest,
+    rest: &RestState,
     twin: &TwinId,
-    command: Command,
+    command: TwinCommand,
     body_bytes: usize,
-) -> Result<(Box<TwinDocument>, bool), Problem> {
+) -> Result<(Box<TwinDocument>, bool), HttpProblem> {
     match rest.cluster.call(twin, command, REQUEST_BYTES + body_bytes).await? {
-        Answer::Document { document, created } => Ok((document, created)),
-        other => Err(Problem::internal(format!("the twin answered {other:?} where a document was due"))),
+        CommandAnswer::Document { document, created } => Ok((document, created)),
+        other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a document was due"))),
     }
 }
 
@@ -99,17 +99,23 @@ pub(crate) async fn document_of(
     ),
     responses((status = 200, description = "A page", body = PageBody<'_>), (status = 404, description = "There is no such site")),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY])?;
-    let copy = NodeCopy::asked(&query, &rest)?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["site", "where", "limit", "cursor", CONSISTENCY])?;
+    let copy = StaleReadSource::asked(&query, &rest)?;
     let site = query.get("site").map(parse_site).transpose()?;
     let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.unwrap_or(PAGE_LIMIT_DEFAULT);
     let after = query.get("cursor").map(str::to_owned);
     if let Some(condition) = query.get("where") {
-        let question = Question::parse_condition(condition).map_err(|error| not_understood(&error))?;
-        let ask = Ask { question: Arc::new(question), site, after, are_versions_short: false, limit: limit as usize };
+        let question = ParsedQuery::parse_condition(condition).map_err(|error| not_understood(&error))?;
+        let ask = QueryRequest {
+            question: Arc::new(question),
+            site,
+            after,
+            are_versions_short: false,
+            limit: limit as usize,
+        };
         if rest.is_for_all_cells {
-            let asking = Asking::condition(condition, copy.is_some());
+            let asking = CellQueryRequest::condition(condition, copy.is_some());
             let answer = Box::pin(ask_all_cells(&request, &rest, asking, &ask)).await?;
             let mut page = vec![b'{'];
             answer.write_page("twins", &mut page)?;
@@ -124,7 +130,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     }
     if after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
         let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
-        return Err(Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
+        return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
     }
     if rest.is_for_all_cells {
         return Box::pin(list_twins(&request, &rest, (limit, after.as_deref()), copy.is_some())).await;
@@ -137,7 +143,7 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
     let page = page.map_err(|refusal| {
         match refusal {
             // All else was checked before.
-            Refusal::Invalid { message } => Problem::bad_request("bad-cursor", message),
+            Refusal::Invalid { message } => HttpProblem::bad_request("bad-cursor", message),
             other => other.into(),
         }
     })?;
@@ -160,18 +166,18 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
         (status = 412, description = "`If-Match` does not hold"),
     ),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let copy = NodeCopy::asked(&Query::read(&request, &[CONSISTENCY])?, &rest)?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     if let Some(copy) = copy {
         // Boxed, so that usual reads do not carry the room that this needs.
         let document = Box::pin(copy.twin(&twin)).await?;
         return answer_read(&request, &document, &copy.body(&document)).map(|answer| copy.tell(answer));
     }
-    let command = Command::View { audience: Audience::BackOffice };
+    let command = TwinCommand::View { audience: Audience::BackOffice };
     let (view, last_activity) = match rest.cluster.call(&twin, command, REQUEST_BYTES).await? {
-        Answer::View { view, last_activity } => (view, last_activity),
-        other => return Err(Problem::internal(format!("the twin answered {other:?} where a view was due"))),
+        CommandAnswer::View { view, last_activity } => (view, last_activity),
+        other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a view was due"))),
     };
     let view = view.open()?;
     let steering = view.steering_etag();
@@ -181,7 +187,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
 }
 
 /// The site that is wrong stands in the body.
-pub(crate) fn at_site(problem: Problem) -> Problem {
+pub(crate) fn at_site(problem: HttpProblem) -> HttpProblem {
     if matches!(problem.code(), "site-not-found" | "site-deleting" | "other-site") {
         problem.at("/site")
     } else {
@@ -201,30 +207,38 @@ pub(crate) fn at_site(problem: Problem) -> Problem {
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let body = read_json(&request, payload, Accepts::Json).await?;
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     put_with(request, body, &rest).await
 }
 
 /// A PUT with this body.
-pub(crate) async fn put_with(request: HttpRequest, body: JsonBody, rest: &Rest) -> Result<HttpResponse, Problem> {
-    let how = Steering::read(&request)?;
+pub(crate) async fn put_with(
+    request: HttpRequest,
+    body: JsonBody,
+    rest: &RestState,
+) -> Result<HttpResponse, HttpProblem> {
+    let how = WriteOptions::read(&request)?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     let written = in_our_form(without_reserved(body.value));
-    let OfTwin { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
+    let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
     let mut given = members(value, &["site", "tags", "desired"], "a twin that is PUT")?;
     let site = match given.remove("site") {
         None | Some(Value::Null) => None,
         Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
-        Some(_) => return Err(Problem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
     };
     let mut section = |name: &str| match given.remove(name) {
         None | Some(Value::Null) => Value::empty_object(),
         Some(value) => value,
     };
     let (tags, desired) = (section("tags"), section("desired"));
-    let command = Command::Put { site: site_of_put(rest, site)?, tags, desired, precondition };
+    let command = TwinCommand::Put { site: site_of_put(rest, site)?, tags, desired, precondition };
     let answer = steer(rest, &twin, command, body.bytes, how).await;
     let answer = answer.map_err(|problem| at_site(without_other_site(rest, problem)))?;
     Ok(tell_ignored(answer, &ignored))
@@ -240,18 +254,26 @@ pub(crate) async fn put_with(request: HttpRequest, body: JsonBody, rest: &Rest) 
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn patch(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let body = read_json(&request, payload, Accepts::MergePatch).await?;
+pub(crate) async fn patch(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let body = read_json(&request, payload, AcceptedContentType::MergePatch).await?;
     patch_with(request, body, &rest).await
 }
 
 /// A PATCH with this body.
-pub(crate) async fn patch_with(request: HttpRequest, body: JsonBody, rest: &Rest) -> Result<HttpResponse, Problem> {
-    let how = Steering::read(&request)?;
+pub(crate) async fn patch_with(
+    request: HttpRequest,
+    body: JsonBody,
+    rest: &RestState,
+) -> Result<HttpResponse, HttpProblem> {
+    let how = WriteOptions::read(&request)?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     let written = as_patch(without_reserved(body.value));
-    let OfTwin { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
+    let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
     let mut given = members(value, &["tags", "desired"], "a patch of a twin")?;
     let mut change = |name: &str| {
         given.remove(name).map(|value| SectionChange {
@@ -261,7 +283,7 @@ pub(crate) async fn patch_with(request: HttpRequest, body: JsonBody, rest: &Rest
         })
     };
     let (tags, desired) = (change("tags"), change("desired"));
-    let command = Command::Steer { tags, desired, precondition };
+    let command = TwinCommand::Steer { tags, desired, precondition };
     Ok(tell_ignored(steer(rest, &twin, command, body.bytes, how).await?, &ignored))
 }
 
@@ -274,12 +296,12 @@ pub(crate) async fn patch_with(request: HttpRequest, body: JsonBody, rest: &Rest
         (status = 412, description = "`If-Match` or `If-None-Match` does not hold"),
     ),
 )]
-pub(crate) async fn delete(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     // It would have to be remembered by what it deletes, and its repeat could delete a later life.
     keyless(&request, "deleting a twin (whose etag in If-Match binds it to this life)")?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
-    rest.cluster.call(&twin, Command::Delete { precondition }, REQUEST_BYTES).await?;
+    rest.cluster.call(&twin, TwinCommand::Delete { precondition }, REQUEST_BYTES).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -11,9 +11,9 @@ use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use twin_cluster::followers::Follower;
-use twin_cluster::membership::Member;
-use twin_core::command::{Answer, Command};
+use twin_cluster::followers::TwinFollower;
+use twin_cluster::membership::ClusterMember;
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Incarnation, Version};
@@ -29,10 +29,10 @@ use crate::limits::{
     ELECTION_RETRY_AFTER, LEAD_PATIENCE, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,
     WAIT_SECONDS_MAX,
 };
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::{answer_write, answer_written};
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_encode;
 use crate::rest::routing::forward::{lead_lost, look};
 
@@ -41,21 +41,21 @@ const WAIT_OUTCOME: HeaderName = HeaderName::from_static("wait-outcome");
 
 /// How far a change is to come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Goal {
+enum WaitGoal {
     Delivered,
     Applied,
 }
 
 /// The goal and timeout of the wait that the caller asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Wait {
-    goal: Goal,
+pub(crate) struct WaitRequest {
+    goal: WaitGoal,
     timeout: Duration,
 }
 
 /// How far it came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reached {
+enum WaitOutcome {
     /// Not as far as was asked for.
     Pending,
     Delivered,
@@ -66,7 +66,7 @@ enum Reached {
     Superseded,
 }
 
-impl Reached {
+impl WaitOutcome {
     const fn name(self) -> &'static str {
         match self {
             Self::Pending => "pending",
@@ -89,63 +89,68 @@ impl Reached {
     }
 }
 
-impl Wait {
+impl WaitRequest {
     /// From a request's query.
-    pub(crate) fn read(query: &Query) -> Result<Option<Self>, Problem> {
+    pub(crate) fn read(query: &QueryParameters) -> Result<Option<Self>, HttpProblem> {
         let seconds = query.number("timeout", 1..=WAIT_SECONDS_MAX)?;
         let timeout = seconds.map_or(WAIT_DEFAULT, Duration::from_secs);
         let goal = match (query.get("wait"), seconds) {
-            (Some("delivered"), _) => Goal::Delivered,
-            (Some("applied"), _) => Goal::Applied,
+            (Some("delivered"), _) => WaitGoal::Delivered,
+            (Some("applied"), _) => WaitGoal::Applied,
             (Some(other), _) => {
                 let detail = format!("query parameter \"wait\" is `delivered` or `applied`, not {other:?}");
-                return Err(Problem::bad_request("bad-parameter", detail));
+                return Err(HttpProblem::bad_request("bad-parameter", detail));
             }
             (None, None) => return Ok(None),
             (None, Some(_)) => {
                 let detail = "query parameter \"timeout\" says how long to wait, but \"wait\" does not say for what";
-                return Err(Problem::bad_request("missing-parameter", detail));
+                return Err(HttpProblem::bad_request("missing-parameter", detail));
             }
         };
         Ok(Some(Self { goal, timeout }))
     }
 
     /// Takes a place among those that wait, before the change is made.
-    pub(crate) fn begin(self, rest: &Rest, request: HttpRequest, twin: &TwinId) -> Result<Waiting, Problem> {
-        Ok(Waiting { wait: self, request, twin: twin.clone(), follower: follow(rest, twin)? })
+    pub(crate) fn begin(
+        self,
+        rest: &RestState,
+        request: HttpRequest,
+        twin: &TwinId,
+    ) -> Result<ConvergenceWaiter, HttpProblem> {
+        Ok(ConvergenceWaiter { wait: self, request, twin: twin.clone(), follower: follow(rest, twin)? })
     }
 }
 
 /// Follows a twin, if there is room for one more request that waits.
-pub(crate) fn follow(rest: &Rest, twin: &TwinId) -> Result<Follower, Problem> {
+pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, HttpProblem> {
     rest.cluster.follow(twin).ok_or_else(|| {
         let limit = twin_cluster::limits::FOLLOWERS_MAX;
         let detail = format!("{limit} requests wait for their devices, which is the limit; nothing was changed");
-        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(limit as u64);
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(limit as u64);
         problem.retry_after(WAIT_RETRY_AFTER)
     })
 }
 
 /// A place among those that wait.
-pub(crate) struct Waiting {
-    wait: Wait,
+pub(crate) struct ConvergenceWaiter {
+    wait: WaitRequest,
     request: HttpRequest,
     twin: TwinId,
-    follower: Follower,
+    follower: TwinFollower,
 }
 
-impl Waiting {
+impl ConvergenceWaiter {
     /// The answer to the change, from its own document on: `done` once it has come as far as was asked. At the timeout, and when the node
     /// stops, with the twin as last read. Where another node takes the lead, at once with the twin as that one has it.
     pub(crate) async fn answer(
         mut self,
-        rest: &Rest,
+        rest: &RestState,
         done: StatusCode,
         mut document: Box<TwinDocument>,
         version: Version,
-    ) -> Result<HttpResponse, Problem> {
+    ) -> Result<HttpResponse, HttpProblem> {
         let had_some = !states_at(&document.convergence, version).is_empty();
-        let made = Made { version, incarnation: document.incarnation, had_some };
+        let made = AwaitedChange { version, incarnation: document.incarnation, had_some };
         let leader = tokio::select! {
             reached = self.until(rest, &mut document, &made) => {
                 return shown(rest, reached?, done, &document);
@@ -158,47 +163,52 @@ impl Waiting {
             return Ok(answer);
         }
         // What became of it can be read again, once a node leads.
-        let mut answer = shown(rest, Reached::Pending, done, &document)?;
+        let mut answer = shown(rest, WaitOutcome::Pending, done, &document)?;
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(ELECTION_RETRY_AFTER.as_secs()));
         Ok(answer)
     }
 
     /// Follows the twin here, and reads it again and again.
-    async fn until(&mut self, rest: &Rest, document: &mut Box<TwinDocument>, made: &Made) -> Result<Reached, Problem> {
+    async fn until(
+        &mut self,
+        rest: &RestState,
+        document: &mut Box<TwinDocument>,
+        made: &AwaitedChange,
+    ) -> Result<WaitOutcome, HttpProblem> {
         let deadline = Instant::now() + self.wait.timeout;
         loop {
             let reached = reached(document, made, self.wait.goal);
-            if reached != Reached::Pending {
+            if reached != WaitOutcome::Pending {
                 return Ok(reached);
             }
             tokio::select! {
                 stirred = timeout_at(deadline, self.follower.stirred()) => if stirred.is_err() {
-                    return Ok(Reached::Pending);
+                    return Ok(WaitOutcome::Pending);
                 },
-                () = rest.closing.cancelled() => return Ok(Reached::Pending),
+                () = rest.closing.cancelled() => return Ok(WaitOutcome::Pending),
             }
             match self.read(rest, deadline).await {
                 Some(Ok(now)) if now.incarnation == made.incarnation => *document = now,
                 Some(Ok(_) | Err(Refusal::NotFound { .. })) => return Err(self.deleted()),
                 // The change is committed whatever a reading says: at the deadline the answer is what was last known.
-                Some(Err(_)) | None => return Ok(Reached::Pending),
+                Some(Err(_)) | None => return Ok(WaitOutcome::Pending),
             }
         }
     }
 
-    fn deleted(&self) -> Problem {
+    fn deleted(&self) -> HttpProblem {
         let detail = format!("the change was made, but twin {} was deleted while it was waited for", self.twin);
-        Problem::new(StatusCode::GONE, "twin-deleted", detail)
+        HttpProblem::new(StatusCode::GONE, "twin-deleted", detail)
     }
 
     /// The answer by what the new leader says of the twin. `None`: it says nothing, or not in time.
     async fn ask(
         &self,
-        rest: &Rest,
-        leader: &Member,
+        rest: &RestState,
+        leader: &ClusterMember,
         done: StatusCode,
-        made: &Made,
-    ) -> Result<Option<HttpResponse>, Problem> {
+        made: &AwaitedChange,
+    ) -> Result<Option<HttpResponse>, HttpProblem> {
         let target = format!("/api/v1/twins/{}", percent_encode(self.twin.as_str()));
         let asked = async {
             loop {
@@ -218,7 +228,7 @@ impl Waiting {
             Some((StatusCode::NOT_FOUND, _)) => return Err(self.deleted()),
             _ => return Ok(None),
         };
-        let Ok(seen) = serde_json::from_slice::<SeenTwin>(&twin) else { return Ok(None) };
+        let Ok(seen) = serde_json::from_slice::<RemoteTwin>(&twin) else { return Ok(None) };
         if seen.incarnation != made.incarnation.get() {
             return Err(self.deleted());
         }
@@ -227,11 +237,11 @@ impl Waiting {
     }
 
     /// Reads the twin; again where the node has no room or no leader at the moment. `None`: not before the deadline.
-    async fn read(&self, rest: &Rest, deadline: Instant) -> Option<Result<Box<TwinDocument>, Refusal>> {
+    async fn read(&self, rest: &RestState, deadline: Instant) -> Option<Result<Box<TwinDocument>, Refusal>> {
         loop {
-            let read = rest.cluster.call(&self.twin, Command::Read, REQUEST_BYTES);
+            let read = rest.cluster.call(&self.twin, TwinCommand::Read, REQUEST_BYTES);
             match timeout_at(deadline, read).await.ok()? {
-                Ok(Answer::Document { document, .. }) => return Some(Ok(document)),
+                Ok(CommandAnswer::Document { document, .. }) => return Some(Ok(document)),
                 Ok(other) => {
                     let message = format!("the twin answered {other:?} where a document was due");
                     return Some(Err(Refusal::Invalid { message }));
@@ -250,12 +260,17 @@ impl Waiting {
 }
 
 /// The answer with the twin as this node read it last.
-fn shown(rest: &Rest, reached: Reached, done: StatusCode, document: &TwinDocument) -> Result<HttpResponse, Problem> {
+fn shown(
+    rest: &RestState,
+    reached: WaitOutcome,
+    done: StatusCode,
+    document: &TwinDocument,
+) -> Result<HttpResponse, HttpProblem> {
     Ok(reached.on(answer_write(reached.status(done), document, rest.cluster.is_connected(document))?))
 }
 
 /// The change that is waited for.
-struct Made {
+struct AwaitedChange {
     /// Of desired.
     version: Version,
     /// The twin's life.
@@ -266,20 +281,20 @@ struct Made {
 
 /// The fields that are read from a twin as another node returns it.
 #[derive(Deserialize)]
-struct SeenTwin {
+struct RemoteTwin {
     etag: String,
     incarnation: u64,
-    convergence: BTreeMap<String, SeenProperty>,
+    convergence: BTreeMap<String, RemoteProperty>,
 }
 
 #[derive(Deserialize)]
-struct SeenProperty {
+struct RemoteProperty {
     state: String,
     version: u64,
 }
 
-impl SeenTwin {
-    fn reached(&self, made: &Made, goal: Goal) -> Reached {
+impl RemoteTwin {
+    fn reached(&self, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
         let of_change = self.convergence.values().filter(|property| property.version == made.version.get());
         let states: Vec<&str> = of_change.map(|property| &*property.state).collect();
         // How far a version came by which nothing stands is not shown.
@@ -288,24 +303,29 @@ impl SeenTwin {
 }
 
 /// How far a change has come.
-fn reached(document: &TwinDocument, made: &Made, goal: Goal) -> Reached {
+fn reached(document: &TwinDocument, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
     let whole = (document.delivered >= made.version, document.acked >= made.version);
     of_states(&states_at(&document.convergence, made.version), made, goal, whole)
 }
 
 /// By the states of its own properties where some stand, or by whether its version as a whole is delivered and acknowledged.
-fn of_states(states: &[&str], made: &Made, goal: Goal, (is_delivered, is_acked): (bool, bool)) -> Reached {
+fn of_states(
+    states: &[&str],
+    made: &AwaitedChange,
+    goal: WaitGoal,
+    (is_delivered, is_acked): (bool, bool),
+) -> WaitOutcome {
     let all = |among: &[&str]| !states.is_empty() && states.iter().all(|state| among.contains(state));
     if states.contains(&"rejected") {
-        Reached::Rejected
+        WaitOutcome::Rejected
     } else if is_acked || all(&["applied"]) {
-        Reached::Applied
+        WaitOutcome::Applied
     } else if made.had_some && states.is_empty() {
-        Reached::Superseded
-    } else if goal == Goal::Delivered && (is_delivered || all(&["applied", "delivered"])) {
-        Reached::Delivered
+        WaitOutcome::Superseded
+    } else if goal == WaitGoal::Delivered && (is_delivered || all(&["applied", "delivered"])) {
+        WaitOutcome::Delivered
     } else {
-        Reached::Pending
+        WaitOutcome::Pending
     }
 }
 
@@ -321,9 +341,9 @@ fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
 }
 
 /// Adds waiting to the OpenAPI description.
-pub(crate) struct Waits;
+pub(crate) struct AddWaitParameters;
 
-impl Modify for Waits {
+impl Modify for AddWaitParameters {
     fn modify(&self, openapi: &mut utoipa::openapi::OpenApi) {
         steered(openapi).for_each(describe);
     }
@@ -379,23 +399,23 @@ mod tests {
     use actix_web::test::TestRequest;
     use serde_json::json;
 
-    fn read(query: &str) -> Result<Option<Wait>, &'static str> {
+    fn read(query: &str) -> Result<Option<WaitRequest>, &'static str> {
         let request = TestRequest::with_uri(&format!("/x?{query}")).to_http_request();
-        let query = Query::read(&request, &["wait", "timeout"]).map_err(|problem| problem.code())?;
-        Wait::read(&query).map_err(|problem| problem.code())
+        let query = QueryParameters::read(&request, &["wait", "timeout"]).map_err(|problem| problem.code())?;
+        WaitRequest::read(&query).map_err(|problem| problem.code())
     }
 
     #[test]
     fn what_another_node_shows_of_a_twin_says_how_far_its_change_has_come() {
-        let made = Made { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
+        let made = AwaitedChange { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
         let seen = |states: &[(&str, u64)]| {
             let property = |(at, (state, version)): (usize, &(&str, u64))| {
                 (format!("/{at}"), json!({"state": state, "version": version, "reason": null}))
             };
             let convergence: serde_json::Map<_, _> = states.iter().enumerate().map(property).collect();
             let twin = json!({"deviceId": "t", "etag": "1-1-1", "incarnation": 1, "convergence": convergence});
-            let twin: SeenTwin = serde_json::from_value(twin).unwrap();
-            [Goal::Delivered, Goal::Applied].map(|goal| twin.reached(&made, goal).name())
+            let twin: RemoteTwin = serde_json::from_value(twin).unwrap();
+            [WaitGoal::Delivered, WaitGoal::Applied].map(|goal| twin.reached(&made, goal).name())
         };
         assert_eq!(seen(&[("pending", 3), ("applied", 2)]), ["pending", "pending"]);
         assert_eq!(seen(&[("delivered", 3), ("applied", 3)]), ["delivered", "pending"]);
@@ -407,8 +427,8 @@ mod tests {
     #[test]
     fn a_wait_names_its_goal_and_is_bounded() {
         assert_eq!(read(""), Ok(None));
-        assert_eq!(read("wait=applied"), Ok(Some(Wait { goal: Goal::Applied, timeout: WAIT_DEFAULT })));
-        let delivered = Wait { goal: Goal::Delivered, timeout: Duration::from_secs(120) };
+        assert_eq!(read("wait=applied"), Ok(Some(WaitRequest { goal: WaitGoal::Applied, timeout: WAIT_DEFAULT })));
+        let delivered = WaitRequest { goal: WaitGoal::Delivered, timeout: Duration::from_secs(120) };
         assert_eq!(read("wait=delivered&timeout=120"), Ok(Some(delivered)));
         for bad in ["wait=reported", "wait=applied&timeout=121", "wait=applied&timeout=0", "timeout=3"] {
             assert!(read(bad).is_err(), "{bad}");

@@ -10,10 +10,10 @@ use twin_core::ids::TwinId;
 use twin_core::value::{Members, Value};
 
 use crate::rest::request::conditional::precondition_of_text;
-use crate::rest::request::problem::Problem;
-use crate::rest::routing::authentication::{self, Authentication};
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::routing::authentication::{self, DeviceAuthentication};
 
-/// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`Identity`].
+/// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`IdentityMembers`].
 const PASSED_OVER: [&str; 21] = [
     "capabilities",
     "cloudToDeviceMessageCount",
@@ -44,18 +44,18 @@ const IDENTITY: [&str; 4] = ["authentication", "authenticationType", "status", "
 
 /// The members of a document that are listed in [`IDENTITY`].
 #[derive(Debug, PartialEq)]
-pub(crate) struct Identity(Members);
+pub(crate) struct IdentityMembers(Members);
 
-impl Identity {
+impl IdentityMembers {
     /// The device's means of authentication; `None` if the document does not specify it.
-    pub(crate) fn authentication(&self) -> Result<Option<Authentication>, Problem> {
+    pub(crate) fn authentication(&self) -> Result<Option<DeviceAuthentication>, HttpProblem> {
         if let Some(Value::Object(given)) = self.0.get("authentication") {
-            return Authentication::read(given);
+            return DeviceAuthentication::read(given);
         }
         // A twin has the same members one level higher, and no keys.
         let of_twin = [("type", "authenticationType"), ("x509Thumbprint", "x509Thumbprint")];
         let given = of_twin.iter().filter_map(|(name, here)| Some(((*name).into(), self.0.get(*here)?.clone())));
-        Authentication::read(&given.collect())
+        DeviceAuthentication::read(&given.collect())
     }
 
     /// The members that are there.
@@ -70,22 +70,22 @@ impl Identity {
 }
 
 /// A twin in the form that the route reads.
-pub(crate) struct Written {
+pub(crate) struct NormalizedTwin {
     /// With `id` if it named its twin, `site`, `tags` and `desired`.
     pub(crate) value: Value,
     /// The state that it was read in, if it was read here.
     pub(crate) etag: Option<String>,
     /// The device's identity, if the document has one.
-    pub(crate) identity: Option<Identity>,
+    pub(crate) identity: Option<IdentityMembers>,
     /// The names of the members that are ignored.
     pub(crate) ignored: Vec<&'static str>,
 }
 
 /// Brings a document of another form into ours; every other value stays as it is.
-pub(crate) fn in_our_form(value: Value) -> Written {
+pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
     let mut members = match value {
         Value::Object(members) if is_other_form(&members) => members,
-        value => return Written { value, etag: None, identity: None, ignored: Vec::new() },
+        value => return NormalizedTwin { value, etag: None, identity: None, ignored: Vec::new() },
     };
     // Another service's etag says nothing about the twin here.
     let is_ours = members.contains_key("incarnation");
@@ -116,13 +116,13 @@ pub(crate) fn in_our_form(value: Value) -> Written {
             members.insert("id".into(), id);
         }
     }
-    let identity = (!identity.is_empty()).then_some(Identity(identity));
-    Written { value: Value::Object(members), etag, identity, ignored }
+    let identity = (!identity.is_empty()).then_some(IdentityMembers(identity));
+    NormalizedTwin { value: Value::Object(members), etag, identity, ignored }
 }
 
 /// Reads a merge patch that may come from a document written elsewhere. A patch moves no twin to another site, so the site is ignored too
 /// if the document was read from somewhere, including a line of this service's export, whose etag is not a condition.
-pub(crate) fn as_patch(mut value: Value) -> Written {
+pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     let passed_over: &[&'static str] = match &value {
         Value::Object(members) if is_other_form(members) => &["site"],
         Value::Object(members) if EXPORTED.iter().all(|name| members.contains_key(*name)) => &OF_EXPORTS,
@@ -154,7 +154,7 @@ fn is_other_form(members: &Members) -> bool {
 const IGNORED: HeaderName = HeaderName::from_static("twinmesh-ignored");
 
 /// The body of a request for one twin.
-pub(crate) struct OfTwin {
+pub(crate) struct TwinRequestBody {
     /// As it would be written by hand.
     pub(crate) value: Value,
     /// The request's, or that which the body brings if the request has none.
@@ -172,15 +172,19 @@ pub(crate) fn tell_ignored(mut answer: HttpResponse, ignored: &[&str]) -> HttpRe
 }
 
 /// Reads the body of a request for one twin.
-pub(crate) fn of_twin(twin: &TwinId, written: Written, asked: Precondition) -> Result<OfTwin, Problem> {
-    let Written { mut value, etag, identity, mut ignored } = written;
-    ignored.extend(identity.iter().flat_map(Identity::names));
+pub(crate) fn of_twin(
+    twin: &TwinId,
+    written: NormalizedTwin,
+    asked: Precondition,
+) -> Result<TwinRequestBody, HttpProblem> {
+    let NormalizedTwin { mut value, etag, identity, mut ignored } = written;
+    ignored.extend(identity.iter().flat_map(IdentityMembers::names));
     if let Value::Object(members) = &mut value
         && let Some(named) = members.remove("id")
         && named.as_str() != Some(twin.as_str())
     {
         let detail = format!("the document is of another twin than {twin}: send it to its own address");
-        return Err(Problem::rule("other-twin", "/deviceId", detail));
+        return Err(HttpProblem::rule("other-twin", "/deviceId", detail));
     }
     let precondition = match (asked, etag) {
         (Precondition::None, Some(etag)) => {
@@ -189,7 +193,7 @@ pub(crate) fn of_twin(twin: &TwinId, written: Written, asked: Precondition) -> R
         }
         (asked, _) => asked,
     };
-    Ok(OfTwin { value, precondition, ignored })
+    Ok(TwinRequestBody { value, precondition, ignored })
 }
 
 #[cfg(test)]
@@ -198,7 +202,7 @@ mod tests {
     use twin_core::json::{parse, to_compact};
 
     fn read(text: &str) -> (String, Option<String>) {
-        let Written { value, etag, .. } = in_our_form(parse(text.as_bytes(), "x").unwrap());
+        let NormalizedTwin { value, etag, .. } = in_our_form(parse(text.as_bytes(), "x").unwrap());
         (to_compact(&value), etag)
     }
 
@@ -219,16 +223,16 @@ mod tests {
         let written = |text: &str| in_our_form(parse(text.as_bytes(), "x").unwrap());
         let exported = r#"{"id":"v","eTag":"MQ==","status":"disabled","authentication":{"type":"sas","symmetricKey":
             {"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi"}},"properties":{"desired":{},"reported":{}}}"#;
-        let Written { identity, ignored, .. } = written(exported);
+        let NormalizedTwin { identity, ignored, .. } = written(exported);
         let identity = identity.unwrap();
-        assert!(matches!(identity.authentication(), Ok(Some(Authentication::Sas(keys))) if keys.len() == 1));
+        assert!(matches!(identity.authentication(), Ok(Some(DeviceAuthentication::Sas(keys))) if keys.len() == 1));
         assert_eq!((identity.is_disabled(), ignored), (true, vec!["eTag", "reported"]));
         let shown = format!(
             r#"{{"deviceId":"v","status":"enabled","authenticationType":"selfSigned","x509Thumbprint":{{"primaryThumbprint":"{}"}}}}"#,
             "0a".repeat(32)
         );
         let identity = written(&shown).identity.unwrap();
-        let thumbprints = Authentication::SelfSigned(vec![vec![10; 32]]);
+        let thumbprints = DeviceAuthentication::SelfSigned(vec![vec![10; 32]]);
         assert_eq!((identity.authentication().ok(), identity.is_disabled()), (Some(Some(thumbprints)), false));
         assert_eq!(written(r#"{"thingName":"t","state":{"desired":{}}}"#).identity, None);
     }

@@ -4,14 +4,14 @@ use actix_web::HttpRequest;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::HeaderMap;
 use actix_web::http::{StatusCode, header};
-use twin_cluster::tokens::{Admin, NotAdmitted};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection};
 
-use super::forward::Active;
-use crate::audit::Event;
+use super::forward::ActiveNode;
+use crate::audit::SecurityEventKind;
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
-use crate::rest::Rest;
-use crate::rest::connections::strangers::Stranger;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::stale;
 
 /// A request's source address without the port, by which its security events are grouped.
@@ -26,15 +26,15 @@ pub(crate) fn source(request: &ServiceRequest) -> String {
 ///
 /// **Invariant:** a token is refused only by what there was when the request came. This node may have lost the lead without knowing it, and
 /// the token may have been made under the next one.
-pub(crate) async fn admit(rest: &Rest, request: &ServiceRequest) -> Result<Admin, Problem> {
+pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
     let token = shown(request.headers())?;
     let admitted = match rest.cluster.admit(token) {
         // Boxed, so that nobody else carries the room that this needs.
-        Err(NotAdmitted::Unknown) => Box::pin(look_for(rest, token)).await?,
+        Err(TokenRejection::Unknown) => Box::pin(look_for(rest, token)).await?,
         admitted => admitted,
     };
     let admin = admitted.map_err(|not| refuse(rest, request, not))?;
-    request.conn_data::<Stranger>().inspect(|stranger| stranger.known());
+    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
     Ok(admin)
 }
 
@@ -43,8 +43,8 @@ pub(crate) async fn admit(rest: &Rest, request: &ServiceRequest) -> Result<Admin
 ///
 /// # Errors
 /// 503: the copy may lack it.
-async fn look_for(rest: &Rest, token: &str) -> Result<Result<Admin, NotAdmitted>, Problem> {
-    if rest.nodes.active() == Active::Here {
+async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedAdmin, TokenRejection>, HttpProblem> {
+    if rest.nodes.active() == ActiveNode::Here {
         return Ok(rest.cluster.admit_proven(token).await);
     }
     let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
@@ -52,7 +52,7 @@ async fn look_for(rest: &Rest, token: &str) -> Result<Result<Admin, NotAdmitted>
         let waited = rest.clock.monotonic().saturating_sub(came);
         let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
         let admitted = rest.cluster.admit(token);
-        if is_whole || !matches!(admitted, Err(NotAdmitted::Unknown)) {
+        if is_whole || !matches!(admitted, Err(TokenRejection::Unknown)) {
             return Ok(admitted);
         }
         if waited > COPY_PATIENCE {
@@ -66,16 +66,16 @@ async fn look_for(rest: &Rest, token: &str) -> Result<Result<Admin, NotAdmitted>
 ///
 /// # Errors
 /// 401: it ended since.
-pub(crate) fn admitted(rest: &Rest, request: &HttpRequest) -> Result<Admin, Problem> {
+pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
     rest.cluster.admit(shown(request.headers())?).map_err(|_| refused("this token has just ended"))
 }
 
-fn refused(detail: &str) -> Problem {
-    Problem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
+fn refused(detail: &str) -> HttpProblem {
+    HttpProblem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
 }
 
 /// The token that a request shows.
-pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, Problem> {
+pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
     let mut given = headers.get_all(header::AUTHORIZATION);
     let (Some(value), None) = (given.next(), given.next()) else {
         return Err(refused(
@@ -90,25 +90,25 @@ pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, Problem> {
 }
 
 /// Why a token is not taken, for the audit log as well.
-fn refuse(rest: &Rest, request: &ServiceRequest, not: NotAdmitted) -> Problem {
+fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> HttpProblem {
     match not {
-        NotAdmitted::Unknown => {
+        TokenRejection::Unknown => {
             let from = source(request);
-            rest.watch.seen(Event::TokenRefused, from.clone(), |record| {
+            rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
                 record.from = Some(from);
                 record.target = Some(format!("{} {}", request.method(), request.path()));
             });
             refused("this is no token of this cluster, or no longer")
         }
-        NotAdmitted::Expired { name } => {
+        TokenRejection::Expired { name } => {
             let from = source(request);
-            rest.watch.seen(Event::TokenExpired, from.clone(), |record| {
+            rest.watch.seen(SecurityEventKind::TokenExpired, from.clone(), |record| {
                 record.who = Some(name.to_string());
                 record.from = Some(from);
             });
             let detail = format!("the token {name} has ended; ask an operator for a new one");
-            Problem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
+            HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", detail)
         }
-        NotAdmitted::Unavailable(refusal) => refusal.into(),
+        TokenRejection::Unavailable(refusal) => refusal.into(),
     }
 }

@@ -1,26 +1,26 @@
 //! A device's authentication in the form that Azure IoT Hub uses in its registry and its exports.
 
-use twin_core::credentials::Proof;
+use twin_core::credentials::AuthenticationMethod;
 use twin_core::value::{Members, Value};
 use twin_mqtt::DeviceKey;
 
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 const ENABLED: &str = "enabled";
 const DISABLED: &str = "disabled";
 
 /// The means of authentication that a document specifies for a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Authentication {
+pub(crate) enum DeviceAuthentication {
     /// Any of these keys; if there are none, the service makes one.
     Sas(Vec<DeviceKey>),
     /// A certificate with one of these thumbprints; none: the document does not say which.
     SelfSigned(Vec<Vec<u8>>),
 }
 
-impl Authentication {
+impl DeviceAuthentication {
     /// Reads a document's `authentication`. `None`: it says nothing.
-    pub(crate) fn read(given: &Members) -> Result<Option<Self>, Problem> {
+    pub(crate) fn read(given: &Members) -> Result<Option<Self>, HttpProblem> {
         let named = given.get("type").and_then(Value::as_str);
         let (keys, thumbprints) = (texts(given, "symmetricKey"), texts(given, "x509Thumbprint"));
         let has_thumbprints = thumbprints.iter().any(|(_, text)| !text.is_empty());
@@ -33,7 +33,7 @@ impl Authentication {
                     DeviceKey::from_base64(text).ok_or_else(|| {
                         let detail =
                             format!("{name} is a key of 16 to 64 bytes in base64, or empty: then one is made here");
-                        Problem::rule("bad-key", format!("/authentication/symmetricKey/{name}"), detail)
+                        HttpProblem::rule("bad-key", format!("/authentication/symmetricKey/{name}"), detail)
                     })
                 };
                 let given = keys.iter().filter(|(_, text)| !text.is_empty());
@@ -45,13 +45,13 @@ impl Authentication {
                 let detail = format!(
                     "devices sign in here with keys (\"sas\") or with a certificate that is registered for them (\"selfSigned\"), not by {other:?}"
                 );
-                return Err(Problem::rule("not-served", "/authentication/type", detail));
+                return Err(HttpProblem::rule("not-served", "/authentication/type", detail));
             }
         }
         let read = |(name, text): &(&str, &str)| {
             thumbprint(text).ok_or_else(|| {
                 let detail = format!("{name} is the SHA-1 or SHA-256 of a certificate: 40 or 64 hexadecimal digits");
-                Problem::rule("bad-thumbprint", format!("/authentication/x509Thumbprint/{name}"), detail)
+                HttpProblem::rule("bad-thumbprint", format!("/authentication/x509Thumbprint/{name}"), detail)
             })
         };
         let given = thumbprints.iter().filter(|(_, text)| !text.is_empty());
@@ -69,25 +69,27 @@ impl Authentication {
     }
 
     /// The proof to store; `None` if the document leaves that to the service.
-    pub(crate) fn proof(self) -> Option<Proof> {
+    pub(crate) fn proof(self) -> Option<AuthenticationMethod> {
         match self {
             Self::Sas(keys) if !keys.is_empty() => {
-                Some(Proof::Keys(in_both_places(keys).into_iter().map(DeviceKey::into_bytes).collect()))
+                Some(AuthenticationMethod::Keys(in_both_places(keys).into_iter().map(DeviceKey::into_bytes).collect()))
             }
-            Self::SelfSigned(thumbprints) if !thumbprints.is_empty() => Some(Proof::Thumbprints(thumbprints)),
+            Self::SelfSigned(thumbprints) if !thumbprints.is_empty() => {
+                Some(AuthenticationMethod::Thumbprints(thumbprints))
+            }
             Self::Sas(_) | Self::SelfSigned(_) => None,
         }
     }
 }
 
 /// Whether a document's `status` disables the device; `None` if it has no status.
-pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, Problem> {
+pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, HttpProblem> {
     match given.get("status") {
         None | Some(Value::Null) => Ok(None),
         Some(value) => match value.as_str().map(str::to_ascii_lowercase).as_deref() {
             Some(ENABLED) => Ok(Some(false)),
             Some(DISABLED) => Ok(Some(true)),
-            _ => Err(Problem::rule("bad-status", "/status", "status is \"enabled\" or \"disabled\"")),
+            _ => Err(HttpProblem::rule("bad-status", "/status", "status is \"enabled\" or \"disabled\"")),
         },
     }
 }
@@ -127,9 +129,9 @@ mod tests {
     use super::*;
     use twin_core::json::parse;
 
-    fn read(text: &str) -> Result<Option<Authentication>, Option<String>> {
+    fn read(text: &str) -> Result<Option<DeviceAuthentication>, Option<String>> {
         let value = parse(text.as_bytes(), "x").unwrap();
-        Authentication::read(value.as_object().unwrap())
+        DeviceAuthentication::read(value.as_object().unwrap())
             .map_err(|problem| serde_json::to_value(problem.of_item()).unwrap()["pointer"].as_str().map(str::to_owned))
     }
 
@@ -138,14 +140,16 @@ mod tests {
         let key = DeviceKey::from_base64("Zmlyc3Qga2V5IG9mIGEgaHVi").unwrap();
         let sas = r#"{"type":"sas","symmetricKey":{"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi","secondaryKey":""},
             "x509Thumbprint":{"primaryThumbprint":null,"secondaryThumbprint":null}}"#;
-        assert_eq!(read(sas), Ok(Some(Authentication::Sas(vec![key.clone()]))));
+        assert_eq!(read(sas), Ok(Some(DeviceAuthentication::Sas(vec![key.clone()]))));
         assert_eq!(
-            Authentication::Sas(vec![key]).proof().map(|proof| matches!(proof, Proof::Keys(keys) if keys.len() == 2)),
+            DeviceAuthentication::Sas(vec![key])
+                .proof()
+                .map(|proof| matches!(proof, AuthenticationMethod::Keys(keys) if keys.len() == 2)),
             Some(true)
         );
         let sha1 = "0A".repeat(20);
         let x509 = format!(r#"{{"type":"selfSigned","x509Thumbprint":{{"primaryThumbprint":"{sha1}"}}}}"#);
-        assert_eq!(read(&x509), Ok(Some(Authentication::SelfSigned(vec![vec![10; 20]]))));
+        assert_eq!(read(&x509), Ok(Some(DeviceAuthentication::SelfSigned(vec![vec![10; 20]]))));
         assert_eq!((read("{}"), read(r#"{"type":"none"}"#)), (Ok(None), Ok(None)));
         let zeros =
             format!(r#"{{"type":"SelfSigned","x509Thumbprint":{{"primaryThumbprint":"{}"}}}}"#, "00".repeat(20));

@@ -14,44 +14,44 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::Data;
 use actix_web::{Error, HttpResponse, Route};
 use futures_util::future::LocalBoxFuture;
-use twin_cluster::tokens::Scope;
+use twin_cluster::tokens::TokenScope;
 
 use super::auth::admit;
-use super::forward::{Active, FromStandby, forward, forward_to_named};
-use super::guard::{Guarded, guard};
+use super::forward::{ActiveNode, FromStandbyMarker, forward, forward_to_named};
+use super::guard::{ScopedRoute, guard};
 use super::of_cell::{names_cell, of_cell};
 use super::request_log::observe;
-use super::routes::{API, Endpoint, api, open};
+use super::routes::{API, ApiEndpoint, api, open};
 use super::site_tokens::confine;
 use crate::metrics::RouteMetrics;
-use crate::rest::Rest;
-use crate::rest::azure::{AzureDispatch, AzureDispatcher};
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::azure::{AzureRouter, AzureRouterFactory};
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::names;
 
 /// The service of a route, as actix-web makes it.
 pub(crate) type RouteService = <Route as ServiceFactory<ServiceRequest>>::Service;
 
-/// Makes each worker its [`Dispatch`].
-pub(crate) struct Dispatcher(Data<Rest>);
+/// Makes each worker its [`Router`].
+pub(crate) struct RouterFactory(Data<RestState>);
 
 /// All routes of a worker.
-pub(crate) struct Dispatch {
-    rest: Data<Rest>,
+pub(crate) struct Router {
+    rest: Data<RestState>,
     /// Below [`API`], behind the token. First what is asked for most: they are looked through in order.
-    api: Vec<Rc<Place>>,
-    open: Vec<Rc<Place>>,
+    api: Vec<Rc<RoutedPath>>,
+    open: Vec<Rc<RoutedPath>>,
     nowhere: Rc<RouteMetrics>,
-    azure: AzureDispatch,
+    azure: AzureRouter,
 }
 
 /// A path of the API, with its methods.
-pub(crate) struct Place {
+pub(crate) struct RoutedPath {
     path: &'static str,
-    segments: Vec<Segment>,
+    segments: Vec<PathSegment>,
     /// The value of the Allow header.
     allow: String,
-    ways: Vec<Way>,
+    ways: Vec<MethodRoute>,
     /// The path concerns this node, whichever is active.
     is_local: bool,
     /// The path concerns the node that it names.
@@ -64,26 +64,26 @@ pub(crate) struct Place {
 }
 
 /// A method of a path, with its scope and handler.
-pub(crate) struct Way {
+pub(crate) struct MethodRoute {
     method: Method,
-    scope: Scope,
+    scope: TokenScope,
     service: RouteService,
 }
 
-impl Way {
+impl MethodRoute {
     /// Scope that the request needs.
-    pub(crate) fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> TokenScope {
         self.scope
     }
 
     /// This method with its path, in the form that the guard takes.
-    pub(crate) fn guarded(&self, place: &Place) -> Guarded<'_> {
-        Guarded { scope: self.scope, route: place.path, service: &self.service }
+    pub(crate) fn guarded(&self, place: &RoutedPath) -> ScopedRoute<'_> {
+        ScopedRoute { scope: self.scope, route: place.path, service: &self.service }
     }
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Segment {
+enum PathSegment {
     /// This text.
     Is(&'static str),
     /// Any text but none.
@@ -92,45 +92,49 @@ enum Segment {
     Rest,
 }
 
-impl Dispatcher {
-    pub(crate) fn new(rest: Data<Rest>) -> Self {
+impl RouterFactory {
+    pub(crate) fn new(rest: Data<RestState>) -> Self {
         Self(rest)
     }
 }
 
-impl ServiceFactory<ServiceRequest> for Dispatcher {
+impl ServiceFactory<ServiceRequest> for RouterFactory {
     type Response = ServiceResponse;
     type Error = Error;
     type Config = ();
-    type Service = Dispatch;
+    type Service = Router;
     type InitError = ();
-    type Future = LocalBoxFuture<'static, Result<Dispatch, ()>>;
+    type Future = LocalBoxFuture<'static, Result<Router, ()>>;
 
     fn new_service(&self, (): ()) -> Self::Future {
         let rest = self.0.clone();
         Box::pin(async move {
             let (api, open) = (places(&rest, API, api()).await?, places(&rest, "", open()).await?);
-            let azure = AzureDispatcher::new(rest.clone()).new_service(()).await?;
+            let azure = AzureRouterFactory::new(rest.clone()).new_service(()).await?;
             let nowhere = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
-            Ok(Dispatch { rest, api, open, nowhere, azure })
+            Ok(Router { rest, api, open, nowhere, azure })
         })
     }
 }
 
 /// The places of a table, with what serves them.
-pub(crate) async fn places(rest: &Rest, prefix: &str, endpoints: Vec<Endpoint>) -> Result<Vec<Rc<Place>>, ()> {
+pub(crate) async fn places(
+    rest: &RestState,
+    prefix: &str,
+    endpoints: Vec<ApiEndpoint>,
+) -> Result<Vec<Rc<RoutedPath>>, ()> {
     let mut places = Vec::new();
     for endpoint in endpoints {
-        let Endpoint { path, routes, reads, changes, is_local, names_node, is_of_active, here_with } = endpoint;
+        let ApiEndpoint { path, routes, reads, changes, is_local, names_node, is_of_active, here_with } = endpoint;
         let allow = allowed(routes.iter().map(|(method, _)| method));
         let mut ways = Vec::new();
         for (method, route) in routes {
             let scope = if method == Method::GET { reads } else { changes };
-            ways.push(Way { method, scope, service: route.new_service(()).await? });
+            ways.push(MethodRoute { method, scope, service: route.new_service(()).await? });
         }
         let template = format!("{prefix}{path}").replace(":.*}", "}");
         let (segments, metrics) = (segments(path), RouteMetrics::new(&rest.metrics.requests, &template));
-        places.push(Rc::new(Place {
+        places.push(Rc::new(RoutedPath {
             path,
             segments,
             allow,
@@ -145,7 +149,7 @@ pub(crate) async fn places(rest: &Rest, prefix: &str, endpoints: Vec<Endpoint>) 
     Ok(places)
 }
 
-impl Place {
+impl RoutedPath {
     /// As it is in the table of routes.
     pub(crate) fn path(&self) -> &'static str {
         self.path
@@ -155,23 +159,23 @@ impl Place {
     ///
     /// # Errors
     /// 405: nothing does.
-    pub(crate) fn way(&self, asked: &Method) -> Result<&Way, Problem> {
-        let serves = |way: &&Way| way.method == *asked || (way.method == Method::GET && *asked == Method::HEAD);
+    pub(crate) fn way(&self, asked: &Method) -> Result<&MethodRoute, HttpProblem> {
+        let serves = |way: &&MethodRoute| way.method == *asked || (way.method == Method::GET && *asked == Method::HEAD);
         self.ways.iter().find(serves).ok_or_else(|| {
             let detail = format!("{asked} is not possible here; possible are {}", self.allow);
-            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", detail).allowing(&self.allow)
+            HttpProblem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", detail).allowing(&self.allow)
         })
     }
 }
 
-impl Place {
+impl RoutedPath {
     /// Does this method change nothing here?
     fn reads(&self, method: &Method) -> bool {
-        matches!(*method, Method::GET | Method::HEAD) || self.way(method).is_ok_and(|way| way.scope == Scope::Read)
+        matches!(*method, Method::GET | Method::HEAD) || self.way(method).is_ok_and(|way| way.scope == TokenScope::Read)
     }
 }
 
-impl Service<ServiceRequest> for Dispatch {
+impl Service<ServiceRequest> for Router {
     type Response = ServiceResponse;
     type Error = Error;
     type Future = LocalBoxFuture<'static, Result<ServiceResponse, Error>>;
@@ -186,7 +190,7 @@ impl Service<ServiceRequest> for Dispatch {
             Some(below) => find(&self.api, below),
             None => find(&self.open, path),
         };
-        if found.is_none() && below.is_none() && request.conn_data::<FromStandby>().is_some() {
+        if found.is_none() && below.is_none() && request.conn_data::<FromStandbyMarker>().is_some() {
             // Beside the API a standby sends on only what came to its port for Azure's back offices.
             return self.azure.call(request);
         }
@@ -200,8 +204,8 @@ impl Service<ServiceRequest> for Dispatch {
 }
 
 async fn answer(
-    rest: &Data<Rest>,
-    place: Option<&Place>,
+    rest: &Data<RestState>,
+    place: Option<&RoutedPath>,
     needs_token: bool,
     mut request: ServiceRequest,
 ) -> Result<ServiceResponse, Error> {
@@ -221,12 +225,12 @@ async fn answer(
         leads = &of_its_cell;
     }
     // Before the token, which the active node checks.
-    let is_answered_here = |place: &Place| {
+    let is_answered_here = |place: &RoutedPath| {
         let is_named = |parameter| place.reads(request.method()) && names(request.query_string(), parameter);
         place.is_local || place.names_node || place.here_with.is_some_and(is_named)
     };
     if (needs_token || place.is_some_and(|place| place.is_of_active))
-        && leads.nodes.active() != Active::Here
+        && leads.nodes.active() != ActiveNode::Here
         && !place.is_some_and(is_answered_here)
         // Boxed, so that nobody else carries the room that this needs.
         && let Some(answer) = Box::pin(forward(leads, &mut request)).await
@@ -265,30 +269,30 @@ async fn answer(
     }
 }
 
-pub(crate) fn find(places: &[Rc<Place>], path: &str) -> Option<Rc<Place>> {
+pub(crate) fn find(places: &[Rc<RoutedPath>], path: &str) -> Option<Rc<RoutedPath>> {
     places.iter().find(|place| matches(&place.segments, path)).cloned()
 }
 
-fn segments(pattern: &'static str) -> Vec<Segment> {
+fn segments(pattern: &'static str) -> Vec<PathSegment> {
     let segment = |text: &'static str| match text.strip_prefix('{') {
-        None => Segment::Is(text),
-        Some(name) if name.ends_with(":.*}") => Segment::Rest,
-        Some(_) => Segment::Name,
+        None => PathSegment::Is(text),
+        Some(name) if name.ends_with(":.*}") => PathSegment::Rest,
+        Some(_) => PathSegment::Name,
     };
     // Before the first slash is nothing.
     pattern.split('/').skip(1).map(segment).collect()
 }
 
-fn matches(segments: &[Segment], path: &str) -> bool {
+fn matches(segments: &[PathSegment], path: &str) -> bool {
     let mut given = path.split('/');
     if given.next() != Some("") {
         return false;
     }
     for segment in segments {
         match (segment, given.next()) {
-            (Segment::Rest, Some(_)) => return true,
-            (Segment::Name, Some(text)) if !text.is_empty() => {}
-            (Segment::Is(name), Some(text)) if *name == text => {}
+            (PathSegment::Rest, Some(_)) => return true,
+            (PathSegment::Name, Some(text)) if !text.is_empty() => {}
+            (PathSegment::Is(name), Some(text)) if *name == text => {}
             _ => return false,
         }
     }
@@ -306,7 +310,7 @@ fn allowed<'a>(methods: impl Iterator<Item = &'a Method>) -> String {
 
 fn not_found(request: &ServiceRequest) -> HttpResponse {
     let detail = format!("there is nothing at {}; GET /openapi.json lists what there is", request.uri().path());
-    Problem::new(StatusCode::NOT_FOUND, "route-not-found", detail).response()
+    HttpProblem::new(StatusCode::NOT_FOUND, "route-not-found", detail).response()
 }
 
 #[cfg(test)]

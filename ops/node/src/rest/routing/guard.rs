@@ -10,35 +10,35 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpMessage as _, HttpRequest};
 use tokio::sync::oneshot;
-use twin_cluster::tokens::{Admin, Scope};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 
 use super::auth::source;
 use super::dispatch::RouteService;
-use crate::audit::{Event, Kind, Record};
+use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 
 /// A handler's description of a change for the audit log, where the path does not say enough.
-struct Detail(String);
+struct AuditDetail(String);
 
 /// Says more of a change than its path does. Never a secret.
 pub(crate) fn audit_detail(request: &HttpRequest, detail: impl Into<String>) {
-    request.extensions_mut().insert(Detail(detail.into()));
+    request.extensions_mut().insert(AuditDetail(detail.into()));
 }
 
 /// The end of a change that goes on behind the head of its answer.
-struct End(oneshot::Receiver<String>);
+struct DeferredAuditDetail(oneshot::Receiver<String>);
 
 /// Says that what is to be said of a change is known only when it ends.
 pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>) {
-    request.extensions_mut().insert(End(detail));
+    request.extensions_mut().insert(DeferredAuditDetail(detail));
 }
 
 /// A route that needs a scope.
 #[derive(Clone, Copy)]
-pub(crate) struct Guarded<'a> {
-    pub(crate) scope: Scope,
+pub(crate) struct ScopedRoute<'a> {
+    pub(crate) scope: TokenScope,
     /// As its path is in the table.
     pub(crate) route: &'static str,
     pub(crate) service: &'a RouteService,
@@ -49,26 +49,26 @@ pub(crate) struct Guarded<'a> {
 /// **Invariant:** a change that needs scope `operate` is in the audit log, on the disk, before it is begun, and its outcome before it
 /// is answered. If the caller goes meanwhile, or the node is killed, the first line stays without an outcome, which is the truth.
 pub(crate) async fn guard(
-    guarded: Guarded<'_>,
-    admin: Admin,
-    rest: &Data<Rest>,
+    guarded: ScopedRoute<'_>,
+    admin: AuthenticatedAdmin,
+    rest: &Data<RestState>,
     request: ServiceRequest,
 ) -> Result<ServiceResponse, actix_web::Error> {
-    let Guarded { scope, .. } = guarded;
+    let ScopedRoute { scope, .. } = guarded;
     if admin.scope < scope {
         let from = source(&request);
         let asked = format!("{} {}", request.method(), request.path());
-        rest.watch.seen(Event::ScopeRefused, admin.name.to_string(), |record| {
+        rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
             record.who = Some(admin.name.to_string());
             record.from = Some(from);
             record.target = Some(asked);
         });
-        return Ok(request.error_response(Problem::scope(&admin, scope)));
+        return Ok(request.error_response(HttpProblem::scope(&admin, scope)));
     }
     let kind = match (scope, request.method()) {
-        (_, &Method::GET | &Method::HEAD) | (Scope::Read, _) => None,
-        (Scope::Steer, _) => Some(Kind::Steering),
-        (Scope::Operate, _) => Some(Kind::Changes),
+        (_, &Method::GET | &Method::HEAD) | (TokenScope::Read, _) => None,
+        (TokenScope::Steer, _) => Some(Kind::Steering),
+        (TokenScope::Operate, _) => Some(Kind::Changes),
     };
     let Some(kind) = kind else {
         return Ok(while_admitted(guarded.service.call(request).await?, admin, rest));
@@ -80,9 +80,9 @@ pub(crate) async fn guard(
 /// A change, with its lines in the audit log.
 async fn recorded(
     kind: Kind,
-    Guarded { route, service, .. }: Guarded<'_>,
-    admin: Admin,
-    rest: &Data<Rest>,
+    ScopedRoute { route, service, .. }: ScopedRoute<'_>,
+    admin: AuthenticatedAdmin,
+    rest: &Data<RestState>,
     request: ServiceRequest,
 ) -> Result<ServiceResponse, actix_web::Error> {
     let mut record = Record::new(kind, format!("{} {route}", request.method()));
@@ -99,10 +99,11 @@ async fn recorded(
     request.extensions_mut().insert(admin.clone());
     let response = service.call(request).await?;
     record.status = Some(response.status().as_u16());
-    record.code = response.response().error().and_then(|error| Some(error.as_error::<Problem>()?.code().to_owned()));
-    record.detail = response.request().extensions().get::<Detail>().map(|detail| detail.0.clone());
-    let end = response.request().extensions_mut().remove::<End>();
-    if let Some(End(ended)) = end.filter(|_| response.status().is_success()) {
+    record.code =
+        response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));
+    record.detail = response.request().extensions().get::<AuditDetail>().map(|detail| detail.0.clone());
+    let end = response.request().extensions_mut().remove::<DeferredAuditDetail>();
+    if let Some(DeferredAuditDetail(ended)) = end.filter(|_| response.status().is_success()) {
         write_at_end(rest, record, ended).await;
         return Ok(while_admitted(response, admin, rest));
     }
@@ -112,7 +113,7 @@ async fn recorded(
 }
 
 /// Writes that a change was begun, and how it ended when it has.
-async fn write_at_end(rest: &Data<Rest>, mut record: Record, ended: oneshot::Receiver<String>) {
+async fn write_at_end(rest: &Data<RestState>, mut record: Record, ended: oneshot::Receiver<String>) {
     let begun = Record { status: None, ..record.clone() };
     record.begun = rest.audit.write(begun).await.ok();
     let audit = rest.audit.clone();
@@ -122,33 +123,33 @@ async fn write_at_end(rest: &Data<Rest>, mut record: Record, ended: oneshot::Rec
     });
 }
 
-pub(crate) fn unaudited(error: &crate::audit::AuditError) -> Problem {
+pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
     let detail = format!("nothing was changed, because it could not be logged before: {error}");
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
 }
 
 /// An answer that goes on and on ends when its token does, or when the token's site has left the cell that answers.
-fn while_admitted(response: ServiceResponse, admin: Admin, rest: &Data<Rest>) -> ServiceResponse {
+fn while_admitted(response: ServiceResponse, admin: AuthenticatedAdmin, rest: &Data<RestState>) -> ServiceResponse {
     if !matches!(response.response().body().size(), BodySize::Stream) {
         return response;
     }
     // That of the request is of its cell, and limited to the site of its token.
-    let rest = response.request().app_data::<Data<Rest>>().unwrap_or(rest).clone();
+    let rest = response.request().app_data::<Data<RestState>>().unwrap_or(rest).clone();
     response.map_body(|_, body| {
         let checked_at = rest.clock.monotonic();
-        BoxBody::new(WhileAdmitted { body, admin, rest, checked_at })
+        BoxBody::new(TokenCheckedBody { body, admin, rest, checked_at })
     })
 }
 
-struct WhileAdmitted {
+struct TokenCheckedBody {
     body: BoxBody,
-    admin: Admin,
-    rest: Data<Rest>,
+    admin: AuthenticatedAdmin,
+    rest: Data<RestState>,
     /// Monotonic.
     checked_at: Duration,
 }
 
-impl MessageBody for WhileAdmitted {
+impl MessageBody for TokenCheckedBody {
     type Error = Box<dyn std::error::Error>;
 
     fn size(&self) -> BodySize {

@@ -17,12 +17,12 @@ use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
 use super::auth::admit;
-use super::dispatch::Place;
-use super::forward::{CELL_HEADER, FromStandby, OfAllCells, OfCell, OfCluster};
+use super::dispatch::RoutedPath;
+use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, FromStandbyMarker, RemoteCellRouting};
 use super::site_tokens::cell_of_token;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::read_bytes;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::{percent_decode, site_id, twin_id};
 
 /// The query parameter that says it, of requests that name no site and no twin.
@@ -30,13 +30,13 @@ pub(crate) const CELL: &str = "cell";
 
 /// Only these members matter here. Whoever answers reads the body again, and refuses what is wrong in it.
 #[derive(Default, Deserialize)]
-struct Body {
+struct RoutingFields {
     site: Option<String>,
-    place: Option<PlaceBody>,
+    place: Option<PlacementFields>,
 }
 
 #[derive(Deserialize)]
-struct PlaceBody {
+struct PlacementFields {
     cell: Option<String>,
 }
 
@@ -45,10 +45,10 @@ struct PlaceBody {
 /// # Errors
 /// The token does not hold, or the request names a cell that there is not.
 pub(crate) async fn of_cell(
-    rest: &Data<Rest>,
-    place: &Place,
+    rest: &Data<RestState>,
+    place: &RoutedPath,
     request: &mut ServiceRequest,
-) -> Result<Data<Rest>, Problem> {
+) -> Result<Data<RestState>, HttpProblem> {
     if sent_on_for(request).is_none()
         && let Some(cell) = cell_of_token(rest, place, request).await?
     {
@@ -63,18 +63,18 @@ pub(crate) async fn of_cell(
 }
 
 /// Has the handlers of a request work on a cell; `None`: on all together.
-pub(crate) fn on_cell(rest: &Data<Rest>, cell: Option<CellId>, request: &mut ServiceRequest) -> Data<Rest> {
-    let mut of_cell = Rest { cell, is_for_all_cells: cell.is_none(), ..(***rest).clone() };
+pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mut ServiceRequest) -> Data<RestState> {
+    let mut of_cell = RestState { cell, is_for_all_cells: cell.is_none(), ..(***rest).clone() };
     if cell.is_none() {
-        of_cell.nodes = std::sync::Arc::new(OfAllCells(rest.cluster.clone()));
+        of_cell.nodes = std::sync::Arc::new(AllCellsRouting(rest.cluster.clone()));
     }
     if let Some(cell) = cell.filter(|cell| *cell != FIRST_CELL) {
         match rest.cluster.further_cell(cell) {
             Some(part) => {
-                of_cell.nodes = std::sync::Arc::new(OfCluster(part.clone()));
+                of_cell.nodes = std::sync::Arc::new(ClusterRouting(part.clone()));
                 of_cell.cluster = part;
             }
-            None => of_cell.nodes = std::sync::Arc::new(OfCell(rest.cluster.clone(), cell)),
+            None => of_cell.nodes = std::sync::Arc::new(RemoteCellRouting(rest.cluster.clone(), cell)),
         }
     }
     let of_cell = Data::new(of_cell);
@@ -91,7 +91,7 @@ const LISTS: [&str; 5] = ["/twins", "/query", "/exports", "/sites", "/sites:summ
 const STREAMS: [&str; 5] = ["/twins:batchUpdate", "/twins:batchGet", "/imports", "/events", "/twins/{id}/events"];
 
 /// Is it for all cells together?
-fn is_for_all(rest: &Rest, place: &Place, request: &ServiceRequest) -> Result<bool, Problem> {
+fn is_for_all(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) -> Result<bool, HttpProblem> {
     if STREAMS.contains(&place.path()) {
         return Ok(rest.cluster.has_further_cells() && parameter(request, CELL)?.is_none());
     }
@@ -101,11 +101,11 @@ fn is_for_all(rest: &Rest, place: &Place, request: &ServiceRequest) -> Result<bo
 
 /// The cell that the node found which sent the request on.
 pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
-    request.conn_data::<FromStandby>()?;
+    request.conn_data::<FromStandbyMarker>()?;
     request.headers().get(CELL_HEADER)?.to_str().ok()?.parse().ok().map(CellId::new)
 }
 
-async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) -> Result<CellId, Problem> {
+async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
     // A stranger learns nothing. Nor does one whose token is not enough: the first cell refuses him.
     let admin = admit(rest, request).await?;
     if place.way(request.method()).is_ok_and(|way| admin.scope < way.scope()) {
@@ -151,12 +151,12 @@ async fn find(rest: &Data<Rest>, place: &Place, request: &mut ServiceRequest) ->
 ///
 /// # Errors
 /// 404: there is none.
-pub(crate) fn cell_named(rest: &Rest, name: &str) -> Result<CellId, Problem> {
+pub(crate) fn cell_named(rest: &RestState, name: &str) -> Result<CellId, HttpProblem> {
     let cell = rest.cluster.cell_named(name)?;
     Ok(cell.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })?)
 }
 
-fn parameter(request: &ServiceRequest, name: &str) -> Result<Option<String>, Problem> {
+fn parameter(request: &ServiceRequest, name: &str) -> Result<Option<String>, HttpProblem> {
     for pair in request.query_string().split('&') {
         let (given, value) = pair.split_once('=').unwrap_or((pair, ""));
         if given == name && !value.is_empty() {
@@ -172,7 +172,7 @@ pub(crate) fn names_cell(request: &ServiceRequest) -> bool {
 }
 
 /// The cell that the query names, which the handlers know nothing of: the parameter is taken out.
-fn named(rest: &Rest, request: &mut ServiceRequest) -> Result<Option<CellId>, Problem> {
+fn named(rest: &RestState, request: &mut ServiceRequest) -> Result<Option<CellId>, HttpProblem> {
     let Some(name) = parameter(request, CELL)? else { return Ok(None) };
     let cell = cell_named(rest, &name)?;
     let is_other = |pair: &&str| pair.split_once('=').is_none_or(|(given, _)| given != CELL);
@@ -180,13 +180,13 @@ fn named(rest: &Rest, request: &mut ServiceRequest) -> Result<Option<CellId>, Pr
     let mut parts = request.uri().clone().into_parts();
     let target = format!("{}?{}", request.uri().path(), others.join("&"));
     parts.path_and_query = PathAndQuery::try_from(target).ok();
-    let uri = Uri::from_parts(parts).map_err(|error| Problem::bad_request("bad-parameter", error.to_string()))?;
+    let uri = Uri::from_parts(parts).map_err(|error| HttpProblem::bad_request("bad-parameter", error.to_string()))?;
     request.head_mut().uri = uri;
     Ok(Some(cell))
 }
 
 /// The body's `place`; nothing where it is no such body.
-async fn body(request: &mut ServiceRequest) -> Result<Body, Problem> {
+async fn body(request: &mut ServiceRequest) -> Result<RoutingFields, HttpProblem> {
     let payload = request.take_payload();
     let bytes = Bytes::from(read_bytes(request, payload).await?);
     let body = serde_json::from_slice(&bytes).unwrap_or_default();

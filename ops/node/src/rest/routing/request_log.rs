@@ -9,12 +9,12 @@ use tracing::Instrument as _;
 use tracing::field::Empty;
 
 use crate::metrics::RouteMetrics;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::telemetry::{READS, join};
 
-struct Headers<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).and_then(|value| value.to_str().ok())
     }
@@ -31,7 +31,7 @@ const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 /// A read has a span only where it is wanted: one whose caller traces it, one while traces are exported (which want this target,
 /// see [`crate::telemetry`]), or with `RUST_LOG` at debug. It would name a log line that a read never writes.
 pub(crate) async fn observe<F: Future<Output = Result<ServiceResponse, actix_web::Error>>>(
-    rest: &Rest,
+    rest: &RestState,
     metrics: &RouteMetrics,
     request: ServiceRequest,
     answer: impl FnOnce(ServiceRequest) -> F,
@@ -39,7 +39,7 @@ pub(crate) async fn observe<F: Future<Output = Result<ServiceResponse, actix_web
     let method = request.method().clone();
     let span = if request.headers().contains_key(&TRACEPARENT) {
         let span = tracing::info_span!("rest", method = method.as_str(), route = metrics.route(), status = Empty);
-        join(&span, &TraceContextPropagator::new().extract(&Headers(request.headers())));
+        join(&span, &TraceContextPropagator::new().extract(&HeaderExtractor(request.headers())));
         span
     } else if matches!(method, Method::GET | Method::HEAD) {
         tracing::debug_span!(target: READS, "rest", method = method.as_str(), route = metrics.route(), status = Empty)

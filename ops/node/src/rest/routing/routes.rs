@@ -3,7 +3,7 @@
 use actix_web::Route;
 use actix_web::http::Method;
 use actix_web::web;
-use twin_cluster::tokens::Scope;
+use twin_cluster::tokens::TokenScope;
 
 use crate::rest::openapi::description;
 use crate::rest::request::stale::CONSISTENCY;
@@ -39,11 +39,11 @@ use crate::rest::resources::tokens;
 use crate::rest::resources::twins;
 
 /// A path and its routes.
-pub(crate) struct Endpoint {
+pub(crate) struct ApiEndpoint {
     pub(crate) path: &'static str,
     pub(crate) routes: Vec<(Method, Route)>,
-    pub(crate) reads: Scope,
-    pub(crate) changes: Scope,
+    pub(crate) reads: TokenScope,
+    pub(crate) changes: TokenScope,
     /// The endpoint concerns the node that is asked, and is never forwarded to the active one.
     pub(crate) is_local: bool,
     /// The endpoint concerns the node that its path names, and is forwarded to that node.
@@ -54,10 +54,10 @@ pub(crate) struct Endpoint {
     pub(crate) here_with: Option<&'static str>,
 }
 
-impl Endpoint {
+impl ApiEndpoint {
     /// **Invariant:** what nobody thought about needs the most: unless said otherwise, whatever is no GET needs scope `operate`.
     pub(crate) fn at(path: &'static str) -> Self {
-        let (reads, changes) = (Scope::Read, Scope::Operate);
+        let (reads, changes) = (TokenScope::Read, TokenScope::Operate);
         Self {
             path,
             routes: Vec::new(),
@@ -71,13 +71,13 @@ impl Endpoint {
     }
 
     /// Lets methods other than GET require only this scope.
-    pub(crate) fn changed_by(mut self, scope: Scope) -> Self {
+    pub(crate) fn changed_by(mut self, scope: TokenScope) -> Self {
         self.changes = scope;
         self
     }
 
     /// A GET needs this scope, too.
-    fn read_by(mut self, scope: Scope) -> Self {
+    fn read_by(mut self, scope: TokenScope) -> Self {
         self.reads = scope;
         self
     }
@@ -113,7 +113,7 @@ impl Endpoint {
     }
 
     /// The scope that a method needs here.
-    pub(crate) fn scope(&self, method: &Method) -> Scope {
+    pub(crate) fn scope(&self, method: &Method) -> TokenScope {
         if matches!(*method, Method::GET | Method::HEAD) { self.reads } else { self.changes }
     }
 
@@ -124,55 +124,61 @@ impl Endpoint {
 }
 
 /// Routes that need no token.
-pub(crate) fn open() -> Vec<Endpoint> {
+pub(crate) fn open() -> Vec<ApiEndpoint> {
     vec![
-        Endpoint::at("/").on(Method::GET, web::to(console::page)),
-        Endpoint::at("/console/token").on(Method::POST, web::to(console_codes::exchange)).of_active_node(),
-        Endpoint::at("/console/{file:.*}").on(Method::GET, web::to(console::asset)),
-        Endpoint::at("/healthz").on(Method::GET, web::to(health::healthz)),
-        Endpoint::at("/readyz").on(Method::GET, web::to(health::readyz)),
-        Endpoint::at("/metrics").on(Method::GET, web::to(metrics::metrics)),
-        Endpoint::at("/openapi.json").on(Method::GET, web::to(description::openapi_json)),
-        Endpoint::at("/docs").on(Method::GET, web::to(description::docs_root)),
-        Endpoint::at("/docs/{file:.*}").on(Method::GET, web::to(description::docs)),
+        ApiEndpoint::at("/").on(Method::GET, web::to(console::page)),
+        ApiEndpoint::at("/console/token").on(Method::POST, web::to(console_codes::exchange)).of_active_node(),
+        ApiEndpoint::at("/console/{file:.*}").on(Method::GET, web::to(console::asset)),
+        ApiEndpoint::at("/healthz").on(Method::GET, web::to(health::healthz)),
+        ApiEndpoint::at("/readyz").on(Method::GET, web::to(health::readyz)),
+        ApiEndpoint::at("/metrics").on(Method::GET, web::to(metrics::metrics)),
+        ApiEndpoint::at("/openapi.json").on(Method::GET, web::to(description::openapi_json)),
+        ApiEndpoint::at("/docs").on(Method::GET, web::to(description::docs_root)),
+        ApiEndpoint::at("/docs/{file:.*}").on(Method::GET, web::to(description::docs)),
     ]
 }
 
 /// Routes below [`API`].
-pub(crate) fn api() -> Vec<Endpoint> {
+pub(crate) fn api() -> Vec<ApiEndpoint> {
     let steered = |path| {
-        Endpoint::at(path)
+        ApiEndpoint::at(path)
             .on(Method::GET, web::to(sections::get))
             .on(Method::PUT, web::to(sections::put))
             .on(Method::PATCH, web::to(sections::patch))
             .on(Method::DELETE, web::to(sections::delete))
-            .changed_by(Scope::Steer)
+            .changed_by(TokenScope::Steer)
             .with_copy()
     };
-    let read = |path| Endpoint::at(path).on(Method::GET, web::to(sections::get)).with_copy();
+    let read = |path| ApiEndpoint::at(path).on(Method::GET, web::to(sections::get)).with_copy();
     vec![
-        Endpoint::at("/twins").on(Method::GET, web::to(twins::list)).with_copy(),
-        Endpoint::at("/query").on(Method::POST, web::to(questions::query)).changed_by(Scope::Read).with_copy(),
-        Endpoint::at("/twins:batchUpdate").on(Method::POST, web::to(batch::update)).changed_by(Scope::Steer),
-        Endpoint::at("/twins:batchGet").on(Method::POST, web::to(batch::get)).changed_by(Scope::Read),
-        Endpoint::at("/imports").on(Method::POST, web::to(batch::import)).changed_by(Scope::Steer),
-        Endpoint::at("/exports").on(Method::GET, web::to(exports::get)).with_copy(),
-        Endpoint::at("/changes")
+        ApiEndpoint::at("/twins").on(Method::GET, web::to(twins::list)).with_copy(),
+        ApiEndpoint::at("/query").on(Method::POST, web::to(questions::query)).changed_by(TokenScope::Read).with_copy(),
+        ApiEndpoint::at("/twins:batchUpdate").on(Method::POST, web::to(batch::update)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/twins:batchGet").on(Method::POST, web::to(batch::get)).changed_by(TokenScope::Read),
+        ApiEndpoint::at("/imports").on(Method::POST, web::to(batch::import)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/exports").on(Method::GET, web::to(exports::get)).with_copy(),
+        ApiEndpoint::at("/changes")
             .on(Method::GET, web::to(changes::list))
             .on(Method::POST, web::to(changes::post))
-            .changed_by(Scope::Steer),
-        Endpoint::at("/changes/{id}").on(Method::GET, web::to(changes::get)),
-        Endpoint::at("/changes/{id}/twins").on(Method::PUT, web::to(change_list::put)).changed_by(Scope::Steer),
-        Endpoint::at("/changes/{id}/pause").on(Method::POST, web::to(changes::pause)).changed_by(Scope::Steer),
-        Endpoint::at("/changes/{id}/resume").on(Method::POST, web::to(changes::resume)).changed_by(Scope::Steer),
-        Endpoint::at("/changes/{id}/cancel").on(Method::POST, web::to(changes::cancel)).changed_by(Scope::Steer),
-        Endpoint::at("/changes/{id}/revert").on(Method::POST, web::to(changes::revert)).changed_by(Scope::Steer),
-        Endpoint::at("/twins/{id}")
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}").on(Method::GET, web::to(changes::get)),
+        ApiEndpoint::at("/changes/{id}/twins").on(Method::PUT, web::to(change_list::put)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/pause").on(Method::POST, web::to(changes::pause)).changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/resume")
+            .on(Method::POST, web::to(changes::resume))
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/cancel")
+            .on(Method::POST, web::to(changes::cancel))
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/changes/{id}/revert")
+            .on(Method::POST, web::to(changes::revert))
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/twins/{id}")
             .on(Method::GET, web::to(twins::get))
             .on(Method::PUT, web::to(twins::put))
             .on(Method::PATCH, web::to(twins::patch))
             .on(Method::DELETE, web::to(twins::delete))
-            .changed_by(Scope::Steer)
+            .changed_by(TokenScope::Steer)
             .with_copy(),
         steered("/twins/{id}/tags"),
         steered("/twins/{id}/tags/{pointer:.*}"),
@@ -180,62 +186,66 @@ pub(crate) fn api() -> Vec<Endpoint> {
         steered("/twins/{id}/desired/{pointer:.*}"),
         read("/twins/{id}/reported"),
         read("/twins/{id}/reported/{pointer:.*}"),
-        Endpoint::at("/twins/{id}/delta").on(Method::GET, web::to(delta::get)).with_copy(),
-        Endpoint::at("/twins/{id}/alarms").on(Method::GET, web::to(alarms::get)).with_copy(),
-        Endpoint::at("/twins/{id}/history").on(Method::GET, web::to(history::get)).with_copy(),
-        Endpoint::at("/twins/{id}/methods/{name}").on(Method::POST, web::to(methods::call)).changed_by(Scope::Steer),
-        Endpoint::at("/twins/{id}/events").on(Method::GET, web::to(events::of_twin)),
-        Endpoint::at("/events").on(Method::GET, web::to(events::all)),
-        Endpoint::at("/sites").on(Method::GET, web::to(site_list::list)).with_copy(),
-        Endpoint::at("/sites:summary").on(Method::GET, web::to(site_summary::get)),
-        Endpoint::at("/sites/{id}")
+        ApiEndpoint::at("/twins/{id}/delta").on(Method::GET, web::to(delta::get)).with_copy(),
+        ApiEndpoint::at("/twins/{id}/alarms").on(Method::GET, web::to(alarms::get)).with_copy(),
+        ApiEndpoint::at("/twins/{id}/history").on(Method::GET, web::to(history::get)).with_copy(),
+        ApiEndpoint::at("/twins/{id}/methods/{name}")
+            .on(Method::POST, web::to(methods::call))
+            .changed_by(TokenScope::Steer),
+        ApiEndpoint::at("/twins/{id}/events").on(Method::GET, web::to(events::of_twin)),
+        ApiEndpoint::at("/events").on(Method::GET, web::to(events::all)),
+        ApiEndpoint::at("/sites").on(Method::GET, web::to(site_list::list)).with_copy(),
+        ApiEndpoint::at("/sites:summary").on(Method::GET, web::to(site_summary::get)),
+        ApiEndpoint::at("/sites/{id}")
             .on(Method::GET, web::to(sites::get))
             .on(Method::PUT, web::to(sites::put))
             .on(Method::DELETE, web::to(sites::delete))
             .with_copy(),
-        Endpoint::at("/sites/{id}/place").on(Method::GET, web::to(crate::rest::resources::site_place::explain)),
-        Endpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
-        Endpoint::at("/sites/{id}/gateways/{name}")
+        ApiEndpoint::at("/sites/{id}/place").on(Method::GET, web::to(crate::rest::resources::site_place::explain)),
+        ApiEndpoint::at("/sites/{id}/gateways").on(Method::POST, web::to(gateways::post)),
+        ApiEndpoint::at("/sites/{id}/gateways/{name}")
             .on(Method::PATCH, web::to(gateways::patch))
             .on(Method::DELETE, web::to(gateways::delete)),
-        Endpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),
-        Endpoint::at("/sites/{id}/gateways/{name}/keys/old").on(Method::DELETE, web::to(gateways::end_old_key)),
-        Endpoint::at("/sites/{id}/devices")
+        ApiEndpoint::at("/sites/{id}/gateways/{name}/keys").on(Method::POST, web::to(gateways::rotate)),
+        ApiEndpoint::at("/sites/{id}/gateways/{name}/keys/old").on(Method::DELETE, web::to(gateways::end_old_key)),
+        ApiEndpoint::at("/sites/{id}/devices")
             .on(Method::GET, web::to(devices::list))
             .on(Method::POST, web::to(devices::post))
             .with_copy(),
-        Endpoint::at("/sites/{id}/mqtt-devices").on(Method::POST, web::to(mqtt_devices::post)),
-        Endpoint::at("/sites/{id}/aws-things").on(Method::POST, web::to(aws_things::post)),
-        Endpoint::at("/sites/{id}/aws-certificates/{sha256}").on(Method::DELETE, web::to(aws_things::revoke)),
-        Endpoint::at("/device-keys:rotate").on(Method::POST, web::to(device_keys::rotate)),
-        Endpoint::at("/certificates:reload").on(Method::POST, web::to(certificates::reload)).of_this_node(),
-        Endpoint::at("/cells")
+        ApiEndpoint::at("/sites/{id}/mqtt-devices").on(Method::POST, web::to(mqtt_devices::post)),
+        ApiEndpoint::at("/sites/{id}/aws-things").on(Method::POST, web::to(aws_things::post)),
+        ApiEndpoint::at("/sites/{id}/aws-certificates/{sha256}").on(Method::DELETE, web::to(aws_things::revoke)),
+        ApiEndpoint::at("/device-keys:rotate").on(Method::POST, web::to(device_keys::rotate)),
+        ApiEndpoint::at("/certificates:reload").on(Method::POST, web::to(certificates::reload)).of_this_node(),
+        ApiEndpoint::at("/cells")
             .on(Method::GET, web::to(cells::list))
             .on(Method::POST, web::to(cells::post))
-            .read_by(Scope::Operate),
-        Endpoint::at("/cells/{name}").on(Method::DELETE, web::to(cells::remove)),
-        Endpoint::at("/cells/{name}/recover").on(Method::POST, web::to(cells::recover)),
-        Endpoint::at("/nodes").on(Method::GET, web::to(nodes::list)).read_by(Scope::Operate).with_copy(),
-        Endpoint::at("/nodes:invite").on(Method::POST, web::to(nodes::invite)),
-        Endpoint::at("/nodes:roundTrips").on(Method::GET, web::to(round_trips::list)).read_by(Scope::Operate),
-        Endpoint::at("/nodes/{name}").on(Method::DELETE, web::to(nodes::remove)),
-        Endpoint::at("/nodes/{name}/drain").on(Method::POST, web::to(nodes::drain)).of_named_node(),
-        Endpoint::at("/nodes/{name}/resume").on(Method::POST, web::to(nodes::resume)).of_named_node(),
-        Endpoint::at("/nodes/{name}/prefer").on(Method::POST, web::to(nodes::prefer)),
-        Endpoint::at("/token").on(Method::GET, web::to(tokens::shown)),
-        Endpoint::at("/console:invite").on(Method::POST, web::to(console_codes::invite)).changed_by(Scope::Read),
-        Endpoint::at("/tokens")
+            .read_by(TokenScope::Operate),
+        ApiEndpoint::at("/cells/{name}").on(Method::DELETE, web::to(cells::remove)),
+        ApiEndpoint::at("/cells/{name}/recover").on(Method::POST, web::to(cells::recover)),
+        ApiEndpoint::at("/nodes").on(Method::GET, web::to(nodes::list)).read_by(TokenScope::Operate).with_copy(),
+        ApiEndpoint::at("/nodes:invite").on(Method::POST, web::to(nodes::invite)),
+        ApiEndpoint::at("/nodes:roundTrips").on(Method::GET, web::to(round_trips::list)).read_by(TokenScope::Operate),
+        ApiEndpoint::at("/nodes/{name}").on(Method::DELETE, web::to(nodes::remove)),
+        ApiEndpoint::at("/nodes/{name}/drain").on(Method::POST, web::to(nodes::drain)).of_named_node(),
+        ApiEndpoint::at("/nodes/{name}/resume").on(Method::POST, web::to(nodes::resume)).of_named_node(),
+        ApiEndpoint::at("/nodes/{name}/prefer").on(Method::POST, web::to(nodes::prefer)),
+        ApiEndpoint::at("/token").on(Method::GET, web::to(tokens::shown)),
+        ApiEndpoint::at("/console:invite")
+            .on(Method::POST, web::to(console_codes::invite))
+            .changed_by(TokenScope::Read),
+        ApiEndpoint::at("/tokens")
             .on(Method::GET, web::to(tokens::list))
             .on(Method::POST, web::to(tokens::post))
-            .read_by(Scope::Operate),
-        Endpoint::at("/tokens/{name}").on(Method::DELETE, web::to(tokens::delete)),
-        Endpoint::at("/audit").on(Method::GET, web::to(audit::list)).read_by(Scope::Operate).of_each_node(),
-        Endpoint::at("/backup").on(Method::POST, web::to(backup::post)),
+            .read_by(TokenScope::Operate),
+        ApiEndpoint::at("/tokens/{name}").on(Method::DELETE, web::to(tokens::delete)),
+        ApiEndpoint::at("/audit").on(Method::GET, web::to(audit::list)).read_by(TokenScope::Operate).of_each_node(),
+        ApiEndpoint::at("/backup").on(Method::POST, web::to(backup::post)),
     ]
 }
 
 /// The scope that an operation needs, by the path that the description has for it.
-pub(crate) fn scope_of(endpoints: &[Endpoint], path: &str, method: &Method) -> Option<Scope> {
+pub(crate) fn scope_of(endpoints: &[ApiEndpoint], path: &str, method: &Method) -> Option<TokenScope> {
     let path = path.strip_prefix(API)?;
     endpoints.iter().find(|endpoint| endpoint.path.replace(":.*}", "}") == path).map(|endpoint| endpoint.scope(method))
 }

@@ -10,22 +10,22 @@ use actix_web::http::uri::PathAndQuery;
 use actix_web::http::{StatusCode, Uri};
 use actix_web::web::Data;
 use twin_cluster::FIRST_CELL;
-use twin_cluster::tokens::{Admin, Scope};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
 use super::auth::{admit, source};
-use super::dispatch::Place;
-use crate::audit::Event;
+use super::dispatch::RoutedPath;
+use crate::audit::SecurityEventKind;
 use crate::limits::{EVENTS_GONE_AFTER, EXPORTS_MAX, SITE_TOKENS_SHARE};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::parameters;
 use crate::rest::request::segments::site_id;
 
 /// How a route is limited to a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Limit {
+enum SiteRestriction {
     /// The route is about the token itself.
     OwnToken,
     /// The handler reaches twins through a [limited handle](twin_cluster::Cluster::limited_to) alone.
@@ -37,9 +37,9 @@ enum Limit {
 }
 
 /// The limit of a path in the table of routes; `None`: it refuses tokens of sites.
-fn limit(path: &str) -> Option<Limit> {
+fn limit(path: &str) -> Option<SiteRestriction> {
     Some(match path {
-        "/token" | "/console:invite" => Limit::OwnToken,
+        "/token" | "/console:invite" => SiteRestriction::OwnToken,
         "/query"
         | "/twins/{id}"
         | "/twins/{id}/tags"
@@ -52,9 +52,9 @@ fn limit(path: &str) -> Option<Limit> {
         | "/twins/{id}/alarms"
         | "/twins/{id}/history"
         | "/twins/{id}/methods/{name}"
-        | "/twins/{id}/events" => Limit::Handle,
-        "/twins" | "/events" | "/exports" | "/sites:summary" => Limit::SiteParameter,
-        "/sites/{id}" | "/sites/{id}/devices" => Limit::SiteInPath,
+        | "/twins/{id}/events" => SiteRestriction::Handle,
+        "/twins" | "/events" | "/exports" | "/sites:summary" => SiteRestriction::SiteParameter,
+        "/sites/{id}" | "/sites/{id}/devices" => SiteRestriction::SiteInPath,
         _ => return None,
     })
 }
@@ -64,13 +64,13 @@ fn limit(path: &str) -> Option<Limit> {
 /// # Errors
 /// 401, or the registry cannot be read.
 pub(crate) async fn cell_of_token(
-    rest: &Rest,
-    place: &Place,
+    rest: &RestState,
+    place: &RoutedPath,
     request: &ServiceRequest,
-) -> Result<Option<CellId>, Problem> {
+) -> Result<Option<CellId>, HttpProblem> {
     let Some(site) = admit(rest, request).await?.site else { return Ok(None) };
     Ok(Some(match limit(place.path()) {
-        None | Some(Limit::OwnToken) => FIRST_CELL,
+        None | Some(SiteRestriction::OwnToken) => FIRST_CELL,
         Some(_) => rest.cluster.cell_of_site(&site)?.unwrap_or(FIRST_CELL),
     }))
 }
@@ -79,17 +79,22 @@ pub(crate) async fn cell_of_token(
 ///
 /// # Errors
 /// 403 `outside-site`; 429 where tokens of sites have their share of streams.
-pub(crate) fn confine(rest: &Rest, place: &Place, admin: &Admin, request: &mut ServiceRequest) -> Result<(), Problem> {
+pub(crate) fn confine(
+    rest: &RestState,
+    place: &RoutedPath,
+    admin: &AuthenticatedAdmin,
+    request: &mut ServiceRequest,
+) -> Result<(), HttpProblem> {
     let Some(site) = &admin.site else { return Ok(()) };
-    let needs_operate = place.way(request.method()).is_ok_and(|way| way.scope() == Scope::Operate);
+    let needs_operate = place.way(request.method()).is_ok_and(|way| way.scope() == TokenScope::Operate);
     let is_inside = match limit(place.path()).filter(|_| !needs_operate && !rest.is_for_all_cells) {
         None => false,
-        Some(Limit::OwnToken | Limit::Handle) => true,
-        Some(Limit::SiteParameter) => force_site_parameter(request, site)?,
-        Some(Limit::SiteInPath) => site_id(request.request())? == *site,
+        Some(SiteRestriction::OwnToken | SiteRestriction::Handle) => true,
+        Some(SiteRestriction::SiteParameter) => force_site_parameter(request, site)?,
+        Some(SiteRestriction::SiteInPath) => site_id(request.request())? == *site,
     };
     if !is_inside {
-        rest.watch.seen(Event::ScopeRefused, admin.name.to_string(), |record| {
+        rest.watch.seen(SecurityEventKind::ScopeRefused, admin.name.to_string(), |record| {
             record.who = Some(admin.name.to_string());
             record.from = Some(source(request));
             record.target = Some(format!("{} {}", request.method(), request.path()));
@@ -98,13 +103,13 @@ pub(crate) fn confine(rest: &Rest, place: &Place, admin: &Admin, request: &mut S
     }
     check_share(rest, place)?;
     let mut data = Extensions::new();
-    data.insert(Data::new(Rest { cluster: rest.cluster.limited_to(site.clone()), ..rest.clone() }));
+    data.insert(Data::new(RestState { cluster: rest.cluster.limited_to(site.clone()), ..rest.clone() }));
     request.add_data_container(Rc::new(data));
     Ok(())
 }
 
 /// Adds `site` to a query that names none. False: the query names another site.
-fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<bool, Problem> {
+fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<bool, HttpProblem> {
     let mut pairs = Vec::new();
     for (pair, parameter) in parameters(request.query_string()) {
         match parameter? {
@@ -114,7 +119,7 @@ fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<b
         }
     }
     let target = format!("{}?site={site}&{}", request.uri().path(), pairs.join("&"));
-    let unreadable = |error: &dyn std::error::Error| Problem::bad_request("bad-parameter", error.to_string());
+    let unreadable = |error: &dyn std::error::Error| HttpProblem::bad_request("bad-parameter", error.to_string());
     let mut parts = request.uri().clone().into_parts();
     parts.path_and_query = Some(PathAndQuery::try_from(target).map_err(|error| unreadable(&error))?);
     request.head_mut().uri = Uri::from_parts(parts).map_err(|error| unreadable(&error))?;
@@ -122,7 +127,7 @@ fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<b
 }
 
 /// Keeps places for event streams and exports free, so that stores cannot shut the back office out.
-fn check_share(rest: &Rest, place: &Place) -> Result<(), Problem> {
+fn check_share(rest: &RestState, place: &RoutedPath) -> Result<(), HttpProblem> {
     let (places, all, what) = match place.path() {
         "/events" | "/twins/{id}/events" => (&rest.observers, rest.observers_max, "event streams"),
         "/exports" => (&rest.exports, EXPORTS_MAX, "exports"),
@@ -133,20 +138,20 @@ fn check_share(rest: &Rest, place: &Place) -> Result<(), Problem> {
         return Ok(());
     }
     let detail = format!("{share} {what} are open, and further ones are not for tokens of sites; try again later");
-    let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(share as u64);
+    let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(share as u64);
     Err(problem.retry_after(EVENTS_GONE_AFTER))
 }
 
-fn outside_site(site: &SiteId) -> Problem {
+fn outside_site(site: &SiteId) -> HttpProblem {
     let detail = format!("this token is for the twins of site {site} alone, and this request is not limited to them");
-    Problem::new(StatusCode::FORBIDDEN, "outside-site", detail)
+    HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }
 
 /// The site of a twin that is PUT: the token's, where the body names none.
 ///
 /// # Errors
 /// 403: the body names another one than the token.
-pub(crate) fn site_of_put(rest: &Rest, named: Option<SiteId>) -> Result<Option<SiteId>, Problem> {
+pub(crate) fn site_of_put(rest: &RestState, named: Option<SiteId>) -> Result<Option<SiteId>, HttpProblem> {
     match (rest.cluster.site_limit(), named) {
         (None, named) => Ok(named),
         (Some(own), Some(named)) if named != *own => Err(outside_site(own).at("/site")),
@@ -155,11 +160,11 @@ pub(crate) fn site_of_put(rest: &Rest, named: Option<SiteId>) -> Result<Option<S
 }
 
 /// Keeps from the token of a site which other site has an id.
-pub(crate) fn without_other_site(rest: &Rest, problem: Problem) -> Problem {
+pub(crate) fn without_other_site(rest: &RestState, problem: HttpProblem) -> HttpProblem {
     if rest.cluster.site_limit().is_none() || problem.code() != "other-site" {
         return problem;
     }
-    Problem::new(
+    HttpProblem::new(
         StatusCode::CONFLICT,
         "other-site",
         "this id is taken, and ids are unique among all sites: choose another one",

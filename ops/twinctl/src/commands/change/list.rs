@@ -9,7 +9,7 @@ use csv::StringRecord;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use twin_client::{ApiPath, Method, Request};
-use twin_table_file::{Decimal, Rows, Spelling, Start, Text, cell};
+use twin_table_file::{DecimalSeparator, NumberSpelling, TableRows, TableStart, TableText, cell};
 
 use super::path_of;
 use super::view::ChangeView;
@@ -58,16 +58,16 @@ struct Fault {
 
 impl PriceList {
     /// Reads a file in whatever encoding and with whatever separator.
-    pub(super) fn read(file: &Path, decimal: Option<Decimal>) -> Result<Self, Failure> {
+    pub(super) fn read(file: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, Failure> {
         let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
-        let text = Text::open(file).map_err(|error| wrong(error.to_string()))?;
+        let text = TableText::open(file).map_err(|error| wrong(error.to_string()))?;
         Self::of_text(&text, decimal).map_err(wrong)
     }
 
-    fn of_text(text: &Text, decimal: Option<Decimal>) -> Result<Self, String> {
+    fn of_text(text: &TableText, decimal: Option<DecimalSeparator>) -> Result<Self, String> {
         let is_header =
             |row: &StringRecord| row.iter().any(is_id) || row.iter().any(|name| name.trim().starts_with("tags."));
-        let Some((start, header)) = Start::of_header(text, is_header).map_err(|error| error.to_string())? else {
+        let Some((start, header)) = TableStart::of_header(text, is_header).map_err(|error| error.to_string())? else {
             return Err(
                 "no line names its columns: `id`, or `site` and a tag such as `tags.sku`, and then the values".into()
             );
@@ -99,7 +99,7 @@ impl PriceList {
         let mut keys = keys;
         keys.sort_by_key(|at| names[*at] != "site");
         let (mut rows, mut row, mut cells) =
-            (Rows::open(text, start).map_err(|error| error.to_string())?, StringRecord::new(), Vec::new());
+            (TableRows::open(text, start).map_err(|error| error.to_string())?, StringRecord::new(), Vec::new());
         let mut is_first = true;
         while let Some(at) = rows.next(&mut row).map_err(|error| error.to_string())? {
             if std::mem::take(&mut is_first) || row.iter().all(|cell| cell.trim().is_empty()) {
@@ -302,23 +302,23 @@ fn put(members: &mut Map<String, Value>, place: &[String], value: Value) {
 }
 
 /// The decimal mark of a table's numbers, where it can be told.
-fn decimal_of<'a>(cells: impl Iterator<Item = (u64, &'a str)>) -> Result<Decimal, String> {
+fn decimal_of<'a>(cells: impl Iterator<Item = (u64, &'a str)>) -> Result<DecimalSeparator, String> {
     let mut found: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
     let mut open = None;
     for (line, cell) in cells {
-        match Spelling::of(cell) {
-            Some(Spelling::Only(Decimal::Point)) => drop(found.entry("point").or_insert((line, cell))),
-            Some(Spelling::Only(Decimal::Comma)) => drop(found.entry("comma").or_insert((line, cell))),
-            Some(Spelling::Open) => open = open.or(Some((line, cell))),
-            Some(Spelling::Plain) | None => {}
+        match NumberSpelling::of(cell) {
+            Some(NumberSpelling::Only(DecimalSeparator::Point)) => drop(found.entry("point").or_insert((line, cell))),
+            Some(NumberSpelling::Only(DecimalSeparator::Comma)) => drop(found.entry("comma").or_insert((line, cell))),
+            Some(NumberSpelling::Open) => open = open.or(Some((line, cell))),
+            Some(NumberSpelling::Plain) | None => {}
         }
     }
     match (found.get("point"), found.get("comma"), open) {
         (Some((line, cell)), Some((other, comma)), _) => Err(format!(
             "{cell} in line {line} has a decimal point, and {comma} in line {other} a comma: say with --decimal which it is"
         )),
-        (Some(_), None, _) | (None, None, None) => Ok(Decimal::Point),
-        (None, Some(_), _) => Ok(Decimal::Comma),
+        (Some(_), None, _) | (None, None, None) => Ok(DecimalSeparator::Point),
+        (None, Some(_), _) => Ok(DecimalSeparator::Comma),
         (None, None, Some((line, cell))) => Err(format!(
             "{cell} in line {line} is one number with a decimal point and another one with a comma: say which by --decimal"
         )),
@@ -326,7 +326,7 @@ fn decimal_of<'a>(cells: impl Iterator<Item = (u64, &'a str)>) -> Result<Decimal
 }
 
 /// A cell as JSON; `None`: it is empty. What begins with a zero, such as an article number, stays a text.
-fn value_of(cell: &str, decimal: Decimal) -> Option<Value> {
+fn value_of(cell: &str, decimal: DecimalSeparator) -> Option<Value> {
     if cell::is_missing(cell) {
         return None;
     }
@@ -341,8 +341,8 @@ fn value_of(cell: &str, decimal: Decimal) -> Option<Value> {
 mod tests {
     use super::*;
 
-    fn read(text: &str, decimal: Option<Decimal>) -> Result<PriceList, String> {
-        PriceList::of_text(&Text::of_bytes(text.as_bytes()).unwrap(), decimal)
+    fn read(text: &str, decimal: Option<DecimalSeparator>) -> Result<PriceList, String> {
+        PriceList::of_text(&TableText::of_bytes(text.as_bytes()).unwrap(), decimal)
     }
 
     #[test]
@@ -361,7 +361,7 @@ mod tests {
     fn a_number_that_may_be_two_is_asked_about() {
         let text = "id,price\na,1.250\n";
         assert!(read(text, None).err().unwrap().contains("line 2"));
-        assert_eq!(read(text, Some(Decimal::Point)).unwrap().rows[0].values, [Some(json!(1.25))]);
+        assert_eq!(read(text, Some(DecimalSeparator::Point)).unwrap().rows[0].values, [Some(json!(1.25))]);
         assert_eq!(
             read("id,price,sku\na,1.5,0412\n", None).unwrap().rows[0].values,
             [Some(json!(1.5)), Some(json!("0412"))]

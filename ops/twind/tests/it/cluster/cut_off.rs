@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_wires::{Cut, Weather};
+use twin_wires::{NetworkImpairment, PartitionKind};
 
 use super::reporting::Reporting;
 use super::three::{Member, Three, answer, free_udp, twinctl, until};
@@ -19,7 +19,7 @@ async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_o
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     let mut value = 0;
-    for cut in [Cut::BothWays, Cut::Deaf, Cut::Mute] {
+    for cut in [PartitionKind::BothWays, PartitionKind::Deaf, PartitionKind::Mute] {
         for was_active in [true, false] {
             let at = if was_active { three.active() } else { (three.active() + 1) % 3 };
             let cut_off = three.members[at].process();
@@ -49,12 +49,12 @@ async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_o
 async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    three.wires.set_weather(Weather { delay: Duration::from_millis(15), lost_every: Some(20) });
+    three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(15), lost_every: Some(20) });
     for value in 1..=10 {
         until("changes are taken", || put(three.any(), value), |status| matches!(status, 200 | 201));
     }
     reporting.goes_on();
-    three.wires.set_weather(Weather::default());
+    three.wires.set_weather(NetworkImpairment::default());
     let last = reporting.finish().await;
     let (_, twin) = answer(three.any(), "GET", "twins/shelf", None);
     assert_eq!(twin["properties"]["reported"]["$version"], last + 1);
@@ -72,7 +72,10 @@ fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
     let catches_up = || until("it has a copy", state, |node| node["state"] == "learner" && node["lagEntries"] == 0);
     catches_up();
     let read = || learner.process().request("GET", "twins/t", None);
-    for (value, cut) in [None, Some(Cut::BothWays), Some(Cut::Deaf), Some(Cut::Mute)].into_iter().enumerate() {
+    for (value, cut) in [None, Some(PartitionKind::BothWays), Some(PartitionKind::Deaf), Some(PartitionKind::Mute)]
+        .into_iter()
+        .enumerate()
+    {
         match cut {
             None => learner.process().signal("-STOP"),
             Some(cut) => three.wires.cut(peer, cut),
@@ -104,7 +107,7 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
         until("it says whether it is ready", ready, |now| *now == Some(status));
     };
     becomes(200);
-    three.wires.cut(three.members[at].peer, Cut::BothWays);
+    three.wires.cut(three.members[at].peer, PartitionKind::BothWays);
     becomes(503);
     // It knows no active node, and finds those that do.
     let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);

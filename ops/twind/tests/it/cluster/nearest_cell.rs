@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use twin_wires::{Weather, Wires};
+use twin_wires::{NetworkImpairment, TestNetwork};
 
 use super::reporting::Reporting;
 use super::three::{Three, answer, twinctl, until};
@@ -33,10 +33,13 @@ fn leaders(three: &Three) -> [String; 2] {
 }
 
 /// Makes the line to the leader of one cell short and all others long, and gives the store's explanation.
-fn explain_near(three: &Three, lines: &[Wires], cell: usize) -> Value {
+fn explain_near(three: &Three, lines: &[TestNetwork], cell: usize) -> Value {
     let near = &leaders(three)[cell];
     for (member, line) in three.members.iter().zip(lines) {
-        line.set_weather(Weather { delay: if member.name == *near { Duration::ZERO } else { FAR }, lost_every: None });
+        line.set_weather(NetworkImpairment {
+            delay: if member.name == *near { Duration::ZERO } else { FAR },
+            lost_every: None,
+        });
     }
     three.any().request("GET", "sites/store/place", None).1
 }
@@ -44,7 +47,7 @@ fn explain_near(three: &Three, lines: &[Wires], cell: usize) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
     let three = Three::start_with(None, &["--advertise", "127.0.0.2"]);
-    let lines: Vec<Wires> = three.members.iter().map(|_| Wires::new().unwrap()).collect();
+    let lines: Vec<TestNetwork> = three.members.iter().map(|_| TestNetwork::new().unwrap()).collect();
     for (member, line) in three.members.iter().zip(&lines) {
         let node: SocketAddr = member.quic.parse().unwrap();
         line.between((FRONT, node.port()).into(), node).unwrap();

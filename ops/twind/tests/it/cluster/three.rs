@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twin_gateway::Credentials;
-use twin_wires::Wires;
+use twin_wires::TestNetwork;
 
 use crate::ports::free_local;
 use crate::process::{Twind, twind};
@@ -97,7 +97,7 @@ pub struct Member {
 }
 
 impl Member {
-    fn start(name: &str, data_dir: PathBuf, wires: &Wires, token: &str, more: &[&str]) -> Self {
+    fn start(name: &str, data_dir: PathBuf, wires: &TestNetwork, token: &str, more: &[&str]) -> Self {
         let peer = free_udp();
         Self::start_at((peer, wires.to(peer).unwrap()), name, data_dir, token, more)
     }
@@ -170,7 +170,7 @@ impl Member {
     }
 
     /// From its next start on others reach it elsewhere.
-    pub fn moves(&mut self, wires: &Wires) {
+    pub fn moves(&mut self, wires: &TestNetwork) {
         self.peer = free_udp();
         self.wire = wires.to(self.peer).unwrap();
     }
@@ -195,7 +195,7 @@ impl Member {
 /// The nodes `n1`, `n2` and `n3`.
 pub struct Three {
     pub folder: tempfile::TempDir,
-    pub wires: Wires,
+    pub wires: TestNetwork,
     pub token: String,
     pub members: Vec<Member>,
 }
@@ -213,7 +213,7 @@ impl Three {
 
     /// Starts three voters, each with these options too.
     pub fn start_with(first: Option<PathBuf>, options: &[&str]) -> Self {
-        let (folder, wires) = (tempfile::tempdir().unwrap(), Wires::new().unwrap());
+        let (folder, wires) = (tempfile::tempdir().unwrap(), TestNetwork::new().unwrap());
         let first = first.unwrap_or_else(|| folder.path().join("n1"));
         let founder = Member::start("n1", first, &wires, "", options);
         let token = founder.process().token.clone();

@@ -1,7 +1,7 @@
 //! Devices that come to a node which the others cannot reach.
 
 use serde_json::{Value, json};
-use twin_wires::{Cut, Wires};
+use twin_wires::{PartitionKind, TestNetwork};
 
 use super::Node;
 use super::certificate::Certificate;
@@ -11,7 +11,7 @@ use crate::cluster::three::{answer, free_udp, until};
 
 #[test]
 fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
-    let (dir, wires) = (tempfile::tempdir().unwrap(), Wires::new().unwrap());
+    let (dir, wires) = (tempfile::tempdir().unwrap(), TestNetwork::new().unwrap());
     let peers = [(); 3].map(|()| free_udp());
     let addrs = peers.map(|peer| (peer.to_string(), wires.to(peer).unwrap().to_string()));
     let peer = |at: usize| ["--peer", &addrs[at].0, "--advertise-peer", &addrs[at].1];
@@ -37,7 +37,7 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
     until("they are refused", || sign_in(connect()), |answers| *answers == refused);
 
     let connected = connect();
-    wires.cut(peers[at], Cut::BothWays);
+    wires.cut(peers[at], PartitionKind::BothWays);
     // It believes that it leads until a lease is over: that is when it would answer from the past.
     let answers = sign_in(connected);
     let come_again = |answer: &Option<[u8; 2]>| answer.is_none_or(|answer| answer == [0, 3]);

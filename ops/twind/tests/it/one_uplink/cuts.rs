@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use super::wired::Wired;
 use crate::way_in::WayIn;
@@ -27,7 +27,7 @@ async fn a_holder_that_the_node_reaches_and_its_neighbours_do_not_goes_through_a
 }
 
 /// The holder's way to the node is cut like this.
-async fn cut_off_from_the_node(how: Cut) {
+async fn cut_off_from_the_node(how: PartitionKind) {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     wired.ways[holder - 1].cut(how);
@@ -38,17 +38,17 @@ async fn cut_off_from_the_node(how: Cut) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_is_cut_off_from_the_node_goes_through_the_next_one() {
-    cut_off_from_the_node(Cut::BothWays).await;
+    cut_off_from_the_node(PartitionKind::BothWays).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_does_one_that_the_node_no_longer_hears() {
-    cut_off_from_the_node(Cut::Deaf).await;
+    cut_off_from_the_node(PartitionKind::Deaf).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn so_does_one_that_no_longer_hears_the_node() {
-    cut_off_from_the_node(Cut::Mute).await;
+    cut_off_from_the_node(PartitionKind::Mute).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,7 +67,7 @@ async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
     // Nobody hears them go.
-    wired.ways.iter().for_each(|way| way.cut(Cut::BothWays));
+    wired.ways.iter().for_each(|way| way.cut(PartitionKind::BothWays));
     wired.lan.part(&wired.all(), &wired.all());
     for gateway in std::mem::take(&mut wired.store.gateways) {
         gateway.shutdown().await;
@@ -82,7 +82,7 @@ async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
 async fn a_holder_may_lose_its_link_while_the_node_starts_again() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
-    wired.ways[holder - 1].cut(Cut::BothWays);
+    wired.ways[holder - 1].cut(PartitionKind::BothWays);
     wired.store.restart_node();
     wired.calm(&[], Some(holder)).await;
 }
@@ -92,6 +92,6 @@ async fn in_a_slow_lan_a_holder_that_is_cut_off_from_the_node_is_replaced_and_th
     let mut wired = Wired::open(3).await;
     let holder = wired.store.one_carries_all(3).await;
     wired.lan.delay(Duration::from_millis(80));
-    wired.ways[holder - 1].cut(Cut::BothWays);
+    wired.ways[holder - 1].cut(PartitionKind::BothWays);
     wired.calm(&[], Some(holder)).await;
 }

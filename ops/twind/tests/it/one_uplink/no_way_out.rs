@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use twin_gateway::Lan;
-use twin_wires::Cut;
+use twin_wires::PartitionKind;
 
 use super::free_address;
 use super::store::{Store, device, lan};
@@ -15,7 +15,7 @@ async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_a
     let mut wired = Wired::open(4).await;
     let holder = wired.calm(&[], None).await;
     let alone = 1 + holder % 4;
-    wired.ways[alone - 1].cut(Cut::BothWays);
+    wired.ways[alone - 1].cut(PartitionKind::BothWays);
     wired.lan.part(&[holder], &[alone]);
     let (holder, mut stopped) = (format!("g{holder}"), Vec::new());
     for number in 1..=2 {
@@ -36,7 +36,7 @@ async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_wa
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     let (alone, neighbour) = (1 + holder % 3, 1 + (holder + 1) % 3);
-    wired.ways[alone - 1].cut(Cut::BothWays);
+    wired.ways[alone - 1].cut(PartitionKind::BothWays);
     wired.lan.part(&[holder], &[alone]);
     let through = || wired.store.gateways[alone - 1].status().through.map(|name| name.to_string());
     let name = format!("g{neighbour}");
@@ -73,7 +73,7 @@ async fn a_whole_store_without_a_way_out_elects_nobody_and_all_that_it_kept_take
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
     let before = wired.store.site()["uplink"]["epoch"].clone();
-    wired.ways.iter().for_each(|way| way.cut(Cut::BothWays));
+    wired.ways.iter().for_each(|way| way.cut(PartitionKind::BothWays));
     for number in 1..=KEPT {
         let report = json!({"n": wired.reports + number});
         for gateway in wired.all() {

@@ -186,7 +186,7 @@ fn a_node_that_takes_no_alarms_gets_none_and_the_rest_goes() {
     let mut node = NaiveNode::default();
     bench.report("a", "v", 1).unwrap();
     bench.alarm("a", "door").unwrap();
-    let session = crate::core::Session {
+    let session = crate::core::SessionState {
         number: 1,
         owner: twin_core::numbers::OwnerOrder::default(),
         alarms: false,

@@ -71,10 +71,10 @@ fn a_backlog_larger_than_the_window_in_memory_is_read_from_disk_in_order() {
 fn a_session_of_an_owner_lower_than_one_seen_before_is_refused() {
     use twin_core::numbers::OwnerOrder;
 
-    use crate::core::Session;
+    use crate::core::SessionState;
 
     let mut bench = Bench::new(1 << 20, true);
-    let session = |term| Session {
+    let session = |term| SessionState {
         number: 1,
         owner: OwnerOrder { term, ..OwnerOrder::default() },
         alarms: true,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use twin_core::command::{Answer, Command, Sender};
-use twin_core::event::OutboundKind;
+use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
+use twin_core::event::TwinEventKind;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, Floor, WallTime};
 use twin_core::refusal::Refusal;
-use twin_core::twin::{Step, StepContext, Twin};
+use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_faulty_disk::FaultyDisk;
 use twin_transports::frames::device::{AttachItem, RoamedTwin};
 
@@ -36,11 +36,11 @@ impl Site {
     }
 
     /// A command to the twin; the gateway that loses the device hears of it at once.
-    fn step(&mut self, command: Command) -> Result<Answer, Refusal> {
+    fn step(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let context = StepContext { now: WallTime::new(1), floor: Floor::new(0), observed: false, gateway_away: false };
-        let Step { answer, events, .. } = self.twin.step(command, context);
+        let StepResult { answer, events, .. } = self.twin.step(command, context);
         for event in events {
-            if let OutboundKind::Attached { gateway, attachment, before: Some(before) } = event.kind {
+            if let TwinEventKind::Attached { gateway, attachment, before: Some(before) } = event.kind {
                 self.taken += 1;
                 let loser = &mut self.gateways[usize::from(before == id(1))];
                 loser
@@ -54,10 +54,10 @@ impl Site {
     fn attach(&mut self, gateway: usize, item: &AttachItem) -> Result<AttachmentNo, Refusal> {
         let core = &self.gateways[gateway].core;
         let is_new = item.stay.boot == core.boot;
-        let sender = Sender { gateway: id(gateway), outbox: core.outbox, stay: item.stay };
-        match self.step(Command::Attach { sender, saw: item.saw, may_create: true, is_new })? {
-            Answer::Attached { attachment, .. } => Ok(attachment),
-            Answer::Held(held) => Err(Refusal::Conflict { last: held.last }),
+        let sender = MessageSender { gateway: id(gateway), outbox: core.outbox, stay: item.stay };
+        match self.step(TwinCommand::Attach { sender, saw: item.saw, may_create: true, is_new })? {
+            CommandAnswer::Attached { attachment, .. } => Ok(attachment),
+            CommandAnswer::Held(held) => Err(Refusal::Conflict { last: held.last }),
             other => panic!("{other:?}"),
         }
     }
@@ -67,8 +67,8 @@ impl Site {
         let outbox = self.gateways[gateway].core.outbox;
         for (place, (message, body)) in (0..).zip(taken.messages.iter().zip(taken.bodies)) {
             let Body::State(body) = body else { panic!("only state is reported here") };
-            let sender = Sender { gateway: id(gateway), outbox, stay: message.stay };
-            let command = Command::State { sender, first: message.first, last: message.last, body };
+            let sender = MessageSender { gateway: id(gateway), outbox, stay: message.stay };
+            let command = TwinCommand::State { sender, first: message.first, last: message.last, body };
             refused.extend(self.step(command).err().map(|refusal| (place, refusal)));
         }
         let Bench { core, now, .. } = &mut self.gateways[gateway];
@@ -136,8 +136,8 @@ fn a_device_that_only_listens_stays_with_the_gateway_that_has_it() {
     let Bench { core, now, .. } = &mut site.gateways[0];
     core.detach(&label, *now);
     let detach = core.take_detach().expect("the node is told");
-    let sender = Sender { gateway: id(0), outbox: core.outbox, stay: detach.items[0].1 };
-    site.step(Command::Detach { sender }).unwrap();
+    let sender = MessageSender { gateway: id(0), outbox: core.outbox, stay: detach.items[0].1 };
+    site.step(TwinCommand::Detach { sender }).unwrap();
     site.pass(crate::limits::ASK_PAUSE_MAX);
     site.exchange();
     assert_eq!(site.twin.document().unwrap().gateway, Some(id(1)), "nobody else serves it now");

@@ -11,7 +11,7 @@ use twin_core::value::Value;
 use twin_fuzz_corpus::Corpus;
 
 use super::harness::{Bench, NaiveNode};
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::outbox::any_rows::{RowKind, outbox_rows_again, put};
 use crate::outbox::body::Body;
 use crate::outbox::format::{CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, TWINS};
@@ -43,7 +43,7 @@ fn rows(bench: &Bench) -> Vec<u8> {
 }
 
 fn say(bench: &mut Bench, body: &Body) {
-    let drafts = Drafts::one(TwinId::new("label").unwrap(), body, &bench.core.dictionary);
+    let drafts = MessageDrafts::one(TwinId::new("label").unwrap(), body, &bench.core.dictionary);
     bench.append(drafts).unwrap();
 }
 

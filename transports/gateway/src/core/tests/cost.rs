@@ -6,10 +6,10 @@ use std::hint::black_box;
 use twin_core::ids::TwinId;
 use twin_core::value::{Members, Value};
 use twin_transports::frames::session::StreamClass;
-use twin_transports::intern::{Splicer, Stamp};
+use twin_transports::intern::{BatchEncoder, BatchMessageStamp};
 
 use super::harness::{Bench, NaiveNode};
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::draft::Report;
 use crate::outbox::format::Class;
 
@@ -45,7 +45,7 @@ fn a_report_in_a_batch_costs_hardly_an_allocation() {
     }
     bench.connect();
     bench.attach(&mut node);
-    let mut splicer = Splicer::new(StreamClass::State);
+    let mut splicer = BatchEncoder::new(StreamClass::State);
     let mut wire = Vec::new();
     let mut allocations = 0;
     for n in 0..CALLS {
@@ -53,7 +53,7 @@ fn a_report_in_a_batch_costs_hardly_an_allocation() {
             (0..TOGETHER).map(|m| Report::new(twins[(n * TOGETHER + m) % 1000].clone(), patch(n))).collect();
         let mut stamped = Vec::new();
         let cost = allocation_counter::measure(|| {
-            let mut drafts = Drafts::with_capacity(TOGETHER);
+            let mut drafts = MessageDrafts::with_capacity(TOGETHER);
             for report in reports {
                 report.draft(&bench.core.dictionary, &mut drafts).unwrap();
             }
@@ -74,11 +74,11 @@ fn a_report_in_a_batch_costs_hardly_an_allocation() {
 }
 
 #[inline(never)]
-fn send(bench: &mut Bench, splicer: &mut Splicer, wire: &mut Vec<u8>) {
+fn send(bench: &mut Bench, splicer: &mut BatchEncoder, wire: &mut Vec<u8>) {
     while let Some(batch) = bench.core.take_batch(Class::State, bench.now) {
         let dictionary = bench.core.dictionary.read();
         for message in &batch.messages {
-            let stamp = Stamp {
+            let stamp = BatchMessageStamp {
                 slot: message.slot,
                 twin: &message.twin,
                 stay: message.stay,

@@ -6,12 +6,12 @@ use twin_transports::frames::session::FirstCredit;
 use twin_transports::limits::{CREDIT_WINDOW_BYTES_MAX, MESSAGE_CREDIT_BYTES};
 
 use super::harness::{Bench, NaiveNode, Taken};
-use crate::core::Session;
+use crate::core::SessionState;
 use crate::outbox::format::Class;
 
-fn session(state: u64) -> Session {
+fn session(state: u64) -> SessionState {
     let credit = Some(FirstCredit { state, telemetry: state, alarms: 4096 });
-    Session { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false }
+    SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false }
 }
 
 /// As the stream's writer does.
@@ -29,7 +29,7 @@ fn batches(credit: Option<u64>) -> Vec<usize> {
     for n in 0..2300 {
         bench.report(&format!("twin-{}", n % 100), "v", n).unwrap();
     }
-    let session = credit.map_or(Session { credit: None, ..session(0) }, session);
+    let session = credit.map_or(SessionState { credit: None, ..session(0) }, session);
     assert!(bench.core.connected(session, bench.now));
     bench.attach(&mut node);
     let mut sizes = Vec::new();

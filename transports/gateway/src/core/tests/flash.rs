@@ -7,7 +7,7 @@ use twin_faulty_disk::FaultyDisk;
 
 use super::harness::{Bench, NaiveNode};
 use crate::core::admission::AppendError;
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::limits::{FLASH_GATHER_MAX, FLASH_PATIENCE_MAX, IDLE_FLUSH_AFTER};
 use crate::outbox::body::Body;
 
@@ -32,7 +32,7 @@ fn exhaust(bench: &mut Bench) -> (u64, AppendError) {
 
 fn event(bench: &mut Bench) -> Result<(), AppendError> {
     let body = Body::Event("alarm".into(), 1i64.into());
-    let drafts = Drafts::one("label-1".parse().unwrap(), &body, &bench.core.dictionary);
+    let drafts = MessageDrafts::one("label-1".parse().unwrap(), &body, &bench.core.dictionary);
     bench.append(drafts).map(drop)
 }
 

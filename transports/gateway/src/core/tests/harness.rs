@@ -17,36 +17,36 @@ use twin_core::value::Value;
 use twin_transports::entropy::SystemEntropy;
 
 use crate::core::admission::AppendError;
-use crate::core::append::{Appended, Drafts, Promises, Stamped};
-use crate::core::sending::{Outgoing, Outgoings};
-use crate::core::{CLASSES, Core, Rules, Session};
+use crate::core::append::{AppendedMessages, DurabilityPromises, MessageDrafts, MessageStamp};
+use crate::core::sending::{OutgoingBatch, OutgoingMessage};
+use crate::core::{CLASSES, CoreSettings, GatewayCore, SessionState};
 use crate::limits::PATIENCE_MAX_DEFAULT;
 use crate::outbox::body::{Body, decode_body, encode_body};
 use crate::outbox::disk::{DirectoryDisk, OutboxDisk};
-use crate::outbox::file::{self, Filed, OutboxError};
+use crate::outbox::file::{self, OutboxError, StoredMessageKey};
 use crate::outbox::format::{CHUNKS, Class, NOTES};
 use crate::outbox::writer;
 
 pub(super) struct Bench {
-    pub(super) core: Core,
+    pub(super) core: GatewayCore,
     pub(super) now: Duration,
     /// Bodies that were read from the disk to be sent.
     pub(super) read: usize,
     /// Of the last call.
-    pub(super) promises: Promises,
+    pub(super) promises: DurabilityPromises,
     /// Does each commit keep account of the file's pages, as where the file is large?
     pub(super) accounts: bool,
     disk: Arc<dyn OutboxDisk>,
     /// The outbox's directory, if it is on a real disk.
     _dir: Option<tempfile::TempDir>,
-    rules: Rules,
+    rules: CoreSettings,
 }
 
 /// A batch that was taken.
 pub(super) struct Taken {
     pub(super) class: Class,
     pub(super) batch: u64,
-    pub(super) messages: Vec<Outgoing>,
+    pub(super) messages: Vec<OutgoingMessage>,
     pub(super) bodies: Vec<Body>,
 }
 
@@ -70,10 +70,19 @@ impl Bench {
         flash_bytes_per_day: Option<u64>,
     ) -> Result<Self, OutboxError> {
         let patience_max = PATIENCE_MAX_DEFAULT;
-        let rules = Rules { cap_bytes, coalesce, send_before_durable: true, patience_max, flash_bytes_per_day };
-        let core = Core::new(file::open(&*disk, &SystemEntropy::new())?, rules.clone(), 1);
+        let rules = CoreSettings { cap_bytes, coalesce, send_before_durable: true, patience_max, flash_bytes_per_day };
+        let core = GatewayCore::new(file::open(&*disk, &SystemEntropy::new())?, rules.clone(), 1);
         let now = Duration::from_secs(1);
-        Ok(Self { core, now, read: 0, promises: Promises::default(), accounts: false, disk, _dir: None, rules })
+        Ok(Self {
+            core,
+            now,
+            read: 0,
+            promises: DurabilityPromises::default(),
+            accounts: false,
+            disk,
+            _dir: None,
+            rules,
+        })
     }
 
     /// Kill -9, and a new start: what was queued and not committed is gone.
@@ -83,7 +92,7 @@ impl Bench {
 
     pub(super) fn restart(&mut self) -> Result<(), OutboxError> {
         self.core.db = None;
-        self.core = Core::new(file::open(&*self.disk, &SystemEntropy::new())?, self.rules.clone(), 1);
+        self.core = GatewayCore::new(file::open(&*self.disk, &SystemEntropy::new())?, self.rules.clone(), 1);
         Ok(())
     }
 
@@ -115,14 +124,19 @@ impl Bench {
         rows.iter().unwrap().map(|row| row.unwrap().1.value().len() as u64).sum()
     }
 
-    pub(super) fn report(&mut self, twin: &str, key: &str, value: impl Into<Value>) -> Result<Stamped, AppendError> {
+    pub(super) fn report(
+        &mut self,
+        twin: &str,
+        key: &str,
+        value: impl Into<Value>,
+    ) -> Result<MessageStamp, AppendError> {
         let ops = vec![Op::Set { path: Path::from_keys([key]), value: value.into() }];
         let body = Body::State(StateBody::Report(ops));
-        let drafts = Drafts::one(TwinId::new(twin).unwrap(), &body, &self.core.dictionary);
+        let drafts = MessageDrafts::one(TwinId::new(twin).unwrap(), &body, &self.core.dictionary);
         self.append(drafts).map(|stamped| stamped[0])
     }
 
-    pub(super) fn alarm(&mut self, twin: &str, name: &str) -> Result<Stamped, AppendError> {
+    pub(super) fn alarm(&mut self, twin: &str, name: &str) -> Result<MessageStamp, AppendError> {
         let alarm = Alarm {
             name: name.into(),
             severity: Severity::Major,
@@ -130,13 +144,13 @@ impl Bench {
             payload: Value::from("door open"),
         };
         let body = Body::Alarm(Some(Box::new(alarm)));
-        let drafts = Drafts::one(TwinId::new(twin).unwrap(), &body, &self.core.dictionary);
+        let drafts = MessageDrafts::one(TwinId::new(twin).unwrap(), &body, &self.core.dictionary);
         self.append(drafts).map(|stamped| stamped[0])
     }
 
     /// Appends one report for each of `twins` in a single call.
-    pub(super) fn report_all(&mut self, twins: &[String], value: i64) -> Result<Vec<Stamped>, AppendError> {
-        let mut drafts = Drafts::default();
+    pub(super) fn report_all(&mut self, twins: &[String], value: i64) -> Result<Vec<MessageStamp>, AppendError> {
+        let mut drafts = MessageDrafts::default();
         for twin in twins {
             let ops = vec![Op::Set { path: Path::from_keys(["v"]), value: Value::from(value) }];
             let body = Body::State(StateBody::Report(ops));
@@ -146,8 +160,8 @@ impl Bench {
         self.append(drafts)
     }
 
-    pub(super) fn append(&mut self, drafts: Drafts) -> Result<Vec<Stamped>, AppendError> {
-        let Appended { stamped, promises } = self.core.append(drafts, self.now).map_err(|(error, _)| error)?;
+    pub(super) fn append(&mut self, drafts: MessageDrafts) -> Result<Vec<MessageStamp>, AppendError> {
+        let AppendedMessages { stamped, promises } = self.core.append(drafts, self.now).map_err(|(error, _)| error)?;
         self.promises = promises;
         Ok(stamped)
     }
@@ -160,7 +174,7 @@ impl Bench {
     pub(super) fn connect(&mut self) {
         if self.core.session.is_none() {
             self.core.connected(
-                Session { number: 1, owner: OwnerOrder::default(), alarms: true, credit: None, is_carried: false },
+                SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit: None, is_carried: false },
                 self.now,
             );
         }
@@ -181,8 +195,8 @@ impl Bench {
 
     /// Takes the next batch of `class`, with its bodies decoded from the wire format.
     pub(super) fn take_of(&mut self, class: Class) -> Option<Taken> {
-        let Outgoings { batch, mut messages } = self.core.take_batch(class, self.now)?;
-        let filed: Vec<Filed> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
+        let OutgoingBatch { batch, mut messages } = self.core.take_batch(class, self.now)?;
+        let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
         let db = self.core.db.clone().unwrap();
         self.read += filed.len();
         let mut read = file::read_bodies(&db, &filed).unwrap().into_iter();

@@ -16,7 +16,7 @@ fn attached(bench: &mut Bench, node: &mut NaiveNode, twin: &str) {
 }
 
 /// Reports and takes the promise.
-fn report(bench: &mut Bench, twin: &str, value: i64) -> crate::core::append::Promises {
+fn report(bench: &mut Bench, twin: &str, value: i64) -> crate::core::append::DurabilityPromises {
     bench.report(twin, "v", value).unwrap();
     std::mem::take(&mut bench.promises)
 }
@@ -89,7 +89,7 @@ fn what_is_merged_into_another_message_is_promised_with_that_one() {
     while bench.exchange(&mut node) {}
     assert!(promises.iter().all(|promise| !promise.are_kept()), "the merged one is not sent before it is durable");
     bench.commit_busy();
-    assert!(promises.iter().all(crate::core::append::Promises::are_kept));
+    assert!(promises.iter().all(crate::core::append::DurabilityPromises::are_kept));
     bench.crash();
     bench.drain(&mut node);
     assert_eq!(node.effects.len(), promises.len());

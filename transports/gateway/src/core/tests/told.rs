@@ -12,7 +12,7 @@ use twin_faulty_disk::FaultyDisk;
 use twin_transports::frames::session::FirstCredit;
 
 use super::harness::{Bench, NaiveNode};
-use crate::core::Session;
+use crate::core::SessionState;
 use crate::limits::{DEAD_LETTERS_MAX, WAIT_TOLD_AFTER};
 use crate::outbox::dead_letters::{DeadLetter, DeadLetters};
 use crate::outbox::format::Class;
@@ -83,7 +83,7 @@ fn a_device_that_waits_says_why_and_the_log_tells_it_once() {
         bench.core.status(bench.now).waiting.first().map(|waiting| waiting.why.clone()).unwrap_or_default()
     };
     let credit = Some(FirstCredit { state: 1, telemetry: 1, alarms: 1 });
-    let session = Session { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false };
+    let session = SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false };
     for n in 0..3 {
         bench.report("a", "v", n).unwrap();
     }

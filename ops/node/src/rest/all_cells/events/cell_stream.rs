@@ -13,41 +13,47 @@ use twin_core::numbers::CellId;
 
 use super::EVENTS;
 use crate::limits::EVENTS_REJOIN_INTERVAL;
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::events::ARRIVAL;
-use crate::rest::routing::forward::{AnswerBody, AskedOfCell, CellFailure, PART_HEADER, ask_cell_once, unavailable};
+use crate::rest::routing::forward::{
+    CellFailure, CellRequest, ForwardedResponseBody, PART_HEADER, ask_cell_once, unavailable,
+};
 
 /// The client's request, which is sent on to each cell.
-pub(super) struct Source {
-    pub(super) rest: Rest,
+pub(super) struct EventStreamRequest {
+    pub(super) rest: RestState,
     pub(super) request: HttpRequest,
 }
 
-impl Source {
+impl EventStreamRequest {
     /// The request for a cell's part in one of its forms, with the client's path and filters.
-    pub(super) fn asked(&self, form: &str, position: Option<&str>) -> AskedOfCell {
+    pub(super) fn asked(&self, form: &str, position: Option<&str>) -> CellRequest {
         let target = format!("{}?{}", self.request.path(), self.request.query_string());
         let mut headers = vec![(PART_HEADER, form.to_owned())];
         headers.extend(position.map(|position| ("last-event-id", position.to_owned())));
-        AskedOfCell { target, body: None, headers, is_stale: false, is_download: false }
+        CellRequest { target, body: None, headers, is_stale: false, is_download: false }
     }
 
     /// Tries once to observe a cell, from a position or from now on.
-    pub(super) async fn connect(&self, cell: CellId, position: Option<&str>) -> Result<AnswerBody, CellFailure> {
+    pub(super) async fn connect(
+        &self,
+        cell: CellId,
+        position: Option<&str>,
+    ) -> Result<ForwardedResponseBody, CellFailure> {
         let answer = ask_cell_once(&self.rest, &self.request, cell, &self.asked(EVENTS, position)).await?;
         Ok(answer.body)
     }
 }
 
-enum Link {
-    Open(AnswerBody),
-    Connecting(LocalBoxFuture<'static, AnswerBody>),
+enum CellStreamState {
+    Open(ForwardedResponseBody),
+    Connecting(LocalBoxFuture<'static, ForwardedResponseBody>),
 }
 
-impl Link {
+impl CellStreamState {
     /// Tries until the cell answers. A token that has ended ends the whole stream elsewhere.
-    fn connecting(source: &Rc<Source>, cell: CellId, position: String) -> Self {
+    fn connecting(source: &Rc<EventStreamRequest>, cell: CellId, position: String) -> Self {
         let source = Rc::clone(source);
         Self::Connecting(Box::pin(async move {
             loop {
@@ -61,13 +67,13 @@ impl Link {
 }
 
 /// The lines of a cell's stream up to an empty one.
-struct Block {
+struct SseBlock {
     id: Option<String>,
     /// The lines `event` and `data`, and the empty one. Empty where there is no event.
     event: String,
 }
 
-impl Block {
+impl SseBlock {
     /// Takes the first block off the bytes, if it is whole.
     fn take(unread: &mut BytesMut) -> Option<Self> {
         let block = unread.split_to(memchr::memmem::find(unread, b"\n\n")? + 2);
@@ -81,7 +87,7 @@ impl Block {
 
 /// A cell's mark that a site has come from another one.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(super) struct SiteArrivalMark {
     /// The mark's own id.
     id: EventId,
     pub(super) from: CellId,
@@ -89,8 +95,8 @@ pub(super) struct Arrival {
     pub(super) after: EventId,
 }
 
-impl Arrival {
-    fn read(block: &Block) -> Option<Self> {
+impl SiteArrivalMark {
+    fn read(block: &SseBlock) -> Option<Self> {
         let (from, after) = block.event.strip_prefix(ARRIVAL)?.trim_end().split_once(' ')?;
         let (id, from) = (block.id.as_ref()?.parse().ok()?, CellId::new(from.parse().ok()?));
         Some(Self { id, from, after: after.parse().ok()? })
@@ -98,23 +104,29 @@ impl Arrival {
 }
 
 /// The events of one cell.
-pub(super) struct CellStream {
-    source: Rc<Source>,
+pub(super) struct CellEventStream {
+    source: Rc<EventStreamRequest>,
     pub(super) cell: CellId,
     /// The cell's id of the last block that was passed.
     pub(super) position: String,
     /// The position is from the open connection, and so of the cell's present life.
     is_current: bool,
     /// The mark at which the stream stands. The position is before it, so that an observer that resumes meets it again.
-    pub(super) arrival: Option<Arrival>,
-    link: Link,
+    pub(super) arrival: Option<SiteArrivalMark>,
+    link: CellStreamState,
     unread: BytesMut,
 }
 
-impl CellStream {
+impl CellEventStream {
     /// A stream behind a position. Without a body it connects by itself.
-    pub(super) fn resumed(source: &Rc<Source>, cell: CellId, position: String, body: Option<AnswerBody>) -> Self {
-        let link = body.map_or_else(|| Link::connecting(source, cell, position.clone()), Link::Open);
+    pub(super) fn resumed(
+        source: &Rc<EventStreamRequest>,
+        cell: CellId,
+        position: String,
+        body: Option<ForwardedResponseBody>,
+    ) -> Self {
+        let link =
+            body.map_or_else(|| CellStreamState::connecting(source, cell, position.clone()), CellStreamState::Open);
         let (source, unread) = (Rc::clone(source), BytesMut::new());
         Self { source, cell, position, is_current: false, arrival: None, link, unread }
     }
@@ -123,10 +135,14 @@ impl CellStream {
     ///
     /// # Errors
     /// 503: it ended before that.
-    pub(super) async fn begun(source: &Rc<Source>, cell: CellId, mut body: AnswerBody) -> Result<Self, Problem> {
+    pub(super) async fn begun(
+        source: &Rc<EventStreamRequest>,
+        cell: CellId,
+        mut body: ForwardedResponseBody,
+    ) -> Result<Self, HttpProblem> {
         let mut unread = BytesMut::new();
         loop {
-            while let Some(block) = Block::take(&mut unread) {
+            while let Some(block) = SseBlock::take(&mut unread) {
                 if let Some(position) = block.id {
                     return Ok(Self { unread, is_current: true, ..Self::resumed(source, cell, position, Some(body)) });
                 }
@@ -139,14 +155,14 @@ impl CellStream {
     }
 
     pub(super) fn is_connected(&self) -> bool {
-        matches!(self.link, Link::Open(_))
+        matches!(self.link, CellStreamState::Open(_))
     }
 
     /// Passes the next block, and gives its event's lines, which may be none. Stops at an arrival until [`Self::pass_arrival`].
     pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<String> {
         loop {
-            if let Some(block) = Block::take(&mut self.unread) {
-                self.arrival = Arrival::read(&block);
+            if let Some(block) = SseBlock::take(&mut self.unread) {
+                self.arrival = SiteArrivalMark::read(&block);
                 if self.arrival.is_some() {
                     return Poll::Ready(String::new());
                 }
@@ -156,8 +172,10 @@ impl CellStream {
                 return Poll::Ready(block.event);
             }
             match &mut self.link {
-                Link::Connecting(body) => self.link = Link::Open(ready!(body.poll_unpin(context))),
-                Link::Open(body) => {
+                CellStreamState::Connecting(body) => {
+                    self.link = CellStreamState::Open(ready!(body.poll_unpin(context)));
+                }
+                CellStreamState::Open(body) => {
                     if let Some(Ok(chunk)) = ready!(body.poll_next_unpin(context)) {
                         self.unread.extend_from_slice(&chunk);
                     } else {

@@ -13,17 +13,17 @@ use futures_util::Stream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::WaitForCancellationFutureOwned;
-use twin_cluster::event_ring::{EventId, Reset};
+use twin_cluster::event_ring::{EventId, StreamResetReason};
 
-use super::cell_stream::{CellStream, Source};
+use super::cell_stream::{CellEventStream, EventStreamRequest};
 use super::positions::write_id;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE};
 use crate::rest::resources::events_stream::reset_event;
 
 /// The body of the answer. Reads the cells only as fast as the client reads, so that a slow observer lags at the cells, and is told so by them.
-pub(super) struct Merged {
-    source: Rc<Source>,
-    streams: Vec<CellStream>,
+pub(super) struct MergedEventStream {
+    source: Rc<EventStreamRequest>,
+    streams: Vec<CellEventStream>,
     /// The next chunk.
     chunk: String,
     /// The observer has had a `reset` for a cell that is gone.
@@ -33,11 +33,11 @@ pub(super) struct Merged {
     _place: OwnedSemaphorePermit,
 }
 
-impl Merged {
+impl MergedEventStream {
     /// `lacks_removed_cell`: the observer has not had all events of a cell that is no more.
     pub(super) fn new(
-        source: Rc<Source>,
-        streams: Vec<CellStream>,
+        source: Rc<EventStreamRequest>,
+        streams: Vec<CellEventStream>,
         lacks_removed_cell: bool,
         place: OwnedSemaphorePermit,
     ) -> Self {
@@ -63,7 +63,7 @@ impl Merged {
     /// Says that a cell is gone with its kept events, of which the observer may lack some.
     fn write_removal(&mut self) {
         self.knows_of_removal = true;
-        self.write(&reset_event(Reset::Unknown, false));
+        self.write(&reset_event(StreamResetReason::Unknown, false));
     }
 
     /// Follows the cells that this node's copy of the registry has now.
@@ -71,7 +71,7 @@ impl Merged {
         let Some(cells) = self.source.rest.cluster.cell_ids().ok().filter(|cells| !cells.is_empty()) else { return };
         for cell in &cells {
             if self.streams.iter().all(|stream| stream.cell != *cell) {
-                self.streams.push(CellStream::resumed(&self.source, *cell, EventId::BEGINNING.to_string(), None));
+                self.streams.push(CellEventStream::resumed(&self.source, *cell, EventId::BEGINNING.to_string(), None));
             }
         }
         let before = self.streams.len();
@@ -125,7 +125,7 @@ impl Merged {
     }
 }
 
-impl Stream for Merged {
+impl Stream for MergedEventStream {
     type Item = Result<Bytes, Infallible>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -19,11 +19,11 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::future::try_join_all;
 use twin_core::numbers::CellId;
 
-use self::cell_stream::{CellStream, Source};
-use self::merge::Merged;
-use self::positions::{Positions, UNKNOWN};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use self::cell_stream::{CellEventStream, EventStreamRequest};
+use self::merge::MergedEventStream;
+use self::positions::{CellEventPositions, UNKNOWN};
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::events::{head, place_among};
 use crate::rest::routing::forward::{CellFailure, ask_cell, unavailable};
 
@@ -37,8 +37,12 @@ pub(crate) const EXISTENCE: &str = "existence";
 ///
 /// # Errors
 /// 404: there is no such site or twin. 429: there are too many observers. 503: a cell does not answer where a new observer begins.
-pub(crate) async fn observe(request: &HttpRequest, rest: &Rest, home: Option<CellId>) -> Result<HttpResponse, Problem> {
-    let source = Rc::new(Source { rest: rest.clone(), request: request.clone() });
+pub(crate) async fn observe(
+    request: &HttpRequest,
+    rest: &RestState,
+    home: Option<CellId>,
+) -> Result<HttpResponse, HttpProblem> {
+    let source = Rc::new(EventStreamRequest { rest: rest.clone(), request: request.clone() });
     let check_existence = async || match home {
         Some(cell) => ask_cell(rest, request, cell, &source.asked(EXISTENCE, None)).await.map(drop),
         None => Ok(()),
@@ -48,38 +52,42 @@ pub(crate) async fn observe(request: &HttpRequest, rest: &Rest, home: Option<Cel
     }
     let place = place_among(&rest.observers_of_all_cells, rest.observers_max)?;
     let resumed = request.headers().get("Last-Event-ID").filter(|id| !id.is_empty());
-    let resumed = resumed.map(|id| Positions::read(id.to_str().unwrap_or_default()));
+    let resumed = resumed.map(|id| CellEventPositions::read(id.to_str().unwrap_or_default()));
     let cells = rest.cluster.cell_ids()?;
     let open = async |cell: CellId| match &resumed {
         Some(positions) => resume(&source, cell, positions.of(cell)).await,
         None if home.is_none_or(|home| home == cell) => begin(&source, cell).await,
         // The observer does not wait for a cell that has nothing for it yet.
         None => match source.connect(cell, None).await {
-            Ok(body) => CellStream::begun(&source, cell, body).await,
+            Ok(body) => CellEventStream::begun(&source, cell, body).await,
             Err(CellFailure::Refused(problem)) => Err(problem),
-            Err(_) => Ok(CellStream::resumed(&source, cell, UNKNOWN.to_owned(), None)),
+            Err(_) => Ok(CellEventStream::resumed(&source, cell, UNKNOWN.to_owned(), None)),
         },
     };
     let streams = try_join_all(cells.iter().map(|cell| open(*cell))).await?;
-    if let Some(first) = streams.first().filter(|_| !streams.iter().any(CellStream::is_connected)) {
+    if let Some(first) = streams.first().filter(|_| !streams.iter().any(CellEventStream::is_connected)) {
         return Err(unavailable(rest, first.cell, "nor does any other cell"));
     }
     // After observing began: whatever is committed after this look is seen.
     check_existence().await?;
     let lacks_removed_cell = resumed.is_some_and(|positions| positions.lacks_removed_cell(&cells));
-    Ok(head().streaming(Merged::new(source, streams, lacks_removed_cell, place)))
+    Ok(head().streaming(MergedEventStream::new(source, streams, lacks_removed_cell, place)))
 }
 
 /// Observes a cell from now on. Waits some seconds for a leader.
-async fn begin(source: &Rc<Source>, cell: CellId) -> Result<CellStream, Problem> {
+async fn begin(source: &Rc<EventStreamRequest>, cell: CellId) -> Result<CellEventStream, HttpProblem> {
     let answer = ask_cell(&source.rest, &source.request, cell, &source.asked(EVENTS, None)).await?;
-    CellStream::begun(source, cell, answer.body).await
+    CellEventStream::begun(source, cell, answer.body).await
 }
 
 /// Observes a cell from a position on. A cell without a leader does not hold up the others: its events come when it has one.
-async fn resume(source: &Rc<Source>, cell: CellId, position: String) -> Result<CellStream, Problem> {
+async fn resume(
+    source: &Rc<EventStreamRequest>,
+    cell: CellId,
+    position: String,
+) -> Result<CellEventStream, HttpProblem> {
     match source.connect(cell, Some(&position)).await {
         Err(CellFailure::Refused(problem)) => Err(problem),
-        connected => Ok(CellStream::resumed(source, cell, position, connected.ok())),
+        connected => Ok(CellEventStream::resumed(source, cell, position, connected.ok())),
     }
 }

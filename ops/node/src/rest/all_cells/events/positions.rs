@@ -10,9 +10,9 @@ use twin_core::numbers::CellId;
 pub(super) const UNKNOWN: &str = "unknown";
 
 /// The position in each cell that an observer's `Last-Event-ID` names. `None`: it is no id.
-pub(super) struct Positions(Option<BTreeMap<CellId, String>>);
+pub(super) struct CellEventPositions(Option<BTreeMap<CellId, String>>);
 
-impl Positions {
+impl CellEventPositions {
     /// Reads an id. One without numbers of cells is from the time when the first cell was the only one.
     pub(super) fn read(id: &str) -> Self {
         if id.parse::<EventId>().is_ok() {
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn an_id_says_where_each_cell_is_resumed() {
         let (id, beginning) = ("000000000000001a-7-00000000000000ff-2-9", EventId::BEGINNING.to_string());
-        let resumed = |text: &str| [1, 2, 3].map(|cell| Positions::read(text).of(CellId::new(cell)));
+        let resumed = |text: &str| [1, 2, 3].map(|cell| CellEventPositions::read(text).of(CellId::new(cell)));
         let mut line = String::new();
         write_id(&mut line, [(FIRST_CELL, UNKNOWN), (CellId::new(3), id)].into_iter());
         assert_eq!(resumed(line.strip_prefix("id: ").unwrap().trim_end()), [UNKNOWN, &beginning, id]);
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_cell_is_missed_that_the_id_names_or_that_came_and_went_since() {
-        let lacks = |id: &str| Positions::read(id).lacks_removed_cell(&[1, 3, 4].map(CellId::new));
+        let lacks = |id: &str| CellEventPositions::read(id).lacks_removed_cell(&[1, 3, 4].map(CellId::new));
         assert!(lacks("1:x,2:x,3:x") && lacks("1:x,3:x,4:x,5:x") && lacks("1:x"));
         assert!(!lacks("1:x,3:x") && !lacks("1:x,3:x,4:x"));
     }

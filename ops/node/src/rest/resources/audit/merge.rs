@@ -13,9 +13,9 @@ use crate::limits::CURSOR_BYTES_MAX;
 ///
 /// A node that did not answer has none until it does: then its newest entries come first, later than those of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Positions(BTreeMap<u64, u64>);
+pub(super) struct AuditCursors(BTreeMap<u64, u64>);
 
-impl Positions {
+impl AuditCursors {
     /// From the cursor that a client sent.
     pub(super) fn read(text: &str) -> Option<Self> {
         let position = |pair: &str| {
@@ -44,7 +44,7 @@ impl Positions {
 }
 
 /// The cursor.
-impl fmt::Display for Positions {
+impl fmt::Display for AuditCursors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (node, before)) in self.0.iter().enumerate() {
             let separator = if at == 0 { "" } else { "." };
@@ -55,7 +55,7 @@ impl fmt::Display for Positions {
 }
 
 /// The page of the audit log that one node returned.
-pub(super) struct Part {
+pub(super) struct NodeAuditPage {
     /// The node's number.
     pub(super) node: u64,
     pub(super) name: String,
@@ -65,7 +65,7 @@ pub(super) struct Part {
     pub(super) next: Option<u64>,
 }
 
-impl Part {
+impl NodeAuditPage {
     /// Time of its newest entry.
     fn newest(&self) -> Option<&str> {
         self.entries.front().map(|line| &*line.at)
@@ -79,15 +79,15 @@ impl Part {
 
 /// The newest entries of all nodes by their times, and where the next page begins. Each node's own keep their order, also where its clock
 /// was set back.
-pub(super) fn merge(mut parts: Vec<Part>, limit: usize, positions: &mut Positions) -> Vec<Line> {
+pub(super) fn merge(mut parts: Vec<NodeAuditPage>, limit: usize, positions: &mut AuditCursors) -> Vec<Line> {
     let mut merged = Vec::new();
     // Behind a part that is cut off nobody knows which entry is next.
-    while merged.len() < limit && !parts.iter().any(Part::is_cut_off) {
+    while merged.len() < limit && !parts.iter().any(NodeAuditPage::is_cut_off) {
         let newest = parts.iter_mut().max_by(|a, b| a.newest().cmp(&b.newest()));
         let Some((name, line)) = newest.and_then(|part| Some((&part.name, part.entries.pop_front()?))) else { break };
         merged.push(Line { node: Some(name.clone()), ..line });
     }
-    for Part { node, entries, next, .. } in parts {
+    for NodeAuditPage { node, entries, next, .. } in parts {
         positions.0.insert(node, entries.front().map_or(next.unwrap_or(0), |line| line.n + 1));
     }
     merged
@@ -110,12 +110,12 @@ mod tests {
     }
 
     /// A page of it, as the node answers.
-    fn part(node: u64, log: &[Line], limit: usize, positions: &Positions) -> Part {
+    fn part(node: u64, log: &[Line], limit: usize, positions: &AuditCursors) -> NodeAuditPage {
         let before = positions.before(node).unwrap_or(u64::MAX);
         let mut entries: VecDeque<Line> = log.iter().rev().filter(|line| line.n < before).cloned().collect();
         let next = (entries.len() > limit).then(|| entries[limit - 1].n);
         entries.truncate(limit);
-        Part { node, name: format!("n{node}"), entries, next }
+        NodeAuditPage { node, name: format!("n{node}"), entries, next }
     }
 
     #[test]
@@ -124,7 +124,7 @@ mod tests {
         let logs = [log(&[1, 5, 9]), log(&[20, 11, 12, 13]), log(&[]), log(&[4, 4, 4])];
         let (mut whole, mut by_time) = (Vec::new(), Vec::new());
         for limit in 1..=11_usize {
-            let (mut shown, mut positions) = (Vec::new(), Positions::default());
+            let (mut shown, mut positions) = (Vec::new(), AuditCursors::default());
             loop {
                 let parts = logs.iter().enumerate().filter(|(node, _)| !positions.is_at_end(*node as u64));
                 // Of long entries a node sends fewer.
@@ -136,7 +136,7 @@ mod tests {
                 if !positions.go_on() {
                     break;
                 }
-                positions = Positions::read(&positions.to_string()).unwrap();
+                positions = AuditCursors::read(&positions.to_string()).unwrap();
             }
             if whole.is_empty() {
                 whole.clone_from(&shown);
@@ -149,18 +149,18 @@ mod tests {
 
     #[test]
     fn a_node_that_did_not_answer_is_asked_again_from_its_newest_entry_on() {
-        let mut positions = Positions::default();
+        let mut positions = AuditCursors::default();
         merge(vec![part(1, &log(&[1, 2]), 9, &positions)], 1, &mut positions);
         assert_eq!((positions.before(1), positions.before(2)), (Some(2), None));
     }
 
     #[test]
     fn what_is_no_cursor_is_none() {
-        let longest = Positions((0..16).map(|node| (0xffff_0000 + node, (1 << 53) - 1)).collect());
-        assert_eq!(Positions::read(&longest.to_string()), Some(longest));
+        let longest = AuditCursors((0..16).map(|node| (0xffff_0000 + node, (1 << 53) - 1)).collect());
+        assert_eq!(AuditCursors::read(&longest.to_string()), Some(longest));
         let many = (0..=NODES_MAX).map(|node| format!("{node:x}-1")).collect::<Vec<_>>().join(".");
         for wrong in ["x", "1", "1-", "1-2.", "1-g", "1-20000000000000", &many, &"1-1.".repeat(200)] {
-            assert_eq!(Positions::read(wrong), None, "{wrong}");
+            assert_eq!(AuditCursors::read(wrong), None, "{wrong}");
         }
     }
 }

@@ -9,18 +9,18 @@ use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::future::{join, join_all};
 use serde::{Deserialize, Serialize};
-use twin_cluster::membership::Member;
+use twin_cluster::membership::ClusterMember;
 use utoipa::ToSchema;
 
 use crate::audit::{Kind, Line};
 use crate::limits::{AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX, CURSOR_BYTES_MAX, FORWARD_RETRY_AFTER};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::json;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_encode;
-use crate::rest::routing::forward::{FromStandby, ask};
-use merge::{Part, Positions, merge};
+use crate::rest::routing::forward::{FromStandbyMarker, ask};
+use merge::{AuditCursors, NodeAuditPage, merge};
 
 /// The query parameter that says whose log; the node that is asked sees to it.
 pub(crate) const NODE: &str = "node";
@@ -45,7 +45,7 @@ pub(crate) struct PageBody {
 
 /// The kind and number of entries wanted from each log.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct AuditQuery {
     kind: Option<Kind>,
     limit: u64,
 }
@@ -65,18 +65,18 @@ struct Wanted {
         (status = 503, description = "That node does not answer"),
     ),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["limit", "before", "kind", NODE, "cursor"])?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["limit", "before", "kind", NODE, "cursor"])?;
     let limit = query.number("limit", 1..=AUDIT_PAGE_MAX)?.unwrap_or(AUDIT_PAGE_DEFAULT);
     let before = query.number("before", 1..=(1 << 53) - 1)?;
     let kind = |text| {
         Kind::from_text(text).ok_or_else(|| {
             let known = Kind::ALL.map(Kind::as_str).join(", ");
-            Problem::bad_request("bad-kind", format!("kind is one of {known}, not {text:?}"))
+            HttpProblem::bad_request("bad-kind", format!("kind is one of {known}, not {text:?}"))
         })
     };
-    let wanted = Wanted { kind: query.get("kind").map(kind).transpose()?, limit };
-    let one_place = |other: &str, why: &str| Problem::bad_request("bad-parameter", format!("{other:?} {why}"));
+    let wanted = AuditQuery { kind: query.get("kind").map(kind).transpose()?, limit };
+    let one_place = |other: &str, why: &str| HttpProblem::bad_request("bad-parameter", format!("{other:?} {why}"));
     let page = match query.get(NODE) {
         Some(ALL) if before.is_some() => {
             return Err(one_place(
@@ -95,11 +95,11 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
 }
 
 /// The nodes that may be asked: a request takes one hop.
-fn others(request: &HttpRequest, rest: &Rest) -> Vec<Member> {
-    if request.conn_data::<FromStandby>().is_some() { Vec::new() } else { rest.nodes.all() }
+fn others(request: &HttpRequest, rest: &RestState) -> Vec<ClusterMember> {
+    if request.conn_data::<FromStandbyMarker>().is_some() { Vec::new() } else { rest.nodes.all() }
 }
 
-async fn own(rest: &Rest, wanted: Wanted, before: Option<u64>) -> Result<PageBody, Problem> {
+async fn own(rest: &RestState, wanted: AuditQuery, before: Option<u64>) -> Result<PageBody, HttpProblem> {
     let audit = rest.audit.clone();
     let kinds = wanted.kind.map_or_else(|| Kind::ALL.to_vec(), |kind| vec![kind]);
     // On the node's threads: the REST's own are few.
@@ -107,34 +107,34 @@ async fn own(rest: &Rest, wanted: Wanted, before: Option<u64>) -> Result<PageBod
         .runtime
         .spawn(async move { audit.read(kinds, before.unwrap_or(u64::MAX), wanted.limit as usize).await })
         .await
-        .map_err(|error| Problem::internal(error.to_string()))?
-        .map_err(|error| Problem::internal(format!("the audit log cannot be read: {error}")))?;
+        .map_err(|error| HttpProblem::internal(error.to_string()))?
+        .map_err(|error| HttpProblem::internal(format!("the audit log cannot be read: {error}")))?;
     Ok(PageBody { entries: page.lines, next: page.next, cursor: None, unreached: None })
 }
 
 async fn of_other(
     request: &HttpRequest,
-    rest: &Rest,
-    wanted: Wanted,
+    rest: &RestState,
+    wanted: AuditQuery,
     name: &str,
     before: Option<u64>,
-) -> Result<PageBody, Problem> {
+) -> Result<PageBody, HttpProblem> {
     // Names are unique but for a node that is being replaced, which is the older one.
     let node = others(request, rest).into_iter().rfind(|node| node.name == name).ok_or_else(|| {
         let detail = format!("there is no node {name:?}; GET /nodes lists those there are");
-        Problem::new(StatusCode::NOT_FOUND, "node-not-found", detail)
+        HttpProblem::new(StatusCode::NOT_FOUND, "node-not-found", detail)
     })?;
     page_of(request, rest, wanted, &node, before).await.map_err(|error| {
         let detail = format!("node {name} does not say what its audit log has: {error}");
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail).retry_after(FORWARD_RETRY_AFTER)
+        HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail).retry_after(FORWARD_RETRY_AFTER)
     })
 }
 
 async fn page_of(
     request: &HttpRequest,
-    rest: &Rest,
-    Wanted { kind, limit }: Wanted,
-    node: &Member,
+    rest: &RestState,
+    AuditQuery { kind, limit }: AuditQuery,
+    node: &ClusterMember,
     before: Option<u64>,
 ) -> Result<PageBody, String> {
     let kind = kind.map(|kind| format!("&kind={}", kind.as_str())).unwrap_or_default();
@@ -144,17 +144,22 @@ async fn page_of(
     serde_json::from_slice(&answer).map_err(|error| error.to_string())
 }
 
-async fn of_all(request: &HttpRequest, rest: &Rest, wanted: Wanted, cursor: Option<&str>) -> Result<PageBody, Problem> {
+async fn of_all(
+    request: &HttpRequest,
+    rest: &RestState,
+    wanted: AuditQuery,
+    cursor: Option<&str>,
+) -> Result<PageBody, HttpProblem> {
     let mut positions = cursor.map_or_else(
-        || Ok(Positions::default()),
+        || Ok(AuditCursors::default()),
         |cursor| {
-            Positions::read(cursor).ok_or_else(|| {
+            AuditCursors::read(cursor).ok_or_else(|| {
                 let detail = "this is no cursor: send that of the page before as it was";
-                Problem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
+                HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64)
             })
         },
     )?;
-    let goes_on = |node: &Member| !positions.is_at_end(node.node);
+    let goes_on = |node: &ClusterMember| !positions.is_at_end(node.node);
     let (this, others) = (rest.cluster.this_node(), others(request, rest));
     let here = async {
         if !goes_on(&this) {
@@ -172,7 +177,12 @@ async fn of_all(request: &HttpRequest, rest: &Rest, wanted: Wanted, cursor: Opti
     for (node, page) in here.into_iter().chain(theirs) {
         match page {
             Ok(PageBody { entries, next, .. }) => {
-                parts.push(Part { node: node.node, name: node.name.clone(), entries: VecDeque::from(entries), next });
+                parts.push(NodeAuditPage {
+                    node: node.node,
+                    name: node.name.clone(),
+                    entries: VecDeque::from(entries),
+                    next,
+                });
             }
             Err(error) => {
                 tracing::debug!(node = node.name, error, "a part of the audit log is missing");

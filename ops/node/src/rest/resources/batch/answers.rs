@@ -5,31 +5,31 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use twin_core::command::Answer;
+use twin_core::command::CommandAnswer;
 use twin_core::refusal::Refusal;
 
-use super::pace::Turn;
+use super::pace::ChunkPermit;
 
 /// An answer and whose it is.
-pub(super) type Answered = (u64, Result<Answer, Refusal>);
+pub(super) type IndexedAnswer = (u64, Result<CommandAnswer, Refusal>);
 
 /// The answers that the batch has not looked at yet: at most as many as its window has items.
 #[derive(Debug, Default)]
-pub(super) struct Answers {
-    queue: Mutex<Vec<Answered>>,
+pub(super) struct BatchAnswerQueue {
+    queue: Mutex<Vec<IndexedAnswer>>,
     /// An answer says that the next command would not fare better at the moment.
     pressure: AtomicBool,
     some: Notify,
 }
 
-impl Answers {
+impl BatchAnswerQueue {
     /// Whether an answer showed pressure since this was last asked.
     pub(super) fn take_pressure(&self) -> bool {
         self.pressure.load(Ordering::Relaxed) && self.pressure.swap(false, Ordering::Relaxed)
     }
 
     /// Takes what is there; `into` is empty.
-    pub(super) fn take(&self, into: &mut Vec<Answered>) {
+    pub(super) fn take(&self, into: &mut Vec<IndexedAnswer>) {
         std::mem::swap(&mut *self.queue.lock(), into);
     }
 
@@ -38,7 +38,7 @@ impl Answers {
         self.some.notified().await;
     }
 
-    fn put(&self, answered: &mut Vec<Answered>) {
+    fn put(&self, answered: &mut Vec<IndexedAnswer>) {
         let was_empty = {
             let mut queue = self.queue.lock();
             let was_empty = queue.is_empty();
@@ -55,16 +55,16 @@ impl Answers {
 /// Items that are given to the core together. Their answers come to the batch together: to look at each on its own would cost more
 /// than the item.
 #[derive(Debug)]
-pub(super) struct Chunk {
+pub(super) struct ItemChunk {
     items: Vec<u64>,
     open: AtomicUsize,
-    gathered: Mutex<(Vec<Answered>, Option<Turn>)>,
-    answers: Arc<Answers>,
+    gathered: Mutex<(Vec<IndexedAnswer>, Option<ChunkPermit>)>,
+    answers: Arc<BatchAnswerQueue>,
 }
 
-impl Chunk {
+impl ItemChunk {
     /// Each of these items is answered once, under its place.
-    pub(super) fn new(items: Vec<u64>, turn: Turn, answers: &Arc<Answers>) -> Arc<Self> {
+    pub(super) fn new(items: Vec<u64>, turn: ChunkPermit, answers: &Arc<BatchAnswerQueue>) -> Arc<Self> {
         Arc::new(Self {
             open: AtomicUsize::new(items.len()),
             gathered: Mutex::new((Vec::with_capacity(items.len()), Some(turn))),
@@ -74,8 +74,8 @@ impl Chunk {
     }
 }
 
-impl twin_core::grain::Answers for Chunk {
-    fn answer(&self, index: u32, answer: Result<Answer, Refusal>) {
+impl twin_core::grain::AnswerReceiver for ItemChunk {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         let Some(item) = self.items.get(index as usize).copied() else { return };
         if matches!(&answer, Err(Refusal::Busy { .. } | Refusal::Unavailable { .. })) {
             // At once: what comes behind it in the batch is held back.

@@ -6,7 +6,7 @@ use tokio::sync::mpsc::Sender;
 
 /// A part of the body, or how it ended.
 #[derive(Debug)]
-pub(super) enum Fed {
+pub(super) enum BodyFeedEvent {
     Chunk(Bytes),
     /// The body is complete.
     End,
@@ -15,16 +15,16 @@ pub(super) enum Fed {
 }
 
 /// Reads the body as fast as the chunks are taken and no faster: what is not taken stays with the client.
-pub(super) async fn feed(mut payload: Payload, chunks: Sender<Fed>) {
+pub(super) async fn feed(mut payload: Payload, chunks: Sender<BodyFeedEvent>) {
     loop {
         let next = tokio::select! {
             () = chunks.closed() => return,
             next = payload.next() => next,
         };
         let (fed, is_last) = match next {
-            Some(Ok(chunk)) => (Fed::Chunk(chunk), false),
-            Some(Err(error)) => (Fed::Broken(error.to_string()), true),
-            None => (Fed::End, true),
+            Some(Ok(chunk)) => (BodyFeedEvent::Chunk(chunk), false),
+            Some(Err(error)) => (BodyFeedEvent::Broken(error.to_string()), true),
+            None => (BodyFeedEvent::End, true),
         };
         if chunks.send(fed).await.is_err() || is_last {
             return;

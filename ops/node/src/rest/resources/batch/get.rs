@@ -6,20 +6,20 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_cluster::Cluster;
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::view::{Audience, TwinView};
 use utoipa::ToSchema;
 
 use super::item::{of_twin, parse};
-use super::job::{BadItem, Item, Job, Remarks};
+use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
 use super::open::open;
 use super::result::BatchRefused;
 use crate::limits::{GET_LINE_BYTES_MAX, GET_VIEW_BYTES_MAX};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::document::{TwinBody, render_view};
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// A request line, which names the twin to read.
 #[derive(ToSchema)]
@@ -63,51 +63,55 @@ pub(crate) enum GetResult<'a> {
     request_body(content = GetItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 4 KiB"),
     responses((status = 200, description = "One such object a line", body = GetResult<'_>, content_type = "application/x-ndjson")),
 )]
-pub(crate) async fn get(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn get(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.gets.clone();
-    open(&request, payload, &rest, Get { cluster: rest.cluster.clone() }, counts)
+    open(&request, payload, &rest, BatchGet { cluster: rest.cluster.clone() }, counts)
 }
 
-struct Get {
+struct BatchGet {
     cluster: Cluster,
 }
 
 /// A twin as it was read: rendered when its turn comes, as JSON is several times as long.
-struct Read {
+struct FetchedTwin {
     view: TwinView,
     last_activity: WallTime,
 }
 
-impl Job for Get {
-    type Outcome = Read;
+impl BatchOperation for BatchGet {
+    type Outcome = FetchedTwin;
 
     const LINE_BYTES_MAX: usize = GET_LINE_BYTES_MAX;
     const OUTCOME_BYTES_MAX: usize = GET_VIEW_BYTES_MAX;
 
-    fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem> {
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
         let (twin, _) = of_twin(parse(line)?, &["id"], "an item")?;
-        let command = Command::View { audience: Audience::BackOffice };
-        Ok(Some(Item { twin, command, remarks: Remarks::default() }))
+        let command = TwinCommand::View { audience: Audience::BackOffice };
+        Ok(Some(ParsedItem { twin, command, remarks: ItemRemarks::default() }))
     }
 
-    fn settle(&self, answer: Answer) -> Result<Read, Problem> {
+    fn settle(&self, answer: CommandAnswer) -> Result<FetchedTwin, HttpProblem> {
         match answer {
-            Answer::View { view, last_activity } => Ok(Read { view, last_activity }),
-            other => Err(Problem::internal(format!("the twin answered {other:?} where a view was due"))),
+            CommandAnswer::View { view, last_activity } => Ok(FetchedTwin { view, last_activity }),
+            other => Err(HttpProblem::internal(format!("the twin answered {other:?} where a view was due"))),
         }
     }
 
-    fn weigh(&self, outcome: &Read) -> usize {
+    fn weigh(&self, outcome: &FetchedTwin) -> usize {
         outcome.view.packed().len()
     }
 
     fn write(
         &self,
         twin: &TwinId,
-        Read { view, last_activity }: &Read,
-        _: &Remarks,
+        FetchedTwin { view, last_activity }: &FetchedTwin,
+        _: &ItemRemarks,
         out: &mut Vec<u8>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), HttpProblem> {
         let is_connected = |gateway: &_| self.cluster.is_connected_through(gateway, twin);
         let view = view.open()?;
         let document = render_view(twin, &view, &view.steering_etag(), *last_activity, is_connected)?;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use twin_cluster::Cluster;
-use twin_cluster::tokens::{Admin, Scope};
-use twin_core::command::{Answer, Command, Precondition};
-use twin_core::credentials::{Credentials, Proof};
+use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
+use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::history::Author;
 use twin_core::ids::{GatewayName, SiteId, TwinId};
 use twin_core::refusal::Refusal;
@@ -17,22 +17,22 @@ use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
 use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
-use super::job::{BadItem, Item, Job, Remarks};
+use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
 use super::open::open;
-use super::result::Steered;
-use super::take_over::TakeOver;
+use super::result::ChangedVersions;
+use super::take_over::CredentialImportAudit;
 use super::update::BatchResult;
 use crate::limits::IMPORT_LINE_BYTES_MAX;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::without_reserved;
 use crate::rest::request::once::once;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_site;
 use crate::rest::resources::history::author;
 use crate::rest::resources::twins::at_site;
-use crate::rest::resources::written_elsewhere::{Identity, Written, in_our_form};
-use crate::rest::routing::authentication::Authentication;
+use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, in_our_form};
+use crate::rest::routing::authentication::DeviceAuthentication;
 
 /// A line of an import: a twin as it should be. Other fields that an export contains are accepted and ignored.
 #[derive(ToSchema)]
@@ -91,38 +91,42 @@ const MEMBERS: [&str; 9] =
     request_body(content = ImportItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 512 KiB"),
     responses((status = 200, description = "One such object a line; status 201: made", body = BatchResult<'_>, content_type = "application/x-ndjson")),
 )]
-pub(crate) async fn import(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn import(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.imports.clone();
-    let admin = request.extensions().get::<Admin>().cloned();
-    let admin = admin.filter(|admin| admin.scope >= Scope::Operate);
-    let take_over = admin.map(|admin| TakeOver::new(&request, &admin, rest.audit.clone()));
+    let admin = request.extensions().get::<AuthenticatedAdmin>().cloned();
+    let admin = admin.filter(|admin| admin.scope >= TokenScope::Operate);
+    let take_over = admin.map(|admin| CredentialImportAudit::new(&request, &admin, rest.audit.clone()));
     let author = author(&request, &rest);
-    let import = Import { cluster: rest.cluster.clone(), author, take_over, served: BTreeSet::new() };
+    let import = BatchImport { cluster: rest.cluster.clone(), author, take_over, served: BTreeSet::new() };
     open(&request, payload, &rest, import, counts)
 }
 
-struct Import {
+struct BatchImport {
     cluster: Cluster,
     author: Arc<Author>,
     /// `None`: the caller may not say what lets devices in.
-    take_over: Option<TakeOver>,
+    take_over: Option<CredentialImportAudit>,
     /// Sites whose devices the node serves.
     served: BTreeSet<SiteId>,
 }
 
-impl Job for Import {
-    type Outcome = Steered;
+impl BatchOperation for BatchImport {
+    type Outcome = ChangedVersions;
 
     const LINE_BYTES_MAX: usize = IMPORT_LINE_BYTES_MAX;
     const OUTCOME_BYTES_MAX: usize = 0;
 
-    fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem> {
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
         let item = read(line, |twin, identity| self.credentials(twin, identity))?;
         Ok(item.map(|item| item.by(&self.author)))
     }
 
     /// Makes the node the gateway of a site's devices, where one of them is to sign in.
-    async fn prepare(&mut self, item: &Item) -> Result<(), Refusal> {
+    async fn prepare(&mut self, item: &ParsedItem) -> Result<(), Refusal> {
         let Some(take_over) = self.take_over.as_mut().filter(|_| item.command.registers()) else { return Ok(()) };
         take_over.begin().await?;
         let site = match item.command.names_site() {
@@ -144,25 +148,31 @@ impl Job for Import {
         }
     }
 
-    fn settle(&self, answer: Answer) -> Result<Steered, Problem> {
-        Steered::of(answer)
+    fn settle(&self, answer: CommandAnswer) -> Result<ChangedVersions, HttpProblem> {
+        ChangedVersions::of(answer)
     }
 
-    fn refused(&self, refusal: Refusal) -> Problem {
+    fn refused(&self, refusal: Refusal) -> HttpProblem {
         at_site(refusal.into())
     }
 
-    fn write(&self, twin: &TwinId, outcome: &Steered, remarks: &Remarks, out: &mut Vec<u8>) -> Result<(), Problem> {
+    fn write(
+        &self,
+        twin: &TwinId,
+        outcome: &ChangedVersions,
+        remarks: &ItemRemarks,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HttpProblem> {
         outcome.write(twin, remarks, out)
     }
 }
 
-impl Import {
+impl BatchImport {
     /// The device's new credentials, and the reason if it is locked out.
-    fn credentials(&self, twin: &TwinId, identity: &Identity) -> Result<SignsIn, Problem> {
+    fn credentials(&self, twin: &TwinId, identity: &IdentityMembers) -> Result<ImportedCredentials, HttpProblem> {
         let present = self.cluster.device_credentials(twin)?;
-        let proof = |given: Option<Authentication>| {
-            given.filter(|given| !given.is_placeholder()).and_then(Authentication::proof)
+        let proof = |given: Option<DeviceAuthentication>| {
+            given.filter(|given| !given.is_placeholder()).and_then(DeviceAuthentication::proof)
         };
         let (proof, why) = match identity.authentication().map(proof) {
             Ok(None) => (None, or_new_key("the document does not hold what it signs in with")),
@@ -171,21 +181,21 @@ impl Import {
             Err(problem) => (None, or_new_key(problem.detail())),
         };
         // That was registered here, in place of keys.
-        let proof = proof.filter(|_| !matches!(present.proof, Proof::Certificate(_)));
+        let proof = proof.filter(|_| !matches!(present.proof, AuthenticationMethod::Certificate(_)));
         // One that was locked out here is let in here alone: it may have been stolen since the export.
         let is_disabled = identity.is_disabled() || present.is_disabled;
-        let has_any = proof.is_some() || present.proof != Proof::DerivedKey;
+        let has_any = proof.is_some() || present.proof != AuthenticationMethod::DerivedKey;
         let locked_out = if is_disabled { Some("it is disabled".to_owned()) } else { (!has_any).then_some(why) };
         let credentials = match proof {
-            Some(proof) => Some(Credentials { proof, is_disabled }),
+            Some(proof) => Some(DeviceCredentials { proof, is_disabled }),
             // A document without keys enables nobody.
-            None => (is_disabled && self.take_over.is_some()).then_some(Credentials { is_disabled, ..present }),
+            None => (is_disabled && self.take_over.is_some()).then_some(DeviceCredentials { is_disabled, ..present }),
         };
         Ok((credentials, locked_out))
     }
 }
 
-type SignsIn = (Option<Credentials>, Option<String>);
+type ImportedCredentials = (Option<DeviceCredentials>, Option<String>);
 
 /// Why a device cannot sign in with what it had, and how it gets something else.
 fn or_new_key(why: &str) -> String {
@@ -195,13 +205,13 @@ fn or_new_key(why: &str) -> String {
 /// Reads a line. How its device signs in is looked at where the line has it.
 fn read(
     line: &[u8],
-    credentials: impl FnOnce(&TwinId, &Identity) -> Result<SignsIn, Problem>,
-) -> Result<Option<Item>, BadItem> {
+    credentials: impl FnOnce(&TwinId, &IdentityMembers) -> Result<ImportedCredentials, HttpProblem>,
+) -> Result<Option<ParsedItem>, BadItem> {
     let value = parse(line)?;
     if let Some(end) = value.as_object().and_then(|members| members.get("end")) {
         return end_mark(end);
     }
-    let Written { value, identity, mut ignored, .. } = in_our_form(value);
+    let NormalizedTwin { value, identity, mut ignored, .. } = in_our_form(value);
     let (twin, mut given) = of_twin(value, &MEMBERS, "an item")?;
     ignored.extend(given.remove("history").map(|_| "history"));
     let key = key_of(&twin, &mut given)?;
@@ -211,31 +221,31 @@ fn read(
     };
     let registers = credentials.is_some();
     let command = put(given, credentials.map(Box::new)).map_err(|problem| bad(&twin, problem))?;
-    let remarks = Remarks { ignored, locked_out: locked_out.map(Into::into), registers };
-    Ok(Some(Item { twin, command: once(command, key), remarks }))
+    let remarks = ItemRemarks { ignored, locked_out: locked_out.map(Into::into), registers };
+    Ok(Some(ParsedItem { twin, command: once(command, key), remarks }))
 }
 
-fn put(mut given: Members, credentials: Option<Box<Credentials>>) -> Result<Command, Problem> {
+fn put(mut given: Members, credentials: Option<Box<DeviceCredentials>>) -> Result<TwinCommand, HttpProblem> {
     let site = match given.remove("site") {
         None | Some(Value::Null) => None,
         Some(Value::String(text)) => Some(parse_site(&text).map_err(|problem| problem.at("/site"))?),
-        Some(_) => return Err(Problem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
+        Some(_) => return Err(HttpProblem::rule("not-a-string", "/site", "site is the id of a site, as a string")),
     };
     let mut section = |name: &str| match given.remove(name) {
         None | Some(Value::Null) => None,
         Some(value) => Some(without_reserved(value)),
     };
     let (tags, desired) = (section("tags"), section("desired"));
-    Ok(Command::PutBriefly { site, tags, desired, precondition: Precondition::None, credentials })
+    Ok(TwinCommand::PutBriefly { site, tags, desired, precondition: Precondition::None, credentials })
 }
 
 /// The last line of an export.
-fn end_mark(end: &Value) -> Result<Option<Item>, BadItem> {
+fn end_mark(end: &Value) -> Result<Option<ParsedItem>, BadItem> {
     if *end == Value::from(true) {
         return Ok(None);
     }
     let detail = "the export broke off here and is not whole: export again from its last twin on";
-    Err(BadItem { id: None, problem: Problem::rule("incomplete-export", "/end", detail) })
+    Err(BadItem { id: None, problem: HttpProblem::rule("incomplete-export", "/end", detail) })
 }
 
 #[cfg(test)]
@@ -247,7 +257,7 @@ mod tests {
     /// Id, code and pointer.
     type Bad = (Option<String>, &'static str, Option<String>);
 
-    fn read(line: &str) -> Result<Option<Command>, Bad> {
+    fn read(line: &str) -> Result<Option<TwinCommand>, Bad> {
         let read = super::read(line.as_bytes(), |_, _| Ok((None, None)));
         read.map(|item| item.map(|item| item.command)).map_err(|BadItem { id, problem }| {
             let told = serde_json::to_value(problem.of_item()).unwrap();
@@ -258,7 +268,7 @@ mod tests {
     #[test]
     fn a_line_is_a_twin_as_it_shall_be() {
         let json = |text: &str| json::parse(text.as_bytes(), "x").unwrap();
-        let put = |site: Option<&str>, tags: Option<&str>, desired: Option<&str>| Command::PutBriefly {
+        let put = |site: Option<&str>, tags: Option<&str>, desired: Option<&str>| TwinCommand::PutBriefly {
             site: site.map(|site| SiteId::new(site).unwrap()),
             tags: tags.map(json),
             desired: desired.map(json),

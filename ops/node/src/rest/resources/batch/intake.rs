@@ -10,20 +10,20 @@ use tokio_util::sync::CancellationToken;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 
-use super::feed::Fed;
+use super::feed::BodyFeedEvent;
 use super::item;
-use super::job::{BadItem, Job};
-use super::lines::{Line, Lines};
-use super::run::Form;
-use super::window::Named;
+use super::job::{BadItem, BatchOperation};
+use super::lines::{BodyLine, LineSplitter};
+use super::run::BodyFormat;
+use super::window::ResultSubject;
 use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_PATIENCE, BATCH_WINDOW_BYTES_MAX};
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// A line that is owed a result.
-pub(super) struct Queued {
+pub(super) struct QueuedLine {
     /// Number of the line in the client's body, from 1.
     pub(super) line: u64,
-    pub(super) item: Result<CellItem, (Named, Problem)>,
+    pub(super) item: Result<CellItem, (ResultSubject, HttpProblem)>,
     /// The line's bytes in the window.
     _room: OwnedSemaphorePermit,
 }
@@ -38,22 +38,22 @@ pub(super) struct CellItem {
 }
 
 /// Cuts a body into items, and refuses bad lines as a cell would.
-pub(super) struct Intake<J> {
+pub(super) struct BatchIntake<J> {
     job: J,
-    lines: Lines,
-    form: Form,
+    lines: LineSplitter,
+    form: BodyFormat,
     room: Arc<Semaphore>,
-    queue: Sender<Queued>,
+    queue: Sender<QueuedLine>,
 }
 
-impl<J: Job> Intake<J> {
-    pub(super) fn new(job: J, queue: Sender<Queued>) -> Self {
+impl<J: BatchOperation> BatchIntake<J> {
+    pub(super) fn new(job: J, queue: Sender<QueuedLine>) -> Self {
         let room = Arc::new(Semaphore::new(BATCH_WINDOW_BYTES_MAX));
-        Self { job, lines: Lines::new(J::LINE_BYTES_MAX), form: Form::Unknown, room, queue }
+        Self { job, lines: LineSplitter::new(J::LINE_BYTES_MAX), form: BodyFormat::Unknown, room, queue }
     }
 
     /// Reads until the body ends, the node stops, or nobody takes items any more.
-    pub(super) async fn run(mut self, mut chunks: Receiver<Fed>, closing: CancellationToken) {
+    pub(super) async fn run(mut self, mut chunks: Receiver<BodyFeedEvent>, closing: CancellationToken) {
         let broken = loop {
             let fed = tokio::select! {
                 () = self.queue.closed() => return,
@@ -61,9 +61,9 @@ impl<J: Job> Intake<J> {
                 fed = timeout(BATCH_IDLE_TIMEOUT, chunks.recv()) => fed,
             };
             match fed {
-                Ok(Some(Fed::Chunk(chunk))) => self.lines.push(chunk),
-                Ok(Some(Fed::End)) => break None,
-                Ok(Some(Fed::Broken(why))) => break Some(broken_body(&why)),
+                Ok(Some(BodyFeedEvent::Chunk(chunk))) => self.lines.push(chunk),
+                Ok(Some(BodyFeedEvent::End)) => break None,
+                Ok(Some(BodyFeedEvent::Broken(why))) => break Some(broken_body(&why)),
                 Ok(None) => break Some(broken_body("the connection is closed")),
                 Err(_) => break Some(late_line()),
             }
@@ -74,50 +74,52 @@ impl<J: Job> Intake<J> {
         match (self.lines.last(), broken) {
             (None, _) => {}
             (Some((number, line)), None) => self.take_line(number, line).await,
-            (Some((_, Line::Whole(text))), Some(_)) if item::is_blank(&text) => {}
-            (Some((number, _)), Some(problem)) => self.enqueue(number, Err((Named::Nobody, problem))).await,
+            (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
+            (Some((number, _)), Some(problem)) => self.enqueue(number, Err((ResultSubject::Nobody, problem))).await,
         }
     }
 
-    async fn take_line(&mut self, number: u64, line: Line) {
+    async fn take_line(&mut self, number: u64, line: BodyLine) {
         let read = match self.form.item_of(line, J::LINE_BYTES_MAX) {
             None => return,
-            Some(Err(problem)) => Err((Named::Nobody, problem)),
+            Some(Err(problem)) => Err((ResultSubject::Nobody, problem)),
             Some(Ok(text)) => match self.job.read(&text) {
                 Ok(None) => return,
                 // A copy, as a slice would keep its whole chunk in memory.
                 Ok(Some(read)) => {
                     Ok(CellItem { site: read.command.names_site().cloned(), twin: read.twin, text: text[..].into() })
                 }
-                Err(BadItem { id, problem }) => Err((id.map_or(Named::Nobody, Named::Text), problem.shortened())),
+                Err(BadItem { id, problem }) => {
+                    Err((id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem.shortened()))
+                }
             },
         };
         self.enqueue(number, read).await;
     }
 
     /// Waits for room in the window, which is what holds the client back.
-    async fn enqueue(&mut self, line: u64, item: Result<CellItem, (Named, Problem)>) {
+    async fn enqueue(&mut self, line: u64, item: Result<CellItem, (ResultSubject, HttpProblem)>) {
         let bytes = BATCH_ITEM_BYTES + item.as_ref().map_or(0, |item| item.text.len());
         if let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes as u32).await {
             // Where nobody takes items any more, the next look at the queue ends the reading.
-            let _ = self.queue.send(Queued { line, item, _room: room }).await;
+            let _ = self.queue.send(QueuedLine { line, item, _room: room }).await;
         }
     }
 }
 
 /// Refusal of the line in which the body broke off.
-pub(super) fn broken_body(why: &str) -> Problem {
-    Problem::bad_request("broken-body", format!("the body broke off in this line: {why}"))
+pub(super) fn broken_body(why: &str) -> HttpProblem {
+    HttpProblem::bad_request("broken-body", format!("the body broke off in this line: {why}"))
 }
 
 /// Refusal of a line whose end did not come in time.
-pub(super) fn late_line() -> Problem {
+pub(super) fn late_line() -> HttpProblem {
     let detail = format!("the rest of the line did not arrive within {} s", BATCH_IDLE_TIMEOUT.as_secs());
-    Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+    HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }
 
 /// Refusal of the line that was arriving when the node began to stop.
-pub(super) fn stopping() -> Problem {
+pub(super) fn stopping() -> HttpProblem {
     let (message, retry_after_ms) = ("the node is stopping".to_owned(), BATCH_PATIENCE.as_millis() as u64);
     Refusal::Unavailable { message, retry_after_ms }.into()
 }

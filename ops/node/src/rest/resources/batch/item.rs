@@ -8,7 +8,7 @@ use twin_core::value::{Members, Value};
 use super::job::BadItem;
 use crate::rest::request::body::{malformed, members};
 use crate::rest::request::once::key_of_text;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// Does the line have nothing to say?
 pub(crate) fn is_blank(line: &[u8]) -> bool {
@@ -23,10 +23,10 @@ pub(crate) fn begins_a_text(line: &[u8]) -> bool {
 }
 
 /// The problem for a body that is a JSON array or multi-line JSON instead of one object per line.
-pub(crate) fn not_ndjson() -> Problem {
+pub(crate) fn not_ndjson() -> HttpProblem {
     let detail = "the body is a JSON array, or one JSON text over several lines, and nothing of it was carried out: send one object a line, \
                   without brackets around them and commas between them (jq -c '.[]' makes that of an array)";
-    Problem::bad_request("not-ndjson", detail)
+    HttpProblem::bad_request("not-ndjson", detail)
 }
 
 /// UTF-8's.
@@ -39,7 +39,7 @@ pub(crate) fn parse(line: &[u8]) -> Result<Value, BadItem> {
             // The result has the line's number.
             JsonError::Syntax { message, column, .. } => {
                 let detail = format!("the line is not JSON: {message} at column {column}");
-                Problem::bad_request("malformed-json", detail)
+                HttpProblem::bad_request("malformed-json", detail)
             }
             error => malformed(error),
         };
@@ -56,7 +56,7 @@ pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinI
     let bad = |problem| BadItem { id: shown, problem };
     if let Some(name) = module_member(&value) {
         let detail = "this is a module of the device, and modules are not served: only devices are taken";
-        return Err(bad(Problem::rule("not-served", format!("/{name}"), detail)));
+        return Err(bad(HttpProblem::rule("not-served", format!("/{name}"), detail)));
     }
     let given = match members(value, known, what) {
         Ok(given) => given,
@@ -64,9 +64,9 @@ pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinI
     };
     match (twin, given.contains_key("id")) {
         (Some(Ok(twin)), _) => Ok((twin, given)),
-        (Some(Err(error)), _) => Err(bad(Problem::bad_request("bad-id", error.to_string()).at("/id"))),
-        (None, true) => Err(bad(Problem::rule("not-a-string", "/id", "id is the id of a twin, as a string"))),
-        (None, false) => Err(bad(Problem::rule("missing-member", "/id", format!("{what} names its twin as id")))),
+        (Some(Err(error)), _) => Err(bad(HttpProblem::bad_request("bad-id", error.to_string()).at("/id"))),
+        (None, true) => Err(bad(HttpProblem::rule("not-a-string", "/id", "id is the id of a twin, as a string"))),
+        (None, false) => Err(bad(HttpProblem::rule("missing-member", "/id", format!("{what} names its twin as id")))),
     }
 }
 
@@ -81,13 +81,13 @@ pub(super) fn key_of(twin: &TwinId, given: &mut Members) -> Result<Option<Idempo
     let key = match given.remove("idempotencyKey") {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => key_of_text(&text).map(Some),
-        Some(_) => Err(Problem::rule("not-a-string", "", "idempotencyKey is a key, as a string")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "idempotencyKey is a key, as a string")),
     };
     key.map_err(|problem| bad(twin, problem.at("/idempotencyKey")))
 }
 
 /// A problem of an item whose twin is known.
-pub(super) fn bad(twin: &TwinId, problem: Problem) -> BadItem {
+pub(super) fn bad(twin: &TwinId, problem: HttpProblem) -> BadItem {
     BadItem { id: Some(twin.as_str().into()), problem }
 }
 

@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use twin_core::command::{Answer, Command};
+use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// The command that a line asks for, with its twin.
 #[derive(Debug)]
-pub(super) struct Item {
+pub(super) struct ParsedItem {
     pub(super) twin: TwinId,
-    pub(super) command: Command,
-    pub(super) remarks: Remarks,
+    pub(super) command: TwinCommand,
+    pub(super) remarks: ItemRemarks,
 }
 
-impl Item {
+impl ParsedItem {
     /// Names the author of the item's change.
     pub(super) fn by(self, author: &Arc<Author>) -> Self {
         Self { command: self.command.by(Arc::clone(author)), ..self }
@@ -26,7 +26,7 @@ impl Item {
 
 /// What the result of an item that was carried out says beside it.
 #[derive(Debug, Default)]
-pub(super) struct Remarks {
+pub(super) struct ItemRemarks {
     /// Members that are not taken over. Each is named once in an answer.
     pub(super) ignored: Vec<&'static str>,
     /// Why the device cannot sign in, where it could elsewhere.
@@ -40,11 +40,11 @@ pub(super) struct Remarks {
 pub(crate) struct BadItem {
     /// The line's `id`, if it could be read.
     pub(crate) id: Option<Box<str>>,
-    pub(crate) problem: Problem,
+    pub(crate) problem: HttpProblem,
 }
 
 /// A kind of batch: how its lines are read, carried out and answered.
-pub(super) trait Job: Send + Sized + 'static {
+pub(super) trait BatchOperation: Send + Sized + 'static {
     /// The data that a successful item leaves for its result.
     type Outcome: Send;
 
@@ -54,10 +54,10 @@ pub(super) trait Job: Send + Sized + 'static {
     const OUTCOME_BYTES_MAX: usize;
 
     /// Reads a line. `None`: it asks for nothing and gets no result.
-    fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem>;
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem>;
 
     /// Sees to what must be there before the item is given to its twin.
-    fn prepare(&mut self, _: &Item) -> impl Future<Output = Result<(), Refusal>> + Send {
+    fn prepare(&mut self, _: &ParsedItem) -> impl Future<Output = Result<(), Refusal>> + Send {
         std::future::ready(Ok(()))
     }
 
@@ -67,10 +67,10 @@ pub(super) trait Job: Send + Sized + 'static {
     }
 
     /// Turns the twin's answer into the item's outcome.
-    fn settle(&self, answer: Answer) -> Result<Self::Outcome, Problem>;
+    fn settle(&self, answer: CommandAnswer) -> Result<Self::Outcome, HttpProblem>;
 
     /// Turns the twin's refusal into a problem.
-    fn refused(&self, refusal: Refusal) -> Problem {
+    fn refused(&self, refusal: Refusal) -> HttpProblem {
         refusal.into()
     }
 
@@ -84,7 +84,7 @@ pub(super) trait Job: Send + Sized + 'static {
         &self,
         twin: &TwinId,
         outcome: &Self::Outcome,
-        remarks: &Remarks,
+        remarks: &ItemRemarks,
         out: &mut Vec<u8>,
-    ) -> Result<(), Problem>;
+    ) -> Result<(), HttpProblem>;
 }

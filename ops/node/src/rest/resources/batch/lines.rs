@@ -7,7 +7,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// A line of the body, without its end.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Line {
+pub(crate) enum BodyLine {
     /// As it was sent.
     Whole(Bytes),
     /// Longer than the bound; only its length in bytes was kept.
@@ -16,7 +16,7 @@ pub(crate) enum Line {
 
 /// Splits chunks into lines, holding the rest of the current chunk and the start of a line from earlier ones.
 #[derive(Debug)]
-pub(crate) struct Lines {
+pub(crate) struct LineSplitter {
     chunk: Bytes,
     begun: Vec<u8>,
     /// Bytes of a line that is too long, all of them skipped.
@@ -25,24 +25,24 @@ pub(crate) struct Lines {
     line_bytes_max: usize,
 }
 
-impl Lines {
+impl LineSplitter {
     pub(crate) fn new(line_bytes_max: usize) -> Self {
         Self { chunk: Bytes::new(), begun: Vec::new(), skipped: 0, number: 0, line_bytes_max }
     }
 
-    /// More of the body. Only once [`Lines::next`] has nothing more.
+    /// More of the body. Only once [`LineSplitter::next`] has nothing more.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         debug_assert!(self.chunk.is_empty(), "the chunk before is used up first");
         self.chunk = chunk;
     }
 
-    /// Is there something that [`Lines::next`] has not looked at?
+    /// Is there something that [`LineSplitter::next`] has not looked at?
     pub(crate) fn has_more(&self) -> bool {
         !self.chunk.is_empty()
     }
 
     /// The next line that has ended, and its number from 1.
-    pub(crate) fn next(&mut self) -> Option<(u64, Line)> {
+    pub(crate) fn next(&mut self) -> Option<(u64, BodyLine)> {
         let Some(end) = memchr::memchr(b'\n', &self.chunk) else {
             let rest = std::mem::take(&mut self.chunk);
             self.keep(&rest);
@@ -54,14 +54,14 @@ impl Lines {
             here = here.slice(BYTE_ORDER_MARK.len()..);
         }
         if self.skipped == 0 && self.begun.is_empty() && here.len() <= self.line_bytes_max {
-            return Some((self.number, Line::Whole(here)));
+            return Some((self.number, BodyLine::Whole(here)));
         }
         self.keep(&here);
         Some((self.number, self.take()))
     }
 
-    /// The text after the last line end, if any; to be called only once [`Lines::next`] has nothing more.
-    pub(crate) fn last(&mut self) -> Option<(u64, Line)> {
+    /// The text after the last line end, if any; to be called only once [`LineSplitter::next`] has nothing more.
+    pub(crate) fn last(&mut self) -> Option<(u64, BodyLine)> {
         if self.begun.is_empty() && self.skipped == 0 {
             return None;
         }
@@ -78,14 +78,14 @@ impl Lines {
         }
     }
 
-    fn take(&mut self) -> Line {
+    fn take(&mut self) -> BodyLine {
         match std::mem::take(&mut self.skipped) {
             0 => {
                 let whole = Bytes::from(std::mem::take(&mut self.begun));
                 let is_marked = self.number == 1 && whole.starts_with(BYTE_ORDER_MARK);
-                Line::Whole(if is_marked { whole.slice(BYTE_ORDER_MARK.len()..) } else { whole })
+                BodyLine::Whole(if is_marked { whole.slice(BYTE_ORDER_MARK.len()..) } else { whole })
             }
-            bytes => Line::TooLong(bytes),
+            bytes => BodyLine::TooLong(bytes),
         }
     }
 }
@@ -95,11 +95,11 @@ mod tests {
     use super::*;
 
     fn cut(chunks: &[&str]) -> Vec<(u64, Result<String, u64>)> {
-        let mut lines = Lines::new(8);
+        let mut lines = LineSplitter::new(8);
         let mut cut = Vec::new();
         let shown = |(number, line)| match line {
-            Line::Whole(bytes) => (number, Ok(String::from_utf8(bytes.to_vec()).unwrap())),
-            Line::TooLong(bytes) => (number, Err(bytes)),
+            BodyLine::Whole(bytes) => (number, Ok(String::from_utf8(bytes.to_vec()).unwrap())),
+            BodyLine::TooLong(bytes) => (number, Err(bytes)),
         };
         for chunk in chunks {
             lines.push(Bytes::copy_from_slice(chunk.as_bytes()));

@@ -9,53 +9,53 @@ use actix_web::{HttpRequest, HttpResponse};
 use tokio::sync::mpsc;
 
 use super::feed::feed;
-use super::intake::Intake;
-use super::job::Job;
-use super::rounds::Rounds;
-use super::run::Batch;
-use super::tally::Tally;
+use super::intake::BatchIntake;
+use super::job::BatchOperation;
+use super::rounds::MultiCellBatch;
+use super::run::BatchRun;
+use super::tally::BatchTally;
 use crate::limits::{BATCH_CHUNKS_MAX, BATCH_RETRY_AFTER, BATCH_WINDOW_ITEMS_MAX, BATCHES_MAX};
 use crate::metrics::ItemCounts;
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, NDJSON, check_content_type};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, NDJSON, check_content_type};
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::routing::guard::audit_end;
 
 /// Begins a batch.
 pub(super) fn open(
     request: &HttpRequest,
     payload: Payload,
-    rest: &Rest,
-    job: impl Job,
+    rest: &RestState,
+    job: impl BatchOperation,
     counts: ItemCounts,
-) -> Result<HttpResponse, Problem> {
-    Query::read(request, &[])?;
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(request, &[])?;
     keyless(request, "a batch (where items that change twins may have an idempotencyKey each)")?;
-    check_content_type(request, Accepts::Ndjson)?;
+    check_content_type(request, AcceptedContentType::Ndjson)?;
     let places = if rest.is_for_all_cells { &rest.split_batches } else { &rest.batches };
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail = format!("{BATCHES_MAX} batches are under way, which is the limit; try again later");
-        let problem = Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
+        let problem = HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).with_limit(BATCHES_MAX as u64);
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };
     let (to_batch, chunks) = mpsc::channel(BATCH_CHUNKS_MAX);
     let (to_client, results) = mpsc::channel(BATCH_CHUNKS_MAX);
-    let (tally, ended) = Tally::new();
+    let (tally, ended) = BatchTally::new();
     audit_end(request, ended);
     actix_web::rt::spawn(feed(payload, to_batch));
     if rest.is_for_all_cells {
         let (to_rounds, queue) = mpsc::channel(BATCH_WINDOW_ITEMS_MAX);
-        rest.runtime.spawn(Intake::new(job, to_rounds).run(chunks, rest.closing.clone()));
-        let rounds = Rounds::new(rest, request, (counts, tally), to_client);
+        rest.runtime.spawn(BatchIntake::new(job, to_rounds).run(chunks, rest.closing.clone()));
+        let rounds = MultiCellBatch::new(rest, request, (counts, tally), to_client);
         actix_web::rt::spawn(async move {
             rounds.run(queue).await;
             drop(permit);
         });
         return Ok(streamed(results));
     }
-    let batch = Batch::new(job, rest, (counts, tally), chunks, to_client);
+    let batch = BatchRun::new(job, rest, (counts, tally), chunks, to_client);
     // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
     let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.clone());
     rest.runtime.spawn(async move {

@@ -23,17 +23,17 @@ const _: () = assert!(BATCH_CHUNK_ITEMS_MAX <= BATCH_SHARE_ITEMS_MIN, "a chunk m
 
 /// The window of all batches of a node.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct BatchPacer {
     /// A permit for each item that may be under way.
     room: Arc<Semaphore>,
-    share: Mutex<Share>,
+    share: Mutex<PacerWindow>,
     /// Shows the window.
     window: Gauge,
 }
 
 /// The size of the window: plain data.
 #[derive(Debug)]
-struct Share {
+struct PacerWindow {
     items: usize,
     /// Permits that are to vanish as they come back.
     surplus: usize,
@@ -42,21 +42,21 @@ struct Share {
     is_probing: bool,
 }
 
-impl Pace {
+impl BatchPacer {
     pub(crate) fn new(window: Gauge) -> Arc<Self> {
         window.set(BATCH_SHARE_ITEMS_MIN.cast_signed() as i64);
-        let share = Share { items: BATCH_SHARE_ITEMS_MIN, surplus: 0, open: 0, is_probing: false };
+        let share = PacerWindow { items: BATCH_SHARE_ITEMS_MIN, surplus: 0, open: 0, is_probing: false };
         Arc::new(Self { room: Arc::new(Semaphore::new(BATCH_SHARE_ITEMS_MIN)), share: Mutex::new(share), window })
     }
 
     /// A batch is open until what this returns is dropped. Within the node's runtime.
-    pub(super) fn enter(self: &Arc<Self>, cluster: &Cluster) -> Entered {
+    pub(super) fn enter(self: &Arc<Self>, cluster: &Cluster) -> OpenBatchGuard {
         let mut share = self.share.lock();
         share.open += 1;
         if !std::mem::replace(&mut share.is_probing, true) {
             tokio::spawn(Arc::clone(self).probe(cluster.clone()));
         }
-        Entered(Arc::clone(self))
+        OpenBatchGuard(Arc::clone(self))
     }
 
     /// While a batch is open, asks the node how long others wait.
@@ -91,8 +91,8 @@ impl Pace {
     }
 
     /// A chunk that has these permits is under way.
-    pub(super) fn begin(self: &Arc<Self>, items: OwnedSemaphorePermit) -> Turn {
-        Turn { pace: Arc::clone(self), items: Some(items) }
+    pub(super) fn begin(self: &Arc<Self>, items: OwnedSemaphorePermit) -> ChunkPermit {
+        ChunkPermit { pace: Arc::clone(self), items: Some(items) }
     }
 
     fn end(&self, mut items: OwnedSemaphorePermit) {
@@ -107,7 +107,7 @@ impl Pace {
     }
 }
 
-impl Share {
+impl PacerWindow {
     /// By how many permits the window grew.
     fn saw(&mut self, is_quick: bool) -> usize {
         if is_quick {
@@ -126,9 +126,9 @@ impl Share {
 
 /// A batch that is open.
 #[derive(Debug)]
-pub(super) struct Entered(Arc<Pace>);
+pub(super) struct OpenBatchGuard(Arc<BatchPacer>);
 
-impl Drop for Entered {
+impl Drop for OpenBatchGuard {
     fn drop(&mut self) {
         self.0.share.lock().open -= 1;
     }
@@ -136,12 +136,12 @@ impl Drop for Entered {
 
 /// A chunk that is under way; ends when dropped.
 #[derive(Debug)]
-pub(super) struct Turn {
-    pace: Arc<Pace>,
+pub(super) struct ChunkPermit {
+    pace: Arc<BatchPacer>,
     items: Option<OwnedSemaphorePermit>,
 }
 
-impl Drop for Turn {
+impl Drop for ChunkPermit {
     fn drop(&mut self) {
         if let Some(items) = self.items.take() {
             self.pace.end(items);
@@ -153,20 +153,20 @@ impl Drop for Turn {
 mod tests {
     use super::*;
 
-    fn chunk(pace: &Arc<Pace>) -> Option<Turn> {
+    fn chunk(pace: &Arc<BatchPacer>) -> Option<ChunkPermit> {
         let items = pace.room().try_acquire_many_owned(BATCH_CHUNK_ITEMS_MAX as u32).ok()?;
         Some(pace.begin(items))
     }
 
     #[test]
     fn a_quick_node_widens_the_window_and_a_slow_one_narrows_it_to_its_least() {
-        let pace = Pace::new(Gauge::default());
+        let pace = BatchPacer::new(Gauge::default());
         for _ in 0..1_000 {
             assert!(!pace.saw(true), "no batch is open");
         }
         assert_eq!(pace.share.lock().items, BATCH_SHARE_ITEMS_MAX);
         assert_eq!(pace.room.available_permits(), BATCH_SHARE_ITEMS_MAX);
-        let turns: Vec<Turn> = std::iter::from_fn(|| chunk(&pace)).collect();
+        let turns: Vec<ChunkPermit> = std::iter::from_fn(|| chunk(&pace)).collect();
         assert!(!pace.saw(false));
         assert_eq!(pace.share.lock().items, BATCH_SHARE_ITEMS_MAX - BATCH_SHARE_ITEMS_MAX / 4);
         for _ in 0..50 {
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn permits_and_window_agree_whatever_the_order() {
-        let pace = Pace::new(Gauge::default());
+        let pace = BatchPacer::new(Gauge::default());
         let mut under_way = Vec::new();
         let mut seed = 7_u64;
         for _ in 0..20_000 {

@@ -1,14 +1,14 @@
 //! Result lines, as far as batches share them.
 
 use serde::Serialize;
-use twin_core::command::Answer;
+use twin_core::command::CommandAnswer;
 use twin_core::ids::TwinId;
-use twin_core::once::OnceOutcome;
+use twin_core::once::IdempotentOutcome;
 use utoipa::ToSchema;
 
-use super::job::{Job, Remarks};
-use super::window::{Finished, Named};
-use crate::rest::request::problem::{ItemProblem, Problem};
+use super::job::{BatchOperation, ItemRemarks};
+use super::window::{FinishedLine, ResultSubject};
+use crate::rest::request::problem::{HttpProblem, ItemProblem};
 
 /// A response line for an item that was refused; no part of it was carried out.
 #[derive(Serialize, ToSchema)]
@@ -52,7 +52,7 @@ pub(crate) struct BatchDone<'a> {
 
 /// The versions and etag of a twin after a change.
 #[derive(Debug)]
-pub(super) struct Steered {
+pub(super) struct ChangedVersions {
     created: bool,
     version: u64,
     desired_version: u64,
@@ -60,41 +60,41 @@ pub(super) struct Steered {
     replayed: bool,
 }
 
-impl Steered {
-    pub(super) fn of(answer: Answer) -> Result<Self, Problem> {
+impl ChangedVersions {
+    pub(super) fn of(answer: CommandAnswer) -> Result<Self, HttpProblem> {
         match answer {
-            Answer::Steered { created, version, desired_version, steering_etag } => Ok(Self {
+            CommandAnswer::Steered { created, version, desired_version, steering_etag } => Ok(Self {
                 created,
                 version,
                 desired_version: desired_version.get(),
                 etag: steering_etag,
                 replayed: false,
             }),
-            Answer::Once(once) => {
-                let OnceOutcome { created, version, desired_version, steering_etag } = once.outcome;
+            CommandAnswer::Once(once) => {
+                let IdempotentOutcome { created, version, desired_version, steering_etag } = once.outcome;
                 let (desired_version, replayed) = (desired_version.get(), once.replayed);
                 Ok(Self { created, version, desired_version, etag: steering_etag, replayed })
             }
-            other => Err(Problem::internal(format!("the twin answered {other:?} to a change"))),
+            other => Err(HttpProblem::internal(format!("the twin answered {other:?} to a change"))),
         }
     }
 
-    pub(super) fn write(&self, twin: &TwinId, remarks: &Remarks, out: &mut Vec<u8>) -> Result<(), Problem> {
+    pub(super) fn write(&self, twin: &TwinId, remarks: &ItemRemarks, out: &mut Vec<u8>) -> Result<(), HttpProblem> {
         let Self { created, version, desired_version, ref etag, replayed } = *self;
         let status = if created { 201 } else { 200 };
         let (ignored, locked_out) = (&remarks.ignored[..], remarks.locked_out.as_deref());
         let id = twin.as_str();
         let done = BatchDone { id, status, version, desired_version, etag, replayed, ignored, locked_out };
-        serde_json::to_writer(out, &done).map_err(|error| Problem::internal(error.to_string()))
+        serde_json::to_writer(out, &done).map_err(|error| HttpProblem::internal(error.to_string()))
     }
 }
 
 /// Appends a result's line.
-pub(super) fn write<J: Job>(job: &J, finished: &Finished<J::Outcome>, out: &mut Vec<u8>) {
+pub(super) fn write<J: BatchOperation>(job: &J, finished: &FinishedLine<J::Outcome>, out: &mut Vec<u8>) {
     let from = out.len();
     let shown = match (&finished.named, &finished.outcome) {
-        (Named::Twin(twin), Ok(outcome)) => job.write(twin, outcome, &finished.remarks, out),
-        (_, Ok(_)) => Err(Problem::internal("something was done for an item that names no twin")),
+        (ResultSubject::Twin(twin), Ok(outcome)) => job.write(twin, outcome, &finished.remarks, out),
+        (_, Ok(_)) => Err(HttpProblem::internal("something was done for an item that names no twin")),
         (_, Err(problem)) => {
             write_refused(finished.line, &finished.named, problem, out);
             Ok(())
@@ -111,7 +111,7 @@ pub(super) fn write<J: Job>(job: &J, finished: &Finished<J::Outcome>, out: &mut 
 }
 
 /// Appends the result of an item that was not carried out, without the line's end.
-pub(super) fn write_refused(line: u64, named: &Named, problem: &Problem, out: &mut Vec<u8>) {
+pub(super) fn write_refused(line: u64, named: &ResultSubject, problem: &HttpProblem, out: &mut Vec<u8>) {
     let refused = BatchRefused { id: named.as_str(), line, problem: problem.of_item() };
     if let Err(error) = serde_json::to_writer(out, &refused) {
         // Strings and numbers into memory: nothing is left to go wrong.

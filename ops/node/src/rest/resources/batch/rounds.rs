@@ -20,41 +20,41 @@ use twin_cluster::{Cluster, FIRST_CELL};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
-use super::intake::{CellItem, Queued};
-use super::lines::{Line, Lines};
+use super::intake::{CellItem, QueuedLine};
+use super::lines::{BodyLine, LineSplitter};
 use super::part_results::PartResults;
 use super::result::write_refused;
-use super::tally::Tally;
-use super::window::Named;
+use super::tally::BatchTally;
+use super::window::ResultSubject;
 use crate::limits::{
     BATCH_PART_RESULT_BYTES_MAX, BATCH_RESULT_BYTES, BATCH_WINDOW_ITEMS_MAX, FORWARD_REPEAT_INTERVAL,
     FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER, UNREAD_TIMEOUT,
 };
 use crate::metrics::ItemCounts;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::NDJSON;
-use crate::rest::request::problem::Problem;
-use crate::rest::routing::forward::{AskedOfCell, CellAnswer, CellFailure, ask_cell_once};
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::routing::forward::{CellAnswer, CellFailure, CellRequest, ask_cell_once};
 
 /// The lines of a round, each with the cell that carries it out. The cell of a refused line means nothing.
-type Round = Vec<(CellId, Queued)>;
+type RoundLines = Vec<(CellId, QueuedLine)>;
 
 /// A cell's answer to its part, as it arrives.
-struct Part {
+struct CellBatchResponse {
     answer: CellAnswer,
-    lines: Lines,
+    lines: LineSplitter,
 }
 
 /// The client has read nothing for [`UNREAD_TIMEOUT`].
-struct Unread;
+struct ClientReadTimeout;
 
 /// A batch whose items go to several cells.
-pub(super) struct Rounds {
-    rest: Rest,
+pub(super) struct MultiCellBatch {
+    rest: RestState,
     request: HttpRequest,
     /// Counts items that this node refuses. Cells count the others.
     counts: ItemCounts,
-    tally: Tally,
+    tally: BatchTally,
     part_results: PartResults,
     /// Cells that did not take their last part, and are not waited for again until they take one.
     failing: BTreeSet<CellId>,
@@ -62,11 +62,11 @@ pub(super) struct Rounds {
     results: Sender<Bytes>,
 }
 
-impl Rounds {
+impl MultiCellBatch {
     pub(super) fn new(
-        rest: &Rest,
+        rest: &RestState,
         request: &HttpRequest,
-        (counts, tally): (ItemCounts, Tally),
+        (counts, tally): (ItemCounts, BatchTally),
         results: Sender<Bytes>,
     ) -> Self {
         let (rest, request, part_results) = (rest.clone(), request.clone(), PartResults::default());
@@ -74,7 +74,7 @@ impl Rounds {
     }
 
     /// Runs until all items are answered, or the client reads no results.
-    pub(super) async fn run(mut self, mut queue: Receiver<Queued>) {
+    pub(super) async fn run(mut self, mut queue: Receiver<QueuedLine>) {
         let mut waiting = VecDeque::new();
         loop {
             if waiting.is_empty() {
@@ -96,7 +96,7 @@ impl Rounds {
         }
     }
 
-    async fn carry_out(&mut self, round: Round) -> Result<(), Unread> {
+    async fn carry_out(&mut self, round: RoundLines) -> Result<(), ClientReadTimeout> {
         let mut bodies: BTreeMap<CellId, Vec<u8>> = BTreeMap::new();
         for (cell, queued) in &round {
             if let Ok(item) = &queued.item {
@@ -113,7 +113,11 @@ impl Rounds {
             match (queued.item, parts.get_mut(&cell)) {
                 (Ok(item), Some(part)) => self.pass_on(cell, part, queued.line, item).await?,
                 (Ok(item), None) => {
-                    self.refuse(queued.line, &Named::Twin(item.twin), &Problem::internal("an item is in no part"));
+                    self.refuse(
+                        queued.line,
+                        &ResultSubject::Twin(item.twin),
+                        &HttpProblem::internal("an item is in no part"),
+                    );
                 }
                 (Err((named, problem)), _) => self.refuse(queued.line, &named, &problem),
             }
@@ -125,8 +129,8 @@ impl Rounds {
     }
 
     /// Sends a cell its part, and again for some seconds while no node takes it.
-    async fn send(&self, cell: CellId, body: Bytes) -> Result<Part, Problem> {
-        let asked = AskedOfCell {
+    async fn send(&self, cell: CellId, body: Bytes) -> Result<CellBatchResponse, HttpProblem> {
+        let asked = CellRequest {
             target: self.request.path().to_owned(),
             body: Some(body),
             headers: vec![("content-type", NDJSON.to_owned())],
@@ -136,7 +140,9 @@ impl Rounds {
         let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
         loop {
             let problem = match ask_cell_once(&self.rest, &self.request, cell, &asked).await {
-                Ok(answer) => return Ok(Part { answer, lines: Lines::new(BATCH_PART_RESULT_BYTES_MAX) }),
+                Ok(answer) => {
+                    return Ok(CellBatchResponse { answer, lines: LineSplitter::new(BATCH_PART_RESULT_BYTES_MAX) });
+                }
                 Err(CellFailure::Lost(_)) => return Err(self.lost(cell)),
                 Err(CellFailure::Refused(problem)) if problem.code() != "busy" => return Err(problem),
                 Err(CellFailure::Refused(busy)) => busy,
@@ -155,25 +161,25 @@ impl Rounds {
     async fn pass_on(
         &mut self,
         cell: CellId,
-        part: &mut Result<Part, Problem>,
+        part: &mut Result<CellBatchResponse, HttpProblem>,
         line: u64,
         item: CellItem,
-    ) -> Result<(), Unread> {
+    ) -> Result<(), ClientReadTimeout> {
         loop {
-            let Part { answer, lines } = match part {
+            let CellBatchResponse { answer, lines } = match part {
                 Ok(part) => part,
                 Err(problem) => {
-                    self.refuse(line, &Named::Twin(item.twin), problem);
+                    self.refuse(line, &ResultSubject::Twin(item.twin), problem);
                     return Ok(());
                 }
             };
             match lines.next() {
-                Some((_, Line::Whole(result))) => {
+                Some((_, BodyLine::Whole(result))) => {
                     let is_done = self.part_results.write(&result, line, &mut self.out);
                     *if is_done { &mut self.tally.done } else { &mut self.tally.refused } += 1;
                     return Ok(());
                 }
-                Some((_, Line::TooLong(_))) => {}
+                Some((_, BodyLine::TooLong(_))) => {}
                 None => {
                     self.flush().await?;
                     if let Some(Ok(chunk)) = answer.body.next().await {
@@ -186,7 +192,7 @@ impl Rounds {
         }
     }
 
-    fn refuse(&mut self, line: u64, named: &Named, problem: &Problem) {
+    fn refuse(&mut self, line: u64, named: &ResultSubject, problem: &HttpProblem) {
         self.tally.refused += 1;
         self.counts.count_refused(problem.code());
         write_refused(line, named, problem, &mut self.out);
@@ -194,29 +200,29 @@ impl Rounds {
     }
 
     /// Sends the results so far. Where the client is gone, what it sent is carried out all the same.
-    async fn flush(&mut self) -> Result<(), Unread> {
+    async fn flush(&mut self) -> Result<(), ClientReadTimeout> {
         if self.out.is_empty() {
             return Ok(());
         }
         match self.results.send_timeout(std::mem::take(&mut self.out).into(), UNREAD_TIMEOUT).await {
             Ok(()) | Err(SendTimeoutError::Closed(_)) => Ok(()),
-            Err(SendTimeoutError::Timeout(_)) => Err(Unread),
+            Err(SendTimeoutError::Timeout(_)) => Err(ClientReadTimeout),
         }
     }
 
-    fn lost(&self, cell: CellId) -> Problem {
+    fn lost(&self, cell: CellId) -> HttpProblem {
         self.unavailable(cell, "was lost before it answered: whether the item took effect is unknown")
     }
 
-    fn unavailable(&self, cell: CellId, what: &str) -> Problem {
+    fn unavailable(&self, cell: CellId, what: &str) -> HttpProblem {
         let name = self.rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
-        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", format!("cell {name} {what}"));
+        let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", format!("cell {name} {what}"));
         problem.retry_after(FORWARD_RETRY_AFTER).shortened()
     }
 }
 
 /// Takes lines off the front, up to the first one whose twin is in another cell's part already. Blocks.
-fn next_round(cluster: &Cluster, waiting: &mut VecDeque<Queued>) -> Round {
+fn next_round(cluster: &Cluster, waiting: &mut VecDeque<QueuedLine>) -> RoundLines {
     let (mut round, mut cells) = (Vec::new(), HashMap::new());
     while let Some(mut queued) = waiting.pop_front() {
         let mut cell = FIRST_CELL;
@@ -227,7 +233,7 @@ fn next_round(cluster: &Cluster, waiting: &mut VecDeque<Queued>) -> Round {
                     waiting.push_front(queued);
                     break;
                 }
-                Err(refusal) => queued.item = Err((Named::Twin(item.twin.clone()), refusal.into())),
+                Err(refusal) => queued.item = Err((ResultSubject::Twin(item.twin.clone()), refusal.into())),
             }
         }
         round.push((cell, queued));

@@ -12,41 +12,41 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, PollSemaphore};
 use twin_cluster::Cluster;
-use twin_core::command::Answer;
-use twin_core::grain::Reply;
+use twin_core::command::CommandAnswer;
+use twin_core::grain::ReplyHandle;
 use twin_core::refusal::Refusal;
-use twin_storage::Budgets;
+use twin_storage::StorageBudgets;
 use twin_transports::server::Submission;
 
-use super::answers::{Answered, Answers, Chunk};
-use super::feed::Fed;
+use super::answers::{BatchAnswerQueue, IndexedAnswer, ItemChunk};
+use super::feed::BodyFeedEvent;
 use super::intake::{broken_body, late_line, stopping};
 use super::item;
-use super::job::{BadItem, Item, Job};
-use super::lines::{Line, Lines};
-use super::pace::Pace;
+use super::job::{BadItem, BatchOperation, ParsedItem};
+use super::lines::{BodyLine, LineSplitter};
+use super::pace::BatchPacer;
 use super::result;
-use super::stall::Stall;
-use super::tally::Tally;
-use super::window::{Named, Window};
+use super::stall::BusyRetry;
+use super::tally::BatchTally;
+use super::window::{BatchWindow, ResultSubject};
 use crate::limits::{
     BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES, UNREAD_TIMEOUT,
 };
 use crate::metrics::{BatchMetrics, ItemCounts};
-use crate::rest::Rest;
-use crate::rest::request::problem::Problem;
+use crate::rest::RestState;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::forward::{another_leads, until_another_leads};
 
 /// An item that can be given to the core.
-struct Ready {
+struct ReadyItem {
     item: u64,
-    read: Item,
+    read: ParsedItem,
     line_bytes: usize,
 }
 
 /// The body's format, as its first non-blank line shows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum BodyFormat {
     /// None came yet.
     Unknown,
     /// An item a line.
@@ -55,21 +55,21 @@ pub(super) enum Form {
     OneText,
 }
 
-impl Form {
+impl BodyFormat {
     /// Takes the body's next line, and gives its text or why it is refused. `None`: the line gets no result.
-    pub(super) fn item_of(&mut self, line: Line, line_bytes_max: usize) -> Option<Result<Bytes, Problem>> {
+    pub(super) fn item_of(&mut self, line: BodyLine, line_bytes_max: usize) -> Option<Result<Bytes, HttpProblem>> {
         let (form, text) = match line {
             _ if *self == Self::OneText => return None,
-            Line::TooLong(bytes) => {
+            BodyLine::TooLong(bytes) => {
                 let detail = format!("the line has {bytes} bytes, the limit is {line_bytes_max}");
-                let problem = Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
+                let problem = HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
                 (Self::Lines, Err(problem.with_limit(line_bytes_max as u64)))
             }
-            Line::Whole(text) if item::is_blank(&text) => return None,
-            Line::Whole(text) if *self == Self::Unknown && item::begins_a_text(&text) => {
+            BodyLine::Whole(text) if item::is_blank(&text) => return None,
+            BodyLine::Whole(text) if *self == Self::Unknown && item::begins_a_text(&text) => {
                 (Self::OneText, Err(item::not_ndjson()))
             }
-            Line::Whole(text) => (Self::Lines, Ok(text)),
+            BodyLine::Whole(text) => (Self::Lines, Ok(text)),
         };
         *self = form;
         Some(text)
@@ -77,34 +77,34 @@ impl Form {
 }
 
 /// One batch.
-pub(super) struct Batch<J: Job> {
+pub(super) struct BatchRun<J: BatchOperation> {
     job: J,
     cluster: Cluster,
-    budgets: Arc<Budgets>,
+    budgets: Arc<StorageBudgets>,
     metrics: BatchMetrics,
     counts: ItemCounts,
-    tally: Tally,
+    tally: BatchTally,
     closing: CancellationToken,
-    chunks: Receiver<Fed>,
+    chunks: Receiver<BodyFeedEvent>,
     results: Sender<Bytes>,
-    answers: Arc<Answers>,
+    answers: Arc<BatchAnswerQueue>,
     /// Empty but for a moment; kept for its memory.
-    taken: Vec<Answered>,
-    lines: Lines,
-    form: Form,
+    taken: Vec<IndexedAnswer>,
+    lines: LineSplitter,
+    form: BodyFormat,
     /// Members that were said to be ignored.
     ignored: BTreeSet<&'static str>,
-    window: Window<J::Outcome>,
+    window: BatchWindow<J::Outcome>,
     /// Items that are read and not given to the core, in their order: a chunk at most, and those that the core was too busy for.
-    ready: VecDeque<Ready>,
-    pace: Arc<Pace>,
+    ready: VecDeque<ReadyItem>,
+    pace: Arc<BatchPacer>,
     /// This batch's place among those that wait for room.
     room: PollSemaphore,
     /// For how many items it waits there.
     wanted: Option<u32>,
     /// Room for a chunk.
     granted: Option<OwnedSemaphorePermit>,
-    stall: Stall,
+    stall: BusyRetry,
     /// No node leads: nothing is given to the core before one does, or the wait is over.
     hold_until: Option<Instant>,
     /// The body may have more.
@@ -118,16 +118,16 @@ pub(super) struct Batch<J: Job> {
     is_unread: bool,
 }
 
-impl<J: Job> Batch<J> {
+impl<J: BatchOperation> BatchRun<J> {
     pub(super) fn new(
         job: J,
-        rest: &Rest,
-        (counts, tally): (ItemCounts, Tally),
-        chunks: Receiver<Fed>,
+        rest: &RestState,
+        (counts, tally): (ItemCounts, BatchTally),
+        chunks: Receiver<BodyFeedEvent>,
         results: Sender<Bytes>,
     ) -> Self {
         let (metrics, pace) = (rest.metrics.batches.clone(), Arc::clone(&rest.pace));
-        let window = Window::new(J::OUTCOME_BYTES_MAX, metrics.in_flight.clone());
+        let window = BatchWindow::new(J::OUTCOME_BYTES_MAX, metrics.in_flight.clone());
         Self {
             job,
             cluster: rest.cluster.clone(),
@@ -140,8 +140,8 @@ impl<J: Job> Batch<J> {
             results,
             answers: Arc::default(),
             taken: Vec::new(),
-            lines: Lines::new(J::LINE_BYTES_MAX),
-            form: Form::Unknown,
+            lines: LineSplitter::new(J::LINE_BYTES_MAX),
+            form: BodyFormat::Unknown,
             ignored: BTreeSet::new(),
             window,
             ready: VecDeque::new(),
@@ -149,7 +149,7 @@ impl<J: Job> Batch<J> {
             pace,
             wanted: None,
             granted: None,
-            stall: Stall::default(),
+            stall: BusyRetry::default(),
             hold_until: None,
             is_open: true,
             idle_at: None,
@@ -202,7 +202,7 @@ impl<J: Job> Batch<J> {
         self.taken = taken;
     }
 
-    fn settle(&mut self, item: u64, answer: Result<Answer, Refusal>) {
+    fn settle(&mut self, item: u64, answer: Result<CommandAnswer, Refusal>) {
         let outcome = match answer {
             Ok(answer) => self.job.settle(answer),
             Err(refusal) => {
@@ -250,9 +250,9 @@ impl<J: Job> Batch<J> {
             let Some(text) = self.window.text(item) else { continue };
             let line_bytes = text.len();
             match self.job.read(text) {
-                Ok(Some(read)) => self.ready.push_front(Ready { item, read, line_bytes }),
+                Ok(Some(read)) => self.ready.push_front(ReadyItem { item, read, line_bytes }),
                 // It was read before.
-                Ok(None) => self.window.finish(item, Err(Problem::internal("a line means something else now")), 0),
+                Ok(None) => self.window.finish(item, Err(HttpProblem::internal("a line means something else now")), 0),
                 Err(BadItem { problem, .. }) => self.window.finish(item, Err(problem), 0),
             }
         }
@@ -296,13 +296,18 @@ impl<J: Job> Batch<J> {
         }
         let Some(room) = self.granted.take().or_else(|| self.room_now()) else { return false };
         let items = self.ready.len().min(room.num_permits());
-        let given: Vec<Ready> = self.ready.drain(..items).collect();
+        let given: Vec<ReadyItem> = self.ready.drain(..items).collect();
         let turn = self.pace.begin(room);
-        let chunk = Chunk::new(given.iter().map(|ready| ready.item).collect(), turn, &self.answers);
-        let submissions = given.into_iter().zip(0..).map(|(Ready { item, read, line_bytes }, index)| {
+        let chunk = ItemChunk::new(given.iter().map(|ready| ready.item).collect(), turn, &self.answers);
+        let submissions = given.into_iter().zip(0..).map(|(ReadyItem { item, read, line_bytes }, index)| {
             self.window.given(item);
-            let Item { twin, command, .. } = read;
-            Submission { twin, command, bytes: REQUEST_BYTES + line_bytes, reply: Reply::shared(chunk.clone(), index) }
+            let ParsedItem { twin, command, .. } = read;
+            Submission {
+                twin,
+                command,
+                bytes: REQUEST_BYTES + line_bytes,
+                reply: ReplyHandle::shared(chunk.clone(), index),
+            }
         });
         self.cluster.submit_all(submissions.collect());
         // Looked at before the next item is given: what is behind a refused one must not overtake it.
@@ -332,10 +337,10 @@ impl<J: Job> Batch<J> {
             && self.hold_until.is_none()
     }
 
-    fn take_line(&mut self, number: u64, line: Line) {
+    fn take_line(&mut self, number: u64, line: BodyLine) {
         let text = match self.form.item_of(line, J::LINE_BYTES_MAX) {
             None => return,
-            Some(Err(problem)) => return self.window.push_refused(number, Named::Nobody, problem),
+            Some(Err(problem)) => return self.window.push_refused(number, ResultSubject::Nobody, problem),
             Some(Ok(text)) => text,
         };
         match self.job.read(&text) {
@@ -343,10 +348,10 @@ impl<J: Job> Batch<J> {
             Ok(Some(mut read)) => {
                 let item = self.window.push(number, read.twin.clone(), &text);
                 self.window.remark(item, std::mem::take(&mut read.remarks));
-                self.ready.push_back(Ready { item, read, line_bytes: text.len() });
+                self.ready.push_back(ReadyItem { item, read, line_bytes: text.len() });
             }
             Err(BadItem { id, problem }) => {
-                self.window.push_refused(number, id.map_or(Named::Nobody, Named::Text), problem);
+                self.window.push_refused(number, id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem);
             }
         }
     }
@@ -425,19 +430,19 @@ impl<J: Job> Batch<J> {
         true
     }
 
-    fn take(&mut self, fed: Option<Fed>) {
+    fn take(&mut self, fed: Option<BodyFeedEvent>) {
         self.idle_at = None;
         match fed {
-            Some(Fed::Chunk(chunk)) => self.lines.push(chunk),
-            Some(Fed::End) => self.close(None),
-            Some(Fed::Broken(why)) => self.close(Some(broken_body(&why))),
-            None => self.close(Some(Problem::bad_request("broken-body", "the body broke off in this line"))),
+            Some(BodyFeedEvent::Chunk(chunk)) => self.lines.push(chunk),
+            Some(BodyFeedEvent::End) => self.close(None),
+            Some(BodyFeedEvent::Broken(why)) => self.close(Some(broken_body(&why))),
+            None => self.close(Some(HttpProblem::bad_request("broken-body", "the body broke off in this line"))),
         }
     }
 
     /// Nothing more is read. What is not yet a whole line is the last item if the body is complete, and otherwise refused: nobody
     /// knows what would have stood there.
-    fn close(&mut self, broken: Option<Problem>) {
+    fn close(&mut self, broken: Option<HttpProblem>) {
         self.is_open = false;
         self.chunks.close();
         if self.lines.has_more() {
@@ -447,8 +452,8 @@ impl<J: Job> Batch<J> {
         match (self.lines.last(), broken) {
             (None, _) => {}
             (Some((number, line)), None) => self.take_line(number, line),
-            (Some((_, Line::Whole(text))), Some(_)) if item::is_blank(&text) => {}
-            (Some((number, _)), Some(problem)) => self.window.push_refused(number, Named::Nobody, problem),
+            (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
+            (Some((number, _)), Some(problem)) => self.window.push_refused(number, ResultSubject::Nobody, problem),
         }
     }
 }

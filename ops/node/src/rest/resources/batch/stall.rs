@@ -7,13 +7,13 @@ use tokio::time::Instant;
 
 /// Items that the core was too busy for, and how long the batch goes on waiting.
 #[derive(Debug, Default)]
-pub(super) struct Stall {
+pub(super) struct BusyRetry {
     waiting: BTreeSet<u64>,
     retry_at: Option<Instant>,
     give_up_at: Option<Instant>,
 }
 
-impl Stall {
+impl BusyRetry {
     /// The core takes commands: patience begins anew.
     pub(super) fn is_over(&mut self) {
         self.give_up_at = None;
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn items_are_tried_again_in_order_once_it_is_time() {
         let now = Instant::now();
-        let mut stall = Stall::default();
+        let mut stall = BusyRetry::default();
         assert!(stall.take_due(now).is_empty());
         assert!(stall.add(7, now + 50 * MS));
         assert!(!stall.add(3, now + 40 * MS));
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn patience_ends_and_begins_anew_with_the_first_success() {
         let now = Instant::now();
-        let mut stall = Stall::default();
+        let mut stall = BusyRetry::default();
         assert!(stall.has_patience(now, 10 * MS));
         assert!(stall.has_patience(now + 9 * MS, 10 * MS));
         assert!(!stall.has_patience(now + 10 * MS, 10 * MS));

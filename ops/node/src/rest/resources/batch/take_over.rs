@@ -3,21 +3,21 @@
 //! **Invariant:** the first line is on the disk before any of that takes effect, as that of every change of credentials.
 
 use actix_web::HttpRequest;
-use twin_cluster::tokens::Admin;
+use twin_cluster::tokens::AuthenticatedAdmin;
 use twin_core::refusal::Refusal;
 
-use crate::audit::{Audit, Kind, Record};
+use crate::audit::{AuditLog, Kind, Record};
 use crate::limits::AUDIT_RETRY_AFTER;
 
 /// The audit record of one import that takes over device credentials.
-pub(super) struct TakeOver {
-    audit: Audit,
+pub(super) struct CredentialImportAudit {
+    audit: AuditLog,
     /// Of what is written next.
     record: Record,
 }
 
-impl TakeOver {
-    pub(super) fn new(request: &HttpRequest, admin: &Admin, audit: Audit) -> Self {
+impl CredentialImportAudit {
+    pub(super) fn new(request: &HttpRequest, admin: &AuthenticatedAdmin, audit: AuditLog) -> Self {
         let mut record = Record::new(Kind::Changes, "POST /imports");
         record.who = Some(admin.name.to_string());
         record.from = request.peer_addr().map(|peer| peer.to_string());

@@ -4,7 +4,7 @@ use tokio::sync::oneshot;
 
 /// Items of one batch that were answered, by whether they were carried out. Sends the numbers when it is dropped, which is when the batch
 /// ends, however that comes about.
-pub(super) struct Tally {
+pub(super) struct BatchTally {
     pub(super) done: u64,
     pub(super) refused: u64,
     /// Devices that are let in with what their items brought.
@@ -12,7 +12,7 @@ pub(super) struct Tally {
     tell: Option<oneshot::Sender<String>>,
 }
 
-impl Tally {
+impl BatchTally {
     /// And who hears of its end.
     pub(super) fn new() -> (Self, oneshot::Receiver<String>) {
         let (tell, ended) = oneshot::channel();
@@ -20,7 +20,7 @@ impl Tally {
     }
 }
 
-impl Drop for Tally {
+impl Drop for BatchTally {
     fn drop(&mut self) {
         if let Some(tell) = self.tell.take() {
             // A batch that only reads is not in the log, and nobody listens.

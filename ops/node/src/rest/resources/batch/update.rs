@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_core::command::{Answer, ChangeKind, Command, Precondition, SectionChange};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::history::Author;
 use twin_core::ids::TwinId;
 use twin_core::path::Path;
@@ -13,18 +13,18 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
-use super::job::{BadItem, Item, Job, Remarks};
+use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
 use super::open::open;
-use super::result::{BatchDone, BatchRefused, Steered};
+use super::result::{BatchDone, BatchRefused, ChangedVersions};
 use crate::limits::BATCH_LINE_BYTES_MAX;
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::without_reserved;
 use crate::rest::request::conditional::precondition_of_text;
 use crate::rest::request::once::once;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::history::author;
-use crate::rest::resources::written_elsewhere::{Identity, Written, as_patch};
+use crate::rest::resources::written_elsewhere::{IdentityMembers, NormalizedTwin, as_patch};
 
 /// A line of a batch: an RFC 7396 merge patch of the steering part of one twin.
 #[derive(ToSchema)]
@@ -69,40 +69,50 @@ pub(crate) enum BatchResult<'a> {
     request_body(content = BatchItem, content_type = "application/x-ndjson", description = "One such object a line, of at most 256 KiB"),
     responses((status = 200, description = "One such object a line", body = BatchResult<'_>, content_type = "application/x-ndjson")),
 )]
-pub(crate) async fn update(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn update(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.updates.clone();
-    open(&request, payload, &rest, Update(author(&request, &rest)), counts)
+    open(&request, payload, &rest, BatchUpdate(author(&request, &rest)), counts)
 }
 
-struct Update(Arc<Author>);
+struct BatchUpdate(Arc<Author>);
 
-impl Job for Update {
-    type Outcome = Steered;
+impl BatchOperation for BatchUpdate {
+    type Outcome = ChangedVersions;
 
     const LINE_BYTES_MAX: usize = BATCH_LINE_BYTES_MAX;
     const OUTCOME_BYTES_MAX: usize = 0;
 
-    fn read(&self, line: &[u8]) -> Result<Option<Item>, BadItem> {
+    fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
         read(line).map(|item| Some(item.by(&self.0)))
     }
 
-    fn settle(&self, answer: Answer) -> Result<Steered, Problem> {
-        Steered::of(answer)
+    fn settle(&self, answer: CommandAnswer) -> Result<ChangedVersions, HttpProblem> {
+        ChangedVersions::of(answer)
     }
 
-    fn write(&self, twin: &TwinId, outcome: &Steered, remarks: &Remarks, out: &mut Vec<u8>) -> Result<(), Problem> {
+    fn write(
+        &self,
+        twin: &TwinId,
+        outcome: &ChangedVersions,
+        remarks: &ItemRemarks,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HttpProblem> {
         outcome.write(twin, remarks, out)
     }
 }
 
-fn read(line: &[u8]) -> Result<Item, BadItem> {
-    let Written { value, etag, identity, mut ignored } = as_patch(parse(line)?);
-    ignored.extend(identity.iter().flat_map(Identity::names));
+fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
+    let NormalizedTwin { value, etag, identity, mut ignored } = as_patch(parse(line)?);
+    ignored.extend(identity.iter().flat_map(IdentityMembers::names));
     let (twin, mut given) = of_twin(value, &["id", "desired", "tags", "ifMatch", "idempotencyKey"], "an item")?;
     let precondition = match given.remove("ifMatch") {
         None | Some(Value::Null) => etag.map_or(Ok(Precondition::None), |etag| precondition_of_text(&etag)),
         Some(Value::String(text)) => precondition_of_text(&text),
-        Some(_) => Err(Problem::rule("not-a-string", "", "ifMatch is an etag, as a string")),
+        Some(_) => Err(HttpProblem::rule("not-a-string", "", "ifMatch is an etag, as a string")),
     };
     let precondition = precondition.map_err(|problem| bad(&twin, problem.at("/ifMatch")))?;
     let key = key_of(&twin, &mut given)?;
@@ -114,8 +124,8 @@ fn read(line: &[u8]) -> Result<Item, BadItem> {
         })
     };
     let (tags, desired) = (change("tags"), change("desired"));
-    let remarks = Remarks { ignored, ..Remarks::default() };
-    Ok(Item { twin, command: once(Command::SteerBriefly { tags, desired, precondition }, key), remarks })
+    let remarks = ItemRemarks { ignored, ..ItemRemarks::default() };
+    Ok(ParsedItem { twin, command: once(TwinCommand::SteerBriefly { tags, desired, precondition }, key), remarks })
 }
 
 #[cfg(test)]
@@ -140,7 +150,7 @@ mod tests {
         let patch = json::parse(br#"{"a": {"b": null}}"#, "x").unwrap();
         assert_eq!(
             item.command,
-            Command::SteerBriefly {
+            TwinCommand::SteerBriefly {
                 tags: Some(SectionChange { at: at(), kind: ChangeKind::Remove }),
                 desired: Some(SectionChange { at: at(), kind: ChangeKind::Merge(patch) }),
                 precondition: Precondition::AnyOf(vec!["1-1-1".into()]),
@@ -157,7 +167,7 @@ mod tests {
             Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json::parse(text, "x").unwrap()) })
         };
         let precondition = Precondition::AnyOf(vec!["1-1-1".into()]);
-        let steer = Command::SteerBriefly { tags: merge(b"{}"), desired: merge(br#"{"a":1}"#), precondition };
+        let steer = TwinCommand::SteerBriefly { tags: merge(b"{}"), desired: merge(br#"{"a":1}"#), precondition };
         assert_eq!((item.twin.as_str(), item.command), ("t", steer));
         assert!(item.remarks.ignored.contains(&"site"), "{:?}", item.remarks.ignored);
     }

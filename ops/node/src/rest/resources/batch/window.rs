@@ -8,20 +8,20 @@ use std::collections::VecDeque;
 use prometheus_client::metrics::gauge::Gauge;
 use twin_core::ids::TwinId;
 
-use super::job::Remarks;
+use super::job::ItemRemarks;
 use crate::limits::{BATCH_ITEM_BYTES, BATCH_WINDOW_BYTES_MAX, BATCH_WINDOW_ITEMS_MAX};
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// Whom a result line names.
 #[derive(Debug)]
-pub(super) enum Named {
+pub(super) enum ResultSubject {
     Twin(TwinId),
     /// The text given as an id, which is not a valid one.
     Text(Box<str>),
     Nobody,
 }
 
-impl Named {
+impl ResultSubject {
     pub(super) fn as_str(&self) -> Option<&str> {
         match self {
             Self::Twin(twin) => Some(twin.as_str()),
@@ -32,45 +32,45 @@ impl Named {
 }
 
 #[derive(Debug)]
-enum State<T> {
+enum LineState<T> {
     /// Not given to the core, or the core was busy.
     Waiting(Box<[u8]>),
     /// Given to the core. The line is kept: should the core be busy, it is read again.
     UnderWay(Box<[u8]>),
-    Finished(Result<T, Problem>),
+    Finished(Result<T, HttpProblem>),
 }
 
 /// A line that is not answered yet.
 #[derive(Debug)]
-struct Slot<T> {
+struct PendingLine<T> {
     line: u64,
-    named: Named,
-    remarks: Remarks,
+    named: ResultSubject,
+    remarks: ItemRemarks,
     bytes: usize,
-    state: State<T>,
+    state: LineState<T>,
 }
 
 /// A line and what became of it.
 #[derive(Debug)]
-pub(super) struct Finished<T> {
+pub(super) struct FinishedLine<T> {
     pub(super) line: u64,
-    pub(super) named: Named,
-    pub(super) remarks: Remarks,
-    pub(super) outcome: Result<T, Problem>,
+    pub(super) named: ResultSubject,
+    pub(super) remarks: ItemRemarks,
+    pub(super) outcome: Result<T, HttpProblem>,
 }
 
 /// The items under way. Items have numbers, from 0, without gaps.
 #[derive(Debug)]
-pub(super) struct Window<T> {
+pub(super) struct BatchWindow<T> {
     first: u64,
-    slots: VecDeque<Slot<T>>,
+    slots: VecDeque<PendingLine<T>>,
     bytes: usize,
     /// Kept free for the outcome of each item that is not finished.
     outcome_bytes_max: usize,
     in_flight: Gauge,
 }
 
-impl<T> Window<T> {
+impl<T> BatchWindow<T> {
     /// `in_flight` counts items of all windows.
     pub(super) fn new(outcome_bytes_max: usize, in_flight: Gauge) -> Self {
         Self { first: 0, slots: VecDeque::new(), bytes: 0, outcome_bytes_max, in_flight }
@@ -87,11 +87,11 @@ impl<T> Window<T> {
 
     /// An item that is to be given to its twin; its number.
     pub(super) fn push(&mut self, line: u64, twin: TwinId, text: &[u8]) -> u64 {
-        self.add(line, Named::Twin(twin), text.len() + self.outcome_bytes_max, State::Waiting(text.into()))
+        self.add(line, ResultSubject::Twin(twin), text.len() + self.outcome_bytes_max, LineState::Waiting(text.into()))
     }
 
     /// Attaches remarks for the item's result.
-    pub(super) fn remark(&mut self, item: u64, remarks: Remarks) {
+    pub(super) fn remark(&mut self, item: u64, remarks: ItemRemarks) {
         if let Some(slot) = self.slot(item) {
             slot.remarks = remarks;
         }
@@ -100,42 +100,42 @@ impl<T> Window<T> {
     /// Marks the item as submitted to its twin.
     pub(super) fn given(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
-            && let State::Waiting(text) = &mut slot.state
+            && let LineState::Waiting(text) = &mut slot.state
         {
-            slot.state = State::UnderWay(std::mem::take(text));
+            slot.state = LineState::UnderWay(std::mem::take(text));
         }
     }
 
     /// The core was too busy for it: it waits again.
     pub(super) fn not_taken(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
-            && let State::UnderWay(text) = &mut slot.state
+            && let LineState::UnderWay(text) = &mut slot.state
         {
-            slot.state = State::Waiting(std::mem::take(text));
+            slot.state = LineState::Waiting(std::mem::take(text));
         }
     }
 
     /// A line that asks for nothing that can be done.
-    pub(super) fn push_refused(&mut self, line: u64, named: Named, problem: Problem) {
-        self.add(line, named, 0, State::Finished(Err(problem.shortened())));
+    pub(super) fn push_refused(&mut self, line: u64, named: ResultSubject, problem: HttpProblem) {
+        self.add(line, named, 0, LineState::Finished(Err(problem.shortened())));
     }
 
-    fn add(&mut self, line: u64, named: Named, bytes: usize, state: State<T>) -> u64 {
+    fn add(&mut self, line: u64, named: ResultSubject, bytes: usize, state: LineState<T>) -> u64 {
         let bytes = bytes + BATCH_ITEM_BYTES;
         self.bytes += bytes;
-        self.slots.push_back(Slot { line, named, remarks: Remarks::default(), bytes, state });
+        self.slots.push_back(PendingLine { line, named, remarks: ItemRemarks::default(), bytes, state });
         self.in_flight.inc();
         self.first + (self.slots.len() - 1) as u64
     }
 
-    fn slot(&mut self, item: u64) -> Option<&mut Slot<T>> {
+    fn slot(&mut self, item: u64) -> Option<&mut PendingLine<T>> {
         self.slots.get_mut(item.checked_sub(self.first)? as usize)
     }
 
     /// Records an item's outcome, which holds `outcome_bytes`.
-    pub(super) fn finish(&mut self, item: u64, outcome: Result<T, Problem>, outcome_bytes: usize) {
+    pub(super) fn finish(&mut self, item: u64, outcome: Result<T, HttpProblem>, outcome_bytes: usize) {
         if let Some(slot) = self.slot(item) {
-            slot.state = State::Finished(outcome.map_err(Problem::shortened));
+            slot.state = LineState::Finished(outcome.map_err(HttpProblem::shortened));
             let kept = std::mem::replace(&mut slot.bytes, BATCH_ITEM_BYTES + outcome_bytes);
             self.bytes = self.bytes - kept + BATCH_ITEM_BYTES + outcome_bytes;
         }
@@ -144,8 +144,8 @@ impl<T> Window<T> {
     /// The line of an item that is not finished.
     pub(super) fn text(&mut self, item: u64) -> Option<&[u8]> {
         match &self.slot(item)?.state {
-            State::Waiting(text) | State::UnderWay(text) => Some(text),
-            State::Finished(_) => None,
+            LineState::Waiting(text) | LineState::UnderWay(text) => Some(text),
+            LineState::Finished(_) => None,
         }
     }
 
@@ -154,26 +154,26 @@ impl<T> Window<T> {
         let at = item.saturating_sub(self.first) as usize;
         let mut from_here = self.slots.iter().skip(at);
         let twin = from_here.next().and_then(|slot| slot.named.as_str());
-        from_here.any(|later| later.named.as_str() == twin && !matches!(later.state, State::Waiting(_)))
+        from_here.any(|later| later.named.as_str() == twin && !matches!(later.state, LineState::Waiting(_)))
     }
 
     /// The next result in order, once it is known.
-    pub(super) fn pop(&mut self) -> Option<Finished<T>> {
-        if !matches!(self.slots.front()?.state, State::Finished(_)) {
+    pub(super) fn pop(&mut self) -> Option<FinishedLine<T>> {
+        if !matches!(self.slots.front()?.state, LineState::Finished(_)) {
             return None;
         }
-        let Slot { line, named, remarks, bytes, state } = self.slots.pop_front()?;
+        let PendingLine { line, named, remarks, bytes, state } = self.slots.pop_front()?;
         self.first += 1;
         self.bytes -= bytes;
         self.in_flight.dec();
         match state {
-            State::Finished(outcome) => Some(Finished { line, named, remarks, outcome }),
-            State::Waiting(_) | State::UnderWay(_) => None,
+            LineState::Finished(outcome) => Some(FinishedLine { line, named, remarks, outcome }),
+            LineState::Waiting(_) | LineState::UnderWay(_) => None,
         }
     }
 }
 
-impl<T> Drop for Window<T> {
+impl<T> Drop for BatchWindow<T> {
     fn drop(&mut self) {
         while self.slots.pop_front().is_some() {
             self.in_flight.dec();
@@ -192,9 +192,9 @@ mod tests {
     #[test]
     fn results_leave_in_the_order_of_the_lines() {
         let gauge = Gauge::default();
-        let mut window = Window::<()>::new(0, gauge.clone());
+        let mut window = BatchWindow::<()>::new(0, gauge.clone());
         let items: Vec<u64> = ["a", "b", "c"].iter().zip(1..).map(|(id, n)| window.push(n, twin(id), b"x")).collect();
-        window.push_refused(9, Named::Nobody, Problem::internal("x"));
+        window.push_refused(9, ResultSubject::Nobody, HttpProblem::internal("x"));
         assert_eq!((items.clone(), gauge.get()), (vec![0, 1, 2], 4));
         window.finish(items[1], Ok(()), 0);
         assert!(window.pop().is_none(), "the first is not known yet");
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn it_is_full_by_items_and_by_bytes_and_gives_its_count_back() {
         let gauge = Gauge::default();
-        let mut window = Window::<()>::new(0, gauge.clone());
+        let mut window = BatchWindow::<()>::new(0, gauge.clone());
         let mut items = 0;
         while window.has_room() {
             window.push(1, twin("a"), b"{}");
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(items, BATCH_WINDOW_ITEMS_MAX);
         drop(window);
         assert_eq!(gauge.get(), 0);
-        let mut window = Window::<()>::new(0, gauge);
+        let mut window = BatchWindow::<()>::new(0, gauge);
         let text = vec![b' '; 64 * 1024];
         while window.has_room() {
             window.push(1, twin("a"), &text);
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn room_for_outcomes_is_kept_until_they_are_there() {
-        let mut window = Window::<()>::new(BATCH_WINDOW_BYTES_MAX / 4, Gauge::default());
+        let mut window = BatchWindow::<()>::new(BATCH_WINDOW_BYTES_MAX / 4, Gauge::default());
         let items: Vec<u64> =
             std::iter::from_fn(|| window.has_room().then(|| window.push(1, twin("a"), b"x"))).collect();
         assert_eq!(items.len(), 4);
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn an_item_is_overtaken_by_a_later_one_of_its_twin_only() {
-        let mut window = Window::<()>::new(0, Gauge::default());
+        let mut window = BatchWindow::<()>::new(0, Gauge::default());
         let items: Vec<u64> = ["a", "b", "a"].iter().map(|id| window.push(1, twin(id), b"x")).collect();
         window.given(items[0]);
         assert!(!window.is_overtaken(items[0]), "the later one was not given");

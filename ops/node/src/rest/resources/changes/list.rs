@@ -12,15 +12,17 @@ use utoipa::ToSchema;
 
 use super::view::ChangeBody;
 use crate::limits::{BODY_TIMEOUT, CHANGE_FAULTS_SHOWN_MAX, CHANGE_LINE_BYTES_MAX, CHANGE_LINES_AT_ONCE};
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::openapi::section_schema::SectionInput;
-use crate::rest::request::body::{Accepts, check_content_type, without_reserved};
+use crate::rest::request::body::{AcceptedContentType, check_content_type, without_reserved};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::change_id;
-use crate::rest::resources::batch::{BadItem, Line, Lines, begins_a_text, is_blank, not_ndjson, of_twin, parse};
+use crate::rest::resources::batch::{
+    BadItem, BodyLine, LineSplitter, begins_a_text, is_blank, not_ndjson, of_twin, parse,
+};
 use crate::rest::routing::guard::audit_detail;
 
 /// A line of a list: one twin and its patches.
@@ -66,12 +68,12 @@ pub(crate) struct FaultBody {
 
 /// Faults of a list, all counted and some kept.
 #[derive(Default)]
-struct Faults {
+struct ListFaults {
     count: u64,
     kept: Vec<FaultBody>,
 }
 
-impl Faults {
+impl ListFaults {
     fn add(&mut self, line: u64, device_id: Option<String>, code: &'static str, detail: String) {
         self.count += 1;
         if self.kept.len() < CHANGE_FAULTS_SHOWN_MAX {
@@ -97,13 +99,18 @@ impl Faults {
         (status = 409, description = "It takes no list, or has begun"),
     ),
 )]
-pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let begins = Query::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
+pub(crate) async fn put(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    let begins = QueryParameters::read(&request, &["begin"])?.flag("begin")?.unwrap_or(true);
     keyless(&request, "a list (another one takes its place)")?;
-    check_content_type(&request, Accepts::Ndjson)?;
+    check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
     let mut list = rest.cluster.begin_change_list(&id).await?;
-    let (mut lines, mut part, mut faults) = (Lines::new(CHANGE_LINE_BYTES_MAX), Vec::new(), Faults::default());
+    let (mut lines, mut part, mut faults) =
+        (LineSplitter::new(CHANGE_LINE_BYTES_MAX), Vec::new(), ListFaults::default());
     let mut payload = payload.into_inner();
     loop {
         let chunk = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| {
@@ -111,11 +118,11 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
                 "nothing more of the list came for {} s: send it again, from its first line",
                 BODY_TIMEOUT.as_secs()
             );
-            Problem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
+            HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
         })?;
         let is_last = chunk.is_none();
         if let Some(chunk) = chunk {
-            let broken = |error| Problem::bad_request("broken-body", format!("the body broke off: {error}"));
+            let broken = |error| HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"));
             lines.push(chunk.map_err(broken)?);
         }
         while let Some((number, line)) = lines.next().or_else(|| if is_last { lines.last() } else { None }) {
@@ -135,11 +142,16 @@ pub(crate) async fn put(request: HttpRequest, payload: Payload, rest: Data<Rest>
 }
 
 /// Reads a line into the part that is sent on next.
-fn take_line(number: u64, line: Line, part: &mut Vec<(u64, ListedTwin)>, faults: &mut Faults) -> Result<(), Problem> {
+fn take_line(
+    number: u64,
+    line: BodyLine,
+    part: &mut Vec<(u64, ListedTwin)>,
+    faults: &mut ListFaults,
+) -> Result<(), HttpProblem> {
     let bytes = match line {
-        Line::Whole(bytes) if is_blank(&bytes) => return Ok(()),
-        Line::Whole(bytes) => bytes,
-        Line::TooLong(length) => {
+        BodyLine::Whole(bytes) if is_blank(&bytes) => return Ok(()),
+        BodyLine::Whole(bytes) => bytes,
+        BodyLine::TooLong(length) => {
             let detail = format!("the line has {length} bytes, the limit is {CHANGE_LINE_BYTES_MAX}");
             faults.add(number, None, "too-large", detail);
             return Ok(());
@@ -166,19 +178,23 @@ fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
             let detail = format!("{member} is a merge patch: a JSON object");
-            Err(bad(Problem::rule("not-an-object", format!("/{member}"), detail)))
+            Err(bad(HttpProblem::rule("not-an-object", format!("/{member}"), detail)))
         }
     };
     let (tags, desired) = (section("tags")?, section("desired")?);
     if tags.is_none() && desired.is_none() {
         let detail = "the line sets nothing: it has `desired`, `tags` or both";
-        return Err(bad(Problem::rule("missing-member", "/desired", detail)));
+        return Err(bad(HttpProblem::rule("missing-member", "/desired", detail)));
     }
     Ok(ListedTwin { twin, tags, desired })
 }
 
 /// Gives a part of the list to the cluster.
-async fn add(list: &mut ChangeList, part: &mut Vec<(u64, ListedTwin)>, faults: &mut Faults) -> Result<(), Problem> {
+async fn add(
+    list: &mut ChangeList,
+    part: &mut Vec<(u64, ListedTwin)>,
+    faults: &mut ListFaults,
+) -> Result<(), HttpProblem> {
     let (numbers, twins): (Vec<_>, Vec<_>) = std::mem::take(part).into_iter().unzip();
     let names: Vec<_> = twins.iter().map(|listed: &ListedTwin| listed.twin.clone()).collect();
     for ((number, twin), outcome) in numbers.into_iter().zip(names).zip(list.add(twins).await?) {

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::limits::{METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN};
 use crate::rest::request::body::members_at;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::parse_method;
 use crate::rest::resources::methods::seconds;
 
@@ -37,11 +37,11 @@ impl From<ChangeMethod> for MethodBody {
 }
 
 /// Reads the member `method` of a change.
-pub(super) fn read(method: Value) -> Result<ChangeMethod, Problem> {
+pub(super) fn read(method: Value) -> Result<ChangeMethod, HttpProblem> {
     let known = ["name", "payload", "timeoutSeconds"];
     let mut given = members_at(&Path::from_keys(["method"]), method, &known, "a method")?;
     let Some(Value::String(name)) = given.remove("name") else {
-        return Err(Problem::rule("missing-member", "/method/name", "a method has a name, such as \"reboot\""));
+        return Err(HttpProblem::rule("missing-member", "/method/name", "a method has a name, such as \"reboot\""));
     };
     let name = parse_method(name.into()).map_err(|problem| problem.at("/method/name"))?;
     let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX);

@@ -1,12 +1,12 @@
 //! The body that begins a change.
 
 use twin_cluster::limits::CHANGE_SETTLE_DEFAULT;
-use twin_cluster::{ChangePlan, Rule, Targets, Wave};
+use twin_cluster::{ChangePlan, ChangeTargets, RolloutWave, Rule};
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::path::Path;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
-use twin_query::Question;
+use twin_query::ParsedQuery;
 use utoipa::ToSchema;
 
 use super::duration;
@@ -14,7 +14,7 @@ use super::method::{self, MethodBody};
 use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, CHANGE_WHERE_CHARACTERS_MAX};
 use crate::rest::openapi::section_schema::SectionInput;
 use crate::rest::request::body::{members, members_at, without_reserved};
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::not_understood;
 
 /// A change of many twins.
@@ -95,32 +95,34 @@ const MEMBERS: [&str; 12] =
     ["id", "where", "list", "desired", "tags", "method", "startAt", "waves", "next", "halt", "atLeast", "settle"];
 
 /// Reads a body. A member that is null is not given.
-pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
+pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
     let mut given = members(body, &MEMBERS, "a change")?;
     given.retain(|_, value| *value != Value::Null);
     let id = match given.remove("id") {
-        Some(Value::String(id)) => ChangeId::new(&id).map_err(|error| Problem::rule("id", "/id", error.to_string()))?,
-        _ => return Err(Problem::rule("missing-member", "/id", "a change has an id, such as \"prices-1223\"")),
+        Some(Value::String(id)) => {
+            ChangeId::new(&id).map_err(|error| HttpProblem::rule("id", "/id", error.to_string()))?
+        }
+        _ => return Err(HttpProblem::rule("missing-member", "/id", "a change has an id, such as \"prices-1223\"")),
     };
     let targets = targets(&mut given)?;
     let (tags, desired) = (section(&mut given, "tags")?, section(&mut given, "desired")?);
     let method = given.remove("method").map(method::read).transpose()?;
     match (&targets, tags.is_none() && desired.is_none()) {
-        (Targets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
+        (ChangeTargets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}
         _ if method.is_some() => {
             let detail = "a change that calls a method has `where`, and no `list`, `desired`, `tags` or `settle`";
-            return Err(Problem::rule("method", "/method", detail));
+            return Err(HttpProblem::rule("method", "/method", detail));
         }
-        (Targets::List, false) => {
-            return Err(Problem::rule(
+        (ChangeTargets::List, false) => {
+            return Err(HttpProblem::rule(
                 "list",
                 "/list",
                 "a list has the values of each twin: leave out `desired` and `tags`",
             ));
         }
-        (Targets::List, true) | (_, false) => {}
+        (ChangeTargets::List, true) | (_, false) => {}
         (_, true) => {
-            return Err(Problem::rule(
+            return Err(HttpProblem::rule(
                 "missing-member",
                 "/desired",
                 "a change sets `desired`, `tags` or both, or calls a `method`",
@@ -130,7 +132,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
     let start_at = match text(&mut given, "startAt", "a time such as \"2026-12-24T00:00:00+01:00\"")? {
         None => None,
         Some(at) => Some(parse_time(&at).ok_or_else(|| {
-            Problem::rule(
+            HttpProblem::rule(
                 "time",
                 "/startAt",
                 format!("{at:?} is no time of RFC 3339, such as \"2026-12-24T00:00:00+01:00\""),
@@ -144,7 +146,11 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
         None => 1,
         Some(Value::Number(Number::Integer(count))) if (1..=10_000_000).contains(&count) => count.cast_unsigned(),
         Some(_) => {
-            return Err(Problem::rule("bad-number", "/atLeast", "atLeast is a number of devices from 1 to 10000000"));
+            return Err(HttpProblem::rule(
+                "bad-number",
+                "/atLeast",
+                "atLeast is a number of devices from 1 to 10000000",
+            ));
         }
     };
     let settle_ms = match text(&mut given, "settle", "a length of time such as \"PT30M\"")? {
@@ -155,7 +161,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
             duration::parse(&settle).filter(|settle| *settle <= most).ok_or_else(|| {
                 let detail =
                     format!("{settle:?} is no length of time of at most 30 days, such as \"PT30M\" or \"P1D\"");
-                Problem::rule("time", "/settle", detail)
+                HttpProblem::rule("time", "/settle", detail)
             })?
         }
     };
@@ -163,48 +169,48 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), Problem> {
     Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None }))
 }
 
-fn targets(given: &mut Members) -> Result<Targets, Problem> {
+fn targets(given: &mut Members) -> Result<ChangeTargets, HttpProblem> {
     let condition = text(given, "where", "the condition that a twin must fulfil, as a string")?;
     match (condition, given.remove("list")) {
         (Some(condition), None | Some(Value::Bool(false))) => {
             if condition.chars().count() > CHANGE_WHERE_CHARACTERS_MAX {
                 let detail = format!("where has at most {CHANGE_WHERE_CHARACTERS_MAX} characters");
                 return Err(
-                    Problem::rule("string-length", "/where", detail).with_limit(CHANGE_WHERE_CHARACTERS_MAX as u64)
+                    HttpProblem::rule("string-length", "/where", detail).with_limit(CHANGE_WHERE_CHARACTERS_MAX as u64)
                 );
             }
-            Question::parse_condition(&condition).map_err(|error| not_understood(&error).at("/where"))?;
-            Ok(Targets::Where(condition))
+            ParsedQuery::parse_condition(&condition).map_err(|error| not_understood(&error).at("/where"))?;
+            Ok(ChangeTargets::Where(condition))
         }
-        (None, Some(Value::Bool(true))) => Ok(Targets::List),
+        (None, Some(Value::Bool(true))) => Ok(ChangeTargets::List),
         _ => {
             let detail = "where says which twins are changed, such as \"tags.sku = '4711'\"; or list is true, and a list follows";
-            Err(Problem::rule("missing-member", "/where", detail))
+            Err(HttpProblem::rule("missing-member", "/where", detail))
         }
     }
 }
 
-fn text(given: &mut Members, member: &str, what: &str) -> Result<Option<String>, Problem> {
+fn text(given: &mut Members, member: &str, what: &str) -> Result<Option<String>, HttpProblem> {
     match given.remove(member) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.into())),
-        Some(_) => Err(Problem::rule("not-a-string", format!("/{member}"), format!("{member} is {what}"))),
+        Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} is {what}"))),
     }
 }
 
-fn section(given: &mut Members, member: &str) -> Result<Option<Value>, Problem> {
+fn section(given: &mut Members, member: &str) -> Result<Option<Value>, HttpProblem> {
     match given.remove(member) {
         None => Ok(None),
         Some(patch @ Value::Object(_)) => Ok(Some(without_reserved(patch))),
         Some(_) => {
             let detail = format!("{member} is a merge patch: a JSON object");
-            Err(Problem::rule("not-an-object", format!("/{member}"), detail))
+            Err(HttpProblem::rule("not-an-object", format!("/{member}"), detail))
         }
     }
 }
 
-fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
-    let wrong = |pointer: String, detail: &str| Problem::rule("waves", pointer, detail);
+fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
+    let wrong = |pointer: String, detail: &str| HttpProblem::rule("waves", pointer, detail);
     let shape = "a wave is {\"sites\": [\"store-1\"]} or {\"percent\": 10}";
     let waves = match given {
         None => return Ok(Vec::new()),
@@ -219,7 +225,7 @@ fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
         let place = Path::from_keys(["waves".to_owned(), at.to_string()]);
         let mut wave = members_at(&place, wave, &["sites", "percent"], "a wave")?;
         read.push(match (wave.remove("sites"), wave.remove("percent")) {
-            (None, Some(part)) => Wave::Percent(
+            (None, Some(part)) => RolloutWave::Percent(
                 percent(&part, 1)
                     .ok_or_else(|| wrong(format!("{place}/percent"), "percent is a number above 0, up to 100"))?,
             ),
@@ -230,7 +236,7 @@ fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
                     }
                     _ => Err(wrong(format!("{place}/sites"), "sites are ids of sites, as strings")),
                 };
-                Wave::Sites(sites.into_iter().map(site).collect::<Result<_, _>>()?)
+                RolloutWave::Sites(sites.into_iter().map(site).collect::<Result<_, _>>()?)
             }
             _ => {
                 return Err(wrong(
@@ -240,7 +246,7 @@ fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
             }
         });
     }
-    if read.last() != Some(&Wave::Percent(10_000)) {
+    if read.last() != Some(&RolloutWave::Percent(10_000)) {
         let detail =
             "the last wave is {\"percent\": 100}: all twins that are left. For some sites alone say so in `where`";
         return Err(wrong(format!("/waves/{}", read.len() - 1), detail));
@@ -249,12 +255,12 @@ fn waves(given: Option<Value>) -> Result<Vec<Wave>, Problem> {
 }
 
 /// In hundredths.
-fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, Problem> {
+fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, HttpProblem> {
     let Some(value) = given.remove(member) else { return Ok(None) };
     let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;
     let part = of_rule.remove(inner).and_then(|part| percent(&part, least));
     part.map(Some).ok_or_else(|| {
-        Problem::rule("bad-number", format!("/{member}/{inner}"), format!("{inner} is a number of at most 100"))
+        HttpProblem::rule("bad-number", format!("/{member}/{inner}"), format!("{inner} is a number of at most 100"))
     })
 }
 
@@ -289,7 +295,10 @@ mod tests {
         )
         .unwrap();
         let store = SiteId::new("store-1").unwrap();
-        assert_eq!(read.waves, [Wave::Sites(vec![store]), Wave::Percent(1250), Wave::Percent(10_000)]);
+        assert_eq!(
+            read.waves,
+            [RolloutWave::Sites(vec![store]), RolloutWave::Percent(1250), RolloutWave::Percent(10_000)]
+        );
         let rule = Rule { next_applied: Some(9800), halt_rejected: Some(200), at_least: 50, settle_ms: 1_800_000 };
         assert_eq!((read.rule, read.start_at.is_some()), (rule, true));
     }

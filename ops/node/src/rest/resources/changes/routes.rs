@@ -8,17 +8,17 @@ use twin_core::ids::ChangeId;
 
 use super::plan::{self, PlanBody};
 use super::view::{ChangeBody, ChangesBody};
-use crate::rest::Rest;
-use crate::rest::request::body::{Accepts, bodiless, read_json};
+use crate::rest::RestState;
+use crate::rest::request::body::{AcceptedContentType, bodiless, read_json};
 use crate::rest::request::document::json;
 use crate::rest::request::once::keyless;
-use crate::rest::request::problem::Problem;
-use crate::rest::request::query::Query;
+use crate::rest::request::problem::HttpProblem;
+use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::change_id;
 use crate::rest::routing::auth::admitted;
 use crate::rest::routing::guard::audit_detail;
 
-impl From<ChangeError> for Problem {
+impl From<ChangeError> for HttpProblem {
     fn from(error: ChangeError) -> Self {
         let conflict = |code| Self::new(StatusCode::CONFLICT, code, error.to_string());
         match &error {
@@ -38,8 +38,8 @@ impl From<ChangeError> for Problem {
     get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Changes of many twins, the newest first",
     responses((status = 200, description = "Those that have not ended, and the last hundred that have", body = ChangesBody)),
 )]
-pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     let changes = rest.cluster.changes().await?.into_iter().map(ChangeBody::brief).collect();
     json(StatusCode::OK, &ChangesBody { changes })
 }
@@ -56,10 +56,14 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<Rest>) -> Result<HttpR
                                       node has a release that knows no changes"),
     ),
 )]
-pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    Query::read(&request, &[])?;
+pub(crate) async fn post(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
     keyless(&request, "a change (its id says that it is the same)")?;
-    let (id, plan) = plan::read(read_json(&request, payload, Accepts::Json).await?.value)?;
+    let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     audit_detail(&request, format!("change {id}"));
     let by = admitted(&rest, &request)?.name.to_string();
     let (change, is_new) = rest.cluster.begin_change(&id, plan, &by).await?;
@@ -75,14 +79,14 @@ pub(crate) async fn post(request: HttpRequest, payload: Payload, rest: Data<Rest
     ),
     responses((status = 200, description = "The change", body = ChangeBody), (status = 404, description = "There is no such change")),
 )]
-pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
-    let query = Query::read(&request, &["by"])?;
+pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let query = QueryParameters::read(&request, &["by"])?;
     let by_site = match query.get("by") {
         None => false,
         Some("site") => true,
         Some(other) => {
             let detail = format!("query parameter \"by\" is `site`, not {other:?}");
-            return Err(Problem::bad_request("bad-parameter", detail));
+            return Err(HttpProblem::bad_request("bad-parameter", detail));
         }
     };
     let id = change_id(&request)?;
@@ -92,15 +96,15 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<Rest>) -> Result<HttpRe
 }
 
 /// Reads a request that has nothing but a change's id.
-async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, Problem> {
-    Query::read(request, &[])?;
+async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
+    QueryParameters::read(request, &[])?;
     keyless(request, "this (done twice it changes nothing)")?;
     let id = change_id(request)?;
     bodiless(payload, "this").await?;
     Ok(id)
 }
 
-fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, Problem> {
+fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpProblem> {
     json(StatusCode::OK, &ChangeBody::new(change?))
 }
 
@@ -112,7 +116,11 @@ fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, Proble
         (status = 404, description = "There is no such change"), (status = 409, description = "It is over"),
     ),
 )]
-pub(crate) async fn pause(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn pause(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.pause_change(&id).await)
 }
@@ -126,7 +134,11 @@ pub(crate) async fn pause(request: HttpRequest, payload: Payload, rest: Data<Res
         (status = 409, description = "It is over"),
     ),
 )]
-pub(crate) async fn resume(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn resume(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.resume_change(&id).await)
 }
@@ -139,7 +151,11 @@ pub(crate) async fn resume(request: HttpRequest, payload: Payload, rest: Data<Re
         (status = 409, description = "It has completed"),
     ),
 )]
-pub(crate) async fn cancel(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn cancel(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     shown(rest.cluster.cancel_change(&id).await)
 }
@@ -155,7 +171,11 @@ pub(crate) async fn cancel(request: HttpRequest, payload: Payload, rest: Data<Re
         (status = 409, description = "It calls a method, or ended so long ago that only its counts are left, or as many changes are under way as may be"),
     ),
 )]
-pub(crate) async fn revert(request: HttpRequest, payload: Payload, rest: Data<Rest>) -> Result<HttpResponse, Problem> {
+pub(crate) async fn revert(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     let by = admitted(&rest, &request)?.name.to_string();
     let (change, is_new) = rest.cluster.revert_change(&id, &by).await?;

@@ -1,7 +1,9 @@
 //! Changes as REST shows them.
 
 use serde::Serialize;
-use twin_cluster::{ChangeCounts, ChangeSample, ChangeState, ChangeView, Hold, Share, Tally, Targets, Wave};
+use twin_cluster::{
+    ChangeCounts, ChangeSample, ChangeState, ChangeTargets, ChangeView, PauseReason, RolloutWave, Share, Tally,
+};
 use twin_core::ids::SiteId;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -230,22 +232,22 @@ impl ChangeBody {
     /// Without counts.
     pub(super) fn new(change: ChangeView) -> Self {
         let (condition, reverts) = match change.plan.targets {
-            Targets::Where(condition) => (Some(condition), None),
-            Targets::Revert(other) => (None, Some(other.to_string())),
-            Targets::List => (None, None),
+            ChangeTargets::Where(condition) => (Some(condition), None),
+            ChangeTargets::Revert(other) => (None, Some(other.to_string())),
+            ChangeTargets::List => (None, None),
         };
         let why = change.hold.map(|hold| match hold {
-            Hold::Asked => "somebody paused it".to_owned(),
-            Hold::Rule(why) => why,
-            Hold::Restored => {
+            PauseReason::Asked => "somebody paused it".to_owned(),
+            PauseReason::Rule(why) => why,
+            PauseReason::Restored => {
                 "the cluster was restored from a backup, or a cell recovered: look what its devices have, and resume or cancel it".to_owned()
             }
         });
         let wave = |wave| match wave {
-            Wave::Sites(sites) => {
+            RolloutWave::Sites(sites) => {
                 WaveBody { sites: Some(sites.iter().map(SiteId::to_string).collect()), percent: None }
             }
-            Wave::Percent(part) => WaveBody { sites: None, percent: Some(f64::from(part) / 100.0) },
+            RolloutWave::Percent(part) => WaveBody { sites: None, percent: Some(f64::from(part) / 100.0) },
         };
         Self {
             id: change.id.to_string(),

@@ -13,20 +13,20 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The body of a client's request.
-pub(super) struct RequestBody {
+pub(super) struct ForwardedRequestBody {
     payload: Payload,
     /// `None`: it shows at the end.
     length: Option<u64>,
 }
 
-impl RequestBody {
+impl ForwardedRequestBody {
     pub(super) fn new(headers: &HeaderMap, payload: Payload) -> Self {
         let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.trim().parse().ok());
         Self { payload, length }
     }
 }
 
-impl Body for RequestBody {
+impl Body for ForwardedRequestBody {
     type Data = Bytes;
     type Error = PayloadError;
 
@@ -44,7 +44,7 @@ impl Body for RequestBody {
 }
 
 /// The body of the active node's answer. Dropping it ends the stream on that node.
-pub(crate) struct AnswerBody {
+pub(crate) struct ForwardedResponseBody {
     body: Incoming,
     /// Carries both bodies.
     _connection: AbortOnDropHandle<()>,
@@ -52,7 +52,7 @@ pub(crate) struct AnswerBody {
     closing: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
-impl AnswerBody {
+impl ForwardedResponseBody {
     pub(super) fn new(
         body: Incoming,
         connection: AbortOnDropHandle<()>,
@@ -62,7 +62,7 @@ impl AnswerBody {
     }
 }
 
-impl Stream for AnswerBody {
+impl Stream for ForwardedResponseBody {
     type Item = Result<Bytes, hyper::Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {

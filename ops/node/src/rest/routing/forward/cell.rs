@@ -10,22 +10,22 @@ use hyper::http::{Request, header};
 use serde::Deserialize;
 use tokio::io::duplex;
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::role::NodeRole;
 use twin_core::numbers::CellId;
 
-use super::bodies::{AnswerBody, RequestBody};
+use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 use super::connect::{connect, over};
 use super::heads::{CELL_HEADER, PART_HEADER};
 use crate::limits::{
     CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
 };
-use crate::rest::Rest;
+use crate::rest::RestState;
 use crate::rest::request::body::JSON;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 
 /// A request for one cell on behalf of a client.
 #[derive(Clone)]
-pub(crate) struct AskedOfCell {
+pub(crate) struct CellRequest {
     /// Path and query.
     pub(crate) target: String,
     /// `None`: it is a GET.
@@ -43,7 +43,7 @@ pub(crate) struct CellAnswer {
     /// Age of the copy that was read, if it was one.
     pub(crate) staleness_ms: Option<u64>,
     pub(crate) content_type: String,
-    pub(crate) body: AnswerBody,
+    pub(crate) body: ForwardedResponseBody,
 }
 
 impl CellAnswer {
@@ -67,7 +67,7 @@ pub(crate) enum CellFailure {
     /// The cell may have got the request.
     Lost(String),
     /// The cell's refusal, which holds for the client's request as well.
-    Refused(Problem),
+    Refused(HttpProblem),
 }
 
 impl From<String> for CellFailure {
@@ -79,7 +79,7 @@ impl From<String> for CellFailure {
 /// A refusal of another node.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Refused {
+struct RemoteRefusal {
     code: String,
     detail: String,
     limit: Option<u64>,
@@ -105,11 +105,11 @@ const PASSED_ON: [&str; 10] = [
 /// # Errors
 /// 503 `unavailable`, with the name of the cell; or what the cell refuses.
 pub(crate) async fn ask_cell(
-    rest: &Rest,
+    rest: &RestState,
     request: &HttpRequest,
     cell: CellId,
-    asked: &AskedOfCell,
-) -> Result<CellAnswer, Problem> {
+    asked: &CellRequest,
+) -> Result<CellAnswer, HttpProblem> {
     let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
     loop {
         let why = match ask_cell_once(rest, request, cell, asked).await {
@@ -125,18 +125,18 @@ pub(crate) async fn ask_cell(
 }
 
 /// A cell gives no part of an answer, and so there is none.
-pub(crate) fn unavailable(rest: &Rest, cell: CellId, why: &str) -> Problem {
+pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
     let detail = format!("cell {name} does not answer, and without it the answer would not be whole: {why}");
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
 /// Sends a request to the node that leads a cell, once.
 pub(crate) async fn ask_cell_once(
-    rest: &Rest,
+    rest: &RestState,
     request: &HttpRequest,
     cell: CellId,
-    asked: &AskedOfCell,
+    asked: &CellRequest,
 ) -> Result<CellAnswer, CellFailure> {
     let client = request.peer_addr();
     let is_here = || asked.is_stale && rest.cluster.has_part_in(cell);
@@ -146,7 +146,7 @@ pub(crate) async fn ask_cell_once(
         let (near, far) = duplex(CELL_STREAM_BYTES);
         own.serve(Box::new(far), client).await.map_err(|error| error.to_string())?;
         over(Box::new(near)).await?
-    } else if let Role::Standby { active: Some(leader) } = role {
+    } else if let NodeRole::Standby { active: Some(leader) } = role {
         connect(rest, &leader, client, asked.is_download).await?
     } else {
         return Err("no node is known to lead it".to_owned().into());
@@ -162,11 +162,11 @@ pub(crate) async fn ask_cell_once(
         sent = sent.header(*name, value);
     }
     let body = match &asked.body {
-        None => RequestBody::new(&HeaderMap::new(), Payload::None),
+        None => ForwardedRequestBody::new(&HeaderMap::new(), Payload::None),
         Some(body) => {
             let mut length = HeaderMap::new();
             length.insert(CONTENT_LENGTH, HeaderValue::from(body.len()));
-            RequestBody::new(&length, Payload::from(body.clone()))
+            ForwardedRequestBody::new(&length, Payload::from(body.clone()))
         }
     };
     let sent = sent.body(body).map_err(|error| error.to_string())?;
@@ -178,22 +178,27 @@ pub(crate) async fn ask_cell_once(
     let staleness_ms = text("twinmesh-staleness-ms").and_then(|age| age.parse().ok());
     let content_type = text("content-type").unwrap_or_default().to_owned();
     let status = StatusCode::from_u16(answer.status().as_u16()).map_err(|error| error.to_string())?;
-    let answer = CellAnswer { staleness_ms, content_type, body: AnswerBody::new(answer.into_body(), connection, None) };
+    let answer = CellAnswer {
+        staleness_ms,
+        content_type,
+        body: ForwardedResponseBody::new(answer.into_body(), connection, None),
+    };
     if status == StatusCode::OK {
         return Ok(answer);
     }
     let refused = serde_json::from_slice(&answer.bytes().await?);
-    let refused: Refused = refused.map_err(|_| format!("it answered {status}"))?;
+    let refused: RemoteRefusal = refused.map_err(|_| format!("it answered {status}"))?;
     let Some(code) = PASSED_ON.into_iter().find(|code| *code == refused.code) else {
         return Err(refused.detail.into());
     };
-    let problem = refused.limit.into_iter().fold(Problem::new(status, code, refused.detail), Problem::with_limit);
+    let problem =
+        refused.limit.into_iter().fold(HttpProblem::new(status, code, refused.detail), HttpProblem::with_limit);
     let after = refused.retry_after_ms.map(std::time::Duration::from_millis);
-    Err(CellFailure::Refused(after.into_iter().fold(problem, Problem::retry_after)))
+    Err(CellFailure::Refused(after.into_iter().fold(problem, HttpProblem::retry_after)))
 }
 
 /// The form in which another node wants this one's part of an answer; `None`: a client wants an answer.
 pub(crate) fn wanted_part(request: &HttpRequest) -> Option<&str> {
-    request.conn_data::<super::serve::FromStandby>()?;
+    request.conn_data::<super::serve::FromStandbyMarker>()?;
     request.headers().get(PART_HEADER)?.to_str().ok()
 }

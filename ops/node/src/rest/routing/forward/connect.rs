@@ -6,21 +6,21 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use twin_cluster::membership::Member;
+use twin_cluster::membership::ClusterMember;
 
-use super::bodies::RequestBody;
+use super::bodies::ForwardedRequestBody;
 use super::nodes::ByteStream;
 use crate::limits::{FORWARD_BUFFER_BYTES_MAX, FORWARD_OPEN_TIMEOUT};
-use crate::rest::Rest;
+use crate::rest::RestState;
 
 /// Connects to a node, and returns the request sender and the task that carries both bodies. `is_download` marks a request for a backup or
 /// an export. The node received nothing if this fails.
 pub(super) async fn connect(
-    rest: &Rest,
-    to: &Member,
+    rest: &RestState,
+    to: &ClusterMember,
     client: Option<SocketAddr>,
     is_download: bool,
-) -> Result<(SendRequest<RequestBody>, AbortOnDropHandle<()>), String> {
+) -> Result<(SendRequest<ForwardedRequestBody>, AbortOnDropHandle<()>), String> {
     let opened = timeout(FORWARD_OPEN_TIMEOUT, rest.nodes.open(to, client, is_download)).await;
     over(opened.map_err(|late| late.to_string())?.map_err(|error| error.to_string())?).await
 }
@@ -28,7 +28,7 @@ pub(super) async fn connect(
 /// Sets up the request sender and its task over a stream that is already open.
 pub(super) async fn over(
     stream: Box<dyn ByteStream>,
-) -> Result<(SendRequest<RequestBody>, AbortOnDropHandle<()>), String> {
+) -> Result<(SendRequest<ForwardedRequestBody>, AbortOnDropHandle<()>), String> {
     let connecting = http1::Builder::new().max_buf_size(FORWARD_BUFFER_BYTES_MAX).handshake(TokioIo::new(stream)).await;
     let (sender, connection) = connecting.map_err(|error| error.to_string())?;
     // Its end, early or not, shows in the answer.

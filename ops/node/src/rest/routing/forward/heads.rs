@@ -10,7 +10,7 @@ use hyper::http;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::bodies::{AnswerBody, RequestBody};
+use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 
 /// The header with the number of the cell that a request is for, if there are several. Only the forwarding node sets it.
 pub(crate) const CELL_HEADER: &str = "twinmesh-cell";
@@ -41,8 +41,8 @@ fn passes(name: &str, named: &str) -> bool {
 /// A client's request as it is sent on. The two sides have different versions of the `http` crate, so each part is read anew.
 pub(super) fn request_of(
     request: &ServiceRequest,
-    body: RequestBody,
-) -> Result<http::Request<RequestBody>, http::Error> {
+    body: ForwardedRequestBody,
+) -> Result<http::Request<ForwardedRequestBody>, http::Error> {
     let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
     let mut sent = http::Request::builder().method(request.method().as_str()).uri(target).body(body)?;
     let given = request.headers();
@@ -78,7 +78,7 @@ pub(super) fn answer_of(
     }
     // Event streams go on for ever: they end when this node stops, as its own do.
     let is_endless = text(&head.headers, &CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/event-stream"));
-    let body = AnswerBody::new(body, connection, is_endless.then(|| closing.clone().cancelled_owned()));
+    let body = ForwardedResponseBody::new(body, connection, is_endless.then(|| closing.clone().cancelled_owned()));
     match text(&head.headers, &CONTENT_LENGTH).and_then(|length| length.parse().ok()) {
         Some(length) => response.body(SizedStream::new(length, body)),
         None => response.body(BodyStream::new(body)),
@@ -109,7 +109,7 @@ mod tests {
             .append_header(("accept", "a"))
             .append_header(("accept", "b"))
             .to_srv_request();
-        let body = RequestBody::new(request.headers(), Payload::None);
+        let body = ForwardedRequestBody::new(request.headers(), Payload::None);
         let sent = request_of(&request, body).unwrap();
         assert_eq!(sent.uri(), "/api/v1/twins?site=a%2Eb");
         let mut headers: Vec<_> =

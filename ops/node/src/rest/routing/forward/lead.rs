@@ -2,16 +2,16 @@
 
 use tokio::time::timeout;
 use twin_cluster::Cluster;
-use twin_cluster::membership::Member;
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::ClusterMember;
+use twin_cluster::membership::role::NodeRole;
 
 use crate::limits::LEAD_PATIENCE;
 
 /// The node that leads, if that is known to be another one.
-fn other(role: &Role) -> Option<&Member> {
+fn other(role: &NodeRole) -> Option<&ClusterMember> {
     match role {
-        Role::Standby { active } => active.as_ref(),
-        Role::Active | Role::TakingOver => None,
+        NodeRole::Standby { active } => active.as_ref(),
+        NodeRole::Active | NodeRole::TakingOver => None,
     }
 }
 
@@ -27,11 +27,11 @@ pub(crate) async fn until_another_leads(cluster: &Cluster) {
 }
 
 /// Resolves once this node has lost the lead, with the node that has it. `None`: after [`LEAD_PATIENCE`] none is known to have it.
-pub(crate) async fn lead_lost(cluster: &Cluster) -> Option<Member> {
+pub(crate) async fn lead_lost(cluster: &Cluster) -> Option<ClusterMember> {
     let mut roles = cluster.roles();
     loop {
         let _ = roles.wait_for(|role| !role.is_active()).await;
-        let is_settled = |role: &Role| role.is_active() || other(role).is_some();
+        let is_settled = |role: &NodeRole| role.is_active() || other(role).is_some();
         let settled = timeout(LEAD_PATIENCE, roles.wait_for(is_settled)).await;
         let Ok(Ok(role)) = settled else { return None };
         if let Some(member) = other(&role) {

@@ -20,10 +20,12 @@ mod serve;
 mod tests;
 
 pub(crate) use ask::{ask, look};
-pub(crate) use bodies::AnswerBody;
-pub(crate) use cell::{AskedOfCell, CellAnswer, CellFailure, ask_cell, ask_cell_once, unavailable, wanted_part};
+pub(crate) use bodies::ForwardedResponseBody;
+pub(crate) use cell::{CellAnswer, CellFailure, CellRequest, ask_cell, ask_cell_once, unavailable, wanted_part};
 pub(crate) use heads::{CELL_HEADER, PART_HEADER};
 pub(crate) use lead::{another_leads, lead_lost, until_another_leads};
-pub(crate) use nodes::{Active, Alone, OfAllCells, OfCell, OfCluster, OtherNodes};
+pub(crate) use nodes::{
+    ActiveNode, AllCellsRouting, ClusterRouting, NodeRouting, RemoteCellRouting, SingleNodeRouting,
+};
 pub(crate) use send::{forward, forward_to_named};
-pub(crate) use serve::{Forwarded, ForwardedStreams, FromStandby, serve};
+pub(crate) use serve::{ForwardedClientStream, ForwardedStreams, FromStandbyMarker, serve};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use twin_cluster::Cluster;
-use twin_cluster::membership::Member;
-use twin_cluster::membership::role::Role;
+use twin_cluster::membership::ClusterMember;
+use twin_cluster::membership::role::NodeRole;
 pub(crate) use twin_cluster::peers::ByteStream;
 use twin_core::numbers::CellId;
 
@@ -16,11 +16,11 @@ use crate::limits::ELECTION_RETRY_AFTER;
 
 /// The node that answers requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Active {
+pub(crate) enum ActiveNode {
     /// This node is the active one.
     Here,
     /// Another one.
-    There(Member),
+    There(ClusterMember),
     /// None at the moment.
     Nowhere {
         /// When there may be one again.
@@ -29,39 +29,41 @@ pub(crate) enum Active {
 }
 
 /// The way to the other nodes.
-pub(crate) trait OtherNodes: Send + Sync {
-    /// Asked for each request: must neither wait nor allocate where the answer is [`Active::Here`].
-    fn active(&self) -> Active;
+pub(crate) trait NodeRouting: Send + Sync {
+    /// Asked for each request: must neither wait nor allocate where the answer is [`ActiveNode::Here`].
+    fn active(&self) -> ActiveNode;
 
     /// How old this node's copy may be: it has all that was committed before. `None`: it cannot know.
     fn staleness(&self) -> Option<Duration>;
 
     /// All nodes of the cluster but this one, whether they run or not.
-    fn all(&self) -> Vec<Member>;
+    fn all(&self) -> Vec<ClusterMember>;
 
     /// Opens a stream to the REST of one of them, on behalf of a client at this address. What is sent over it arrives at
     /// [`ForwardedStreams::serve`](super::ForwardedStreams::serve) there. `is_download`: for a backup or an export.
     fn open(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
 }
 
-fn active(role: &Role) -> Active {
+fn active(role: &NodeRole) -> ActiveNode {
     match role {
-        Role::Active => Active::Here,
-        Role::Standby { active: Some(active) } => Active::There(active.clone()),
-        Role::Standby { active: None } | Role::TakingOver => Active::Nowhere { retry_after: ELECTION_RETRY_AFTER },
+        NodeRole::Active => ActiveNode::Here,
+        NodeRole::Standby { active: Some(active) } => ActiveNode::There(active.clone()),
+        NodeRole::Standby { active: None } | NodeRole::TakingOver => {
+            ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER }
+        }
     }
 }
 
 /// The routing of a node in a cluster: the cluster says which node is active, and its links lead there.
-pub(crate) struct OfCluster(pub(crate) Cluster);
+pub(crate) struct ClusterRouting(pub(crate) Cluster);
 
-impl OtherNodes for OfCluster {
-    fn active(&self) -> Active {
+impl NodeRouting for ClusterRouting {
+    fn active(&self) -> ActiveNode {
         self.0.with_role(active)
     }
 
@@ -69,13 +71,13 @@ impl OtherNodes for OfCluster {
         self.0.staleness()
     }
 
-    fn all(&self) -> Vec<Member> {
+    fn all(&self) -> Vec<ClusterMember> {
         self.0.other_nodes()
     }
 
     fn open(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
@@ -85,13 +87,13 @@ impl OtherNodes for OfCluster {
 }
 
 /// The routing for a cell that this node does not replicate.
-pub(crate) struct OfCell(pub(crate) Cluster, pub(crate) CellId);
+pub(crate) struct RemoteCellRouting(pub(crate) Cluster, pub(crate) CellId);
 
-impl OtherNodes for OfCell {
-    fn active(&self) -> Active {
+impl NodeRouting for RemoteCellRouting {
+    fn active(&self) -> ActiveNode {
         match active(&self.0.role_in(self.1)) {
             // It has got a part only now, which this request does not know.
-            Active::Here => Active::Nowhere { retry_after: ELECTION_RETRY_AFTER },
+            ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
             active => active,
         }
     }
@@ -100,66 +102,66 @@ impl OtherNodes for OfCell {
         None
     }
 
-    fn all(&self) -> Vec<Member> {
+    fn all(&self) -> Vec<ClusterMember> {
         self.0.other_nodes()
     }
 
     fn open(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        OfCluster(self.0.clone()).open(to, client, is_download)
+        ClusterRouting(self.0.clone()).open(to, client, is_download)
     }
 }
 
 /// The routing for a request to all cells: the node that was asked merges their answers.
-pub(crate) struct OfAllCells(pub(crate) Cluster);
+pub(crate) struct AllCellsRouting(pub(crate) Cluster);
 
-impl OtherNodes for OfAllCells {
-    fn active(&self) -> Active {
-        Active::Here
+impl NodeRouting for AllCellsRouting {
+    fn active(&self) -> ActiveNode {
+        ActiveNode::Here
     }
 
     fn staleness(&self) -> Option<Duration> {
         None
     }
 
-    fn all(&self) -> Vec<Member> {
+    fn all(&self) -> Vec<ClusterMember> {
         self.0.other_nodes()
     }
 
     fn open(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        OfCluster(self.0.clone()).open(to, client, is_download)
+        ClusterRouting(self.0.clone()).open(to, client, is_download)
     }
 }
 
 /// A node by itself.
 #[derive(Debug)]
-pub(crate) struct Alone;
+pub(crate) struct SingleNodeRouting;
 
-impl OtherNodes for Alone {
-    fn active(&self) -> Active {
-        Active::Here
+impl NodeRouting for SingleNodeRouting {
+    fn active(&self) -> ActiveNode {
+        ActiveNode::Here
     }
 
     fn staleness(&self) -> Option<Duration> {
         Some(Duration::ZERO)
     }
 
-    fn all(&self) -> Vec<Member> {
+    fn all(&self) -> Vec<ClusterMember> {
         Vec::new()
     }
 
     fn open(
         &self,
-        _to: &Member,
+        _to: &ClusterMember,
         _client: Option<SocketAddr>,
         _is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {

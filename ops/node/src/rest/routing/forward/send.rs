@@ -8,24 +8,24 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::web::Bytes;
 use tokio::time::{Instant, sleep_until};
 use twin_backup::MEDIA_TYPE;
-use twin_cluster::membership::Member;
+use twin_cluster::membership::ClusterMember;
 
-use super::bodies::RequestBody;
+use super::bodies::ForwardedRequestBody;
 use super::connect::connect;
 use super::heads::{CELL_HEADER, answer_of, request_of};
-use super::nodes::Active;
-use super::serve::FromStandby;
+use super::nodes::ActiveNode;
+use super::serve::FromStandbyMarker;
 use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER};
-use crate::rest::Rest;
-use crate::rest::connections::strangers::Stranger;
+use crate::rest::RestState;
+use crate::rest::connections::strangers::AnonymousConnection;
 use crate::rest::request::body::read_bytes;
 use crate::rest::request::once::KEY;
-use crate::rest::request::problem::Problem;
+use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::node_name;
 use crate::rest::routing::routes::API;
 
 /// Why there is no answer of the active node.
-enum Failure {
+enum ForwardFailure {
     /// The node received nothing of the request.
     Unreached(String),
     /// The node may have received the request.
@@ -35,7 +35,7 @@ enum Failure {
 }
 
 /// The part of a request that can be forwarded more than once.
-enum Content {
+enum ResendableBody {
     /// Nothing, as it reads: what a GET may carry is looked at by nobody, here or there.
     Nothing,
     /// The body of a change with an idempotency key, by which the active node knows it again.
@@ -47,9 +47,9 @@ enum Content {
 /// The paths of queries, in the admin REST and in Azure's.
 const QUESTIONS: [&str; 2] = ["/api/v1/query", "/devices/query"];
 
-impl Content {
+impl ResendableBody {
     /// `None`: it may be sent on once, and its body stays with it.
-    async fn of(request: &mut ServiceRequest) -> Result<Option<Self>, Problem> {
+    async fn of(request: &mut ServiceRequest) -> Result<Option<Self>, HttpProblem> {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Some(Self::Nothing));
         }
@@ -76,34 +76,36 @@ impl Content {
 }
 
 /// The active node's answer to a request. `None`: this node is the active one, and the request is as it was.
-pub(crate) async fn forward(rest: &Rest, request: &mut ServiceRequest) -> Option<HttpResponse> {
+pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
     let node = match rest.nodes.active() {
-        Active::Here => return None,
-        Active::There(node) => node,
-        Active::Nowhere { retry_after } => {
+        ActiveNode::Here => return None,
+        ActiveNode::There(node) => node,
+        ActiveNode::Nowhere { retry_after } => {
             let detail =
                 "no node is active at the moment: the others are choosing one, or too few of them reach each other";
             return Some(HttpResponse::from_error(no_active_node(detail).retry_after(retry_after)));
         }
     };
-    if request.conn_data::<FromStandby>().is_some() {
+    if request.conn_data::<FromStandbyMarker>().is_some() {
         let detail = "the request was sent on to a node that is not active any more; nothing was changed";
         return Some(HttpResponse::from_error(no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
     }
-    let content = match Content::of(request).await {
+    let content = match ResendableBody::of(request).await {
         Ok(content) => content,
         Err(problem) => return Some(HttpResponse::from_error(problem)),
     };
-    let payload = content.as_ref().map_or_else(|| request.take_payload(), Content::payload);
+    let payload = content.as_ref().map_or_else(|| request.take_payload(), ResendableBody::payload);
     let problem = match send(rest, &node, request, payload).await {
         Ok(answer) => return Some(answer),
-        Err(Failure::Broken(error)) => Problem::bad_request("broken-body", format!("the body broke off: {error}")),
-        Err(Failure::Unreached(error)) => {
+        Err(ForwardFailure::Broken(error)) => {
+            HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"))
+        }
+        Err(ForwardFailure::Unreached(error)) => {
             tracing::debug!(node = node.name, %error, "the active node was not reached");
             let detail = "the active node cannot be reached from this one; nothing was changed";
             no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)
         }
-        Err(Failure::Lost(error)) => {
+        Err(ForwardFailure::Lost(error)) => {
             tracing::debug!(node = node.name, %error, "the active node was lost before it answered");
             match content {
                 Some(content) => return repeat(rest, request, &content).await,
@@ -115,24 +117,24 @@ pub(crate) async fn forward(rest: &Rest, request: &mut ServiceRequest) -> Option
 }
 
 /// Sends a request again whose answer was lost, once, as soon as there is an active node that takes it. `None`: that is this one.
-async fn repeat(rest: &Rest, request: &mut ServiceRequest, content: &Content) -> Option<HttpResponse> {
-    let reads = !matches!(content, Content::Kept(_));
+async fn repeat(rest: &RestState, request: &mut ServiceRequest, content: &ResendableBody) -> Option<HttpResponse> {
+    let reads = !matches!(content, ResendableBody::Kept(_));
     let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
     while Instant::now() < deadline {
         match rest.nodes.active() {
-            Active::Here => {
-                if !matches!(content, Content::Nothing) {
+            ActiveNode::Here => {
+                if !matches!(content, ResendableBody::Nothing) {
                     request.set_payload(content.payload());
                 }
                 return None;
             }
-            Active::Nowhere { .. } => {}
-            Active::There(node) => match send(rest, &node, request, content.payload()).await {
+            ActiveNode::Nowhere { .. } => {}
+            ActiveNode::There(node) => match send(rest, &node, request, content.payload()).await {
                 // It says that nothing was changed, which is true of this time only.
                 Ok(answer) if !reads && is_for_now(answer.status()) => {}
                 Ok(answer) => return Some(answer),
-                Err(Failure::Unreached(_)) => {}
-                Err(Failure::Lost(_) | Failure::Broken(_)) => break,
+                Err(ForwardFailure::Unreached(_)) => {}
+                Err(ForwardFailure::Lost(_) | ForwardFailure::Broken(_)) => break,
             },
         }
         sleep_until(Instant::now() + FORWARD_REPEAT_INTERVAL).await;
@@ -146,9 +148,9 @@ fn is_for_now(status: StatusCode) -> bool {
 }
 
 /// The answer of the node that the path names, to a client whose token holds. `None`: it is this one, or nobody; the request is as it was.
-pub(crate) async fn forward_to_named(rest: &Rest, request: &mut ServiceRequest) -> Option<HttpResponse> {
+pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
     let name = node_name(request.request()).ok()?;
-    if request.conn_data::<FromStandby>().is_some() || name == rest.cluster.this_node().name {
+    if request.conn_data::<FromStandbyMarker>().is_some() || name == rest.cluster.this_node().name {
         return None;
     }
     // Names are unique but for a node that is being replaced, which is the older one.
@@ -156,33 +158,35 @@ pub(crate) async fn forward_to_named(rest: &Rest, request: &mut ServiceRequest) 
     let payload = request.take_payload();
     let problem = match send(rest, &node, request, payload).await {
         Ok(answer) => return Some(answer),
-        Err(Failure::Broken(error)) => Problem::bad_request("broken-body", format!("the body broke off: {error}")),
-        Err(Failure::Unreached(error)) => {
+        Err(ForwardFailure::Broken(error)) => {
+            HttpProblem::bad_request("broken-body", format!("the body broke off: {error}"))
+        }
+        Err(ForwardFailure::Unreached(error)) => {
             let detail = format!("node {name} does not answer, and nothing was changed: {error}");
-            let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail);
+            let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "node-unreachable", detail);
             problem.retry_after(FORWARD_RETRY_AFTER)
         }
-        Err(Failure::Lost(error)) => {
+        Err(ForwardFailure::Lost(error)) => {
             let detail = format!("node {name} was lost before it answered, so the outcome is unknown: {error}");
-            Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+            HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
         }
     };
     Some(problem.response())
 }
 
 /// Names no node: it may answer a client whose token was not checked.
-fn no_active_node(detail: &str) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
+fn no_active_node(detail: &str) -> HttpProblem {
+    HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
 }
 
-fn lost(reads: bool) -> Problem {
+fn lost(reads: bool) -> HttpProblem {
     if reads {
         let detail = "the active node was lost before it answered; ask again";
         return no_active_node(detail).retry_after(FORWARD_RETRY_AFTER);
     }
     let detail = "the active node was lost after the request was sent on to it: whether it took effect is unknown. With the \
                   Idempotency-Key that it had it can be sent again; without one, read first";
-    Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
+    HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
 /// Does it ask for a backup or an export, by the path that clients write?
@@ -191,25 +195,30 @@ fn is_download(request: &ServiceRequest) -> bool {
 }
 
 /// Sends the request over a stream of its own.
-async fn send(rest: &Rest, node: &Member, request: &ServiceRequest, payload: Payload) -> Result<HttpResponse, Failure> {
+async fn send(
+    rest: &RestState,
+    node: &ClusterMember,
+    request: &ServiceRequest,
+    payload: Payload,
+) -> Result<HttpResponse, ForwardFailure> {
     rest.metrics.forwarding.sent.inc();
     let connected = connect(rest, node, request.peer_addr(), is_download(request)).await;
-    let (mut to, connection) = connected.map_err(Failure::Unreached)?;
-    let body = RequestBody::new(request.headers(), payload);
-    let mut sent = request_of(request, body).map_err(|error| Failure::Broken(error.to_string()))?;
+    let (mut to, connection) = connected.map_err(ForwardFailure::Unreached)?;
+    let body = ForwardedRequestBody::new(request.headers(), payload);
+    let mut sent = request_of(request, body).map_err(|error| ForwardFailure::Broken(error.to_string()))?;
     if let Some(cell) = rest.cell {
         sent.headers_mut().insert(CELL_HEADER, cell.get().into());
     }
     let answer = to.send_request(sent).await.map_err(|error| match error {
-        error if error.is_canceled() => Failure::Unreached(error.to_string()),
-        error if error.is_user() => Failure::Broken(error.to_string()),
+        error if error.is_canceled() => ForwardFailure::Unreached(error.to_string()),
+        error if error.is_user() => ForwardFailure::Broken(error.to_string()),
         error => {
             rest.metrics.forwarding.lost.inc();
-            Failure::Lost(error.to_string())
+            ForwardFailure::Lost(error.to_string())
         }
     })?;
     if answer.status().is_success()
-        && let Some(client) = request.conn_data::<Stranger>()
+        && let Some(client) = request.conn_data::<AnonymousConnection>()
     {
         // Only a token leads there.
         client.known();

@@ -19,26 +19,26 @@ use tokio_util::task::TaskTracker;
 
 use super::nodes::ByteStream;
 use crate::limits::{FORWARDED_QUEUE_MAX, STOP_TIMEOUT};
-use crate::rest::connections::server::{Connection, Serves, http};
-use crate::rest::connections::strangers::Stranger;
-use crate::rest::connections::workers::Workers;
+use crate::rest::connections::server::{HttpConnection, ServiceKind, http};
+use crate::rest::connections::strangers::AnonymousConnection;
+use crate::rest::connections::workers::HttpWorkers;
 
 /// A stream, and the client who came by it: on whose behalf a standby opened it, or its own.
-pub(crate) struct Forwarded {
+pub(crate) struct ForwardedClientStream {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,
 }
 
 /// On a connection's data: its requests were sent on by a standby.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FromStandby;
+pub(crate) struct FromStandbyMarker;
 
 /// Gives streams that did not come to its listener to this node's REST. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct ForwardedStreams(mpsc::Sender<Forwarded>);
+pub(crate) struct ForwardedStreams(mpsc::Sender<ForwardedClientStream>);
 
 impl ForwardedStreams {
-    pub(crate) fn new() -> (Self, mpsc::Receiver<Forwarded>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<ForwardedClientStream>) {
         let (sender, streams) = mpsc::channel(FORWARDED_QUEUE_MAX);
         (Self(sender), streams)
     }
@@ -49,7 +49,7 @@ impl ForwardedStreams {
     /// # Errors
     /// [`io::ErrorKind::NotConnected`]: the REST has stopped.
     pub(crate) async fn serve(&self, stream: Box<dyn ByteStream>, client: Option<SocketAddr>) -> io::Result<()> {
-        let sent = self.0.send(Forwarded { stream, client }).await;
+        let sent = self.0.send(ForwardedClientStream { stream, client }).await;
         sent.map_err(|_| io::Error::new(io::ErrorKind::NotConnected, "the REST has stopped"))
     }
 }
@@ -57,17 +57,17 @@ impl ForwardedStreams {
 /// Serves what comes, by standbys or from clients themselves, until the REST stops, and then waits for requests under way. To be run on a
 /// `LocalSet`.
 pub(crate) async fn serve<const BY_STANDBY: bool>(
-    mut streams: mpsc::Receiver<Forwarded>,
-    serves: Serves,
+    mut streams: mpsc::Receiver<ForwardedClientStream>,
+    serves: ServiceKind,
     stopping: GracefulShutdownSignal,
-    workers: Workers,
+    workers: HttpWorkers,
 ) {
     let strangers = serves.strangers();
     let connections = TaskTracker::new();
     // A node by itself never needs it.
     let mut service = None;
     loop {
-        let Forwarded { stream, client } = tokio::select! {
+        let ForwardedClientStream { stream, client } = tokio::select! {
             () = stopping.notified() => break,
             stream = streams.recv() => match stream {
                 Some(stream) => stream,
@@ -100,13 +100,13 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
 struct ForwardedConnection<const BY_STANDBY: bool> {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,
-    stranger: Stranger,
+    stranger: AnonymousConnection,
 }
 
-impl<const BY_STANDBY: bool> Connection for ForwardedConnection<BY_STANDBY> {
+impl<const BY_STANDBY: bool> HttpConnection for ForwardedConnection<BY_STANDBY> {
     const IS_FORWARDED: bool = BY_STANDBY;
 
-    fn stranger(&self) -> Stranger {
+    fn stranger(&self) -> AnonymousConnection {
         self.stranger.clone()
     }
 }

@@ -20,10 +20,10 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use twin_cluster::membership::Member;
+use twin_cluster::membership::ClusterMember;
 
 use self::http::{Client, read_chunk, read_head, read_response};
-use super::nodes::{Active, ByteStream, OtherNodes};
+use super::nodes::{ActiveNode, ByteStream, NodeRouting};
 use super::serve::ForwardedStreams;
 use crate::{Node, NodeOptions};
 
@@ -34,7 +34,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The way from the standby to the active node.
 struct Link {
-    active: Mutex<Active>,
+    active: Mutex<ActiveNode>,
     staleness: Mutex<Option<Duration>>,
     to: ForwardedStreams,
     /// Ends all streams, and refuses new ones.
@@ -42,7 +42,7 @@ struct Link {
     /// So many next streams bring the request, and end when its answer begins.
     losing: AtomicUsize,
     /// The node that is active once the next answer is lost.
-    after_loss: Mutex<Option<Active>>,
+    after_loss: Mutex<Option<ActiveNode>>,
     opened: AtomicUsize,
     /// Carried to the standby.
     bytes: Arc<AtomicU64>,
@@ -50,15 +50,15 @@ struct Link {
 }
 
 /// The active node.
-fn n1() -> Member {
+fn n1() -> ClusterMember {
     let text = String::new;
-    Member { node: 7, name: "n1".into(), replica: 7, key: [7; 32], peer: text(), http: text(), quic: text() }
+    ClusterMember { node: 7, name: "n1".into(), replica: 7, key: [7; 32], peer: text(), http: text(), quic: text() }
 }
 
 impl Link {
     fn to(active: &Node) -> Arc<Self> {
         Arc::new(Self {
-            active: Mutex::new(Active::There(n1())),
+            active: Mutex::new(ActiveNode::There(n1())),
             staleness: Mutex::default(),
             to: active.forwarded(),
             cut: Mutex::default(),
@@ -79,8 +79,8 @@ impl Link {
     }
 }
 
-impl OtherNodes for Link {
-    fn active(&self) -> Active {
+impl NodeRouting for Link {
+    fn active(&self) -> ActiveNode {
         self.active.lock().clone()
     }
 
@@ -88,13 +88,13 @@ impl OtherNodes for Link {
         *self.staleness.lock()
     }
 
-    fn all(&self) -> Vec<Member> {
+    fn all(&self) -> Vec<ClusterMember> {
         vec![n1()]
     }
 
     fn open(
         &self,
-        to: &Member,
+        to: &ClusterMember,
         client: Option<SocketAddr>,
         _is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
@@ -176,7 +176,7 @@ impl Two {
             std::fs::create_dir(&options.data_dir).unwrap();
             std::fs::copy(token(first), token(second)).unwrap();
         }
-        let standby = Node::start_among(options, Some(Arc::clone(&link) as Arc<dyn OtherNodes>)).await.unwrap();
+        let standby = Node::start_among(options, Some(Arc::clone(&link) as Arc<dyn NodeRouting>)).await.unwrap();
         Self { active, standby, link, _directories: directories }
     }
 
@@ -372,7 +372,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     let body: Vec<u8> = std::iter::from_fn(|| read_chunk(&mut reader)).flatten().collect();
     assert!(body.len() > TWINS * VALUE_BYTES, "{} bytes", body.len());
     assert!(waits_at < body.len(), "all {waits_at} bytes left the active node before anybody read");
-    let (mut backup, _) = twin_backup::Reader::begin(&body[..]).unwrap();
+    let (mut backup, _) = twin_backup::BackupReader::begin(&body[..]).unwrap();
     while backup.next_frame().unwrap().is_some() {}
     two.stop().await;
 }
@@ -391,11 +391,11 @@ async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
     assert!(!rest.ends_with(b"0\r\n\r\n"), "{}", String::from_utf8_lossy(&rest));
     // The link knows of no other node yet; then it knows that there is none.
     assert_eq!(client.patch("twins/t", json!({"tags": {}})).problem(503), "no-active-node");
-    *two.link.active.lock() = Active::Nowhere { retry_after: Duration::from_millis(1500) };
+    *two.link.active.lock() = ActiveNode::Nowhere { retry_after: Duration::from_millis(1500) };
     let refused = client.get("twins/t");
     assert_eq!((refused.problem(503), refused.header("retry-after")), ("no-active-node".into(), Some("2")));
     // And then it is this one, with what it has.
-    *two.link.active.lock() = Active::Here;
+    *two.link.active.lock() = ActiveNode::Here;
     let own = Client { token: two.standby.admin_token().to_owned(), ..client };
     assert_eq!(own.get("twins/t").problem(404), "twin-not-found");
     two.stop().await;
@@ -422,9 +422,9 @@ async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
     let own = Client { addr: address(&two.standby), token: two.standby.admin_token().to_owned() };
     client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
     // Here its copy is a store of its own, so that it shows who answered.
-    *two.link.active.lock() = Active::Here;
+    *two.link.active.lock() = ActiveNode::Here;
     own.put("twins/t", json!({"desired": {"at": "standby"}})).expect(201);
-    *two.link.active.lock() = Active::There(n1());
+    *two.link.active.lock() = ActiveNode::There(n1());
     assert_eq!(own.get("twins/t?consistency=stale").problem(503), "staleness-unknown");
     let unknown = client.get("twins/t?consistency=stale");
     assert_eq!(unknown.problem(503), "staleness-unknown", "its copy may lack the token");
@@ -458,7 +458,9 @@ async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
     let two = Two::start_with(true).await;
     let (client, direct) = (two.client(), two.client_of_active());
     // In turn on the active node and, as if it were that, on the other one.
-    for (at, active) in [(1, Active::Here), (2, Active::There(n1())), (3, Active::Here), (4, Active::There(n1()))] {
+    for (at, active) in
+        [(1, ActiveNode::Here), (2, ActiveNode::There(n1())), (3, ActiveNode::Here), (4, ActiveNode::There(n1()))]
+    {
         *two.link.active.lock() = active;
         client.put(&format!("sites/s{at}"), json!({})).expect(201);
     }

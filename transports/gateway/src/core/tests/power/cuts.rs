@@ -1,8 +1,8 @@
-//! The cuts: at a sample of the calls, or at all of them, and again while the file is opened. See [`Cuts`] for how to choose.
+//! The cuts: at a sample of the calls, or at all of them, and again while the file is opened. See [`PowerCuts`] for how to choose.
 
 use std::sync::Arc;
 
-use twin_faulty_disk::{Chance, Cuts, Fate, FaultyDisk};
+use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 
 use super::script::{CAP_BYTES, World, run};
 use crate::core::tests::harness::Bench;
@@ -14,7 +14,7 @@ const OPENING_CALLS: u64 = 24;
 const STRIDE: u64 = 4;
 
 /// The power goes at this call of the script and once more while the file is opened again. Says whether the script came so far.
-fn cut(cuts: Cuts, accounts: bool, call: u64, fate: Fate) -> bool {
+fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool {
     let when = format!("seed {}, {fate:?} at call {call}", cuts.seed);
     let disk = FaultyDisk::new();
     disk.cut_at(call, fate, cuts.seed ^ call);
@@ -27,7 +27,7 @@ fn cut(cuts: Cuts, accounts: bool, call: u64, fate: Fate) -> bool {
     );
     disk.power_on();
 
-    let mut chance = Chance(cuts.seed ^ call.rotate_left(32));
+    let mut chance = SeededRng(cuts.seed ^ call.rotate_left(32));
     disk.cut_at(chance.below(OPENING_CALLS), fate, chance.next());
     // It may open before its power goes.
     if let Ok(bench) = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true) {
@@ -45,7 +45,7 @@ fn cut(cuts: Cuts, accounts: bool, call: u64, fate: Fate) -> bool {
 }
 
 /// Cuts at every `step`th call, from `first` on, until the script ends before it; says how many calls that were.
-fn cut_all(cuts: Cuts, accounts: bool, first: u64, step: u64) -> u64 {
+fn cut_all(cuts: PowerCuts, accounts: bool, first: u64, step: u64) -> u64 {
     let mut call = first;
     loop {
         let mut came_so_far = true;
@@ -60,7 +60,7 @@ fn cut_all(cuts: Cuts, accounts: bool, first: u64, step: u64) -> u64 {
 }
 
 fn cut_everywhere(accounts: bool) {
-    let cuts = Cuts::from_environment(STRIDE);
+    let cuts = PowerCuts::from_environment(STRIDE);
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let calls = std::thread::scope(|scope| {
         let cutting: Vec<_> = (0..threads)

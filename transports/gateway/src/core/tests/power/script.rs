@@ -13,7 +13,7 @@ use twin_core::value::Value;
 use twin_faulty_disk::FaultyDisk;
 
 use super::witness::Witness;
-use crate::core::append::Drafts;
+use crate::core::append::MessageDrafts;
 use crate::core::dead_letters::Outlook;
 use crate::core::tests::harness::{Bench, NaiveNode};
 use crate::outbox::body::{Body, encode_body};
@@ -239,7 +239,7 @@ impl World {
 
     fn event(&mut self, twin: &str) {
         let payload = Value::from(self.next().cast_signed());
-        let drafts = Drafts::one(id(twin), &Body::Event("e".into(), payload), &self.bench.core.dictionary);
+        let drafts = MessageDrafts::one(id(twin), &Body::Event("e".into(), payload), &self.bench.core.dictionary);
         if let Ok(stamped) = self.bench.append(drafts) {
             self.witness.took(&self.bench.core, stamped, std::mem::take(&mut self.bench.promises));
         }
@@ -258,7 +258,7 @@ impl World {
         let position = self.bench.core.positions.get("source").copied().unwrap_or(0) + 1;
         let ops =
             vec![Op::Set { path: Path::from_keys(["row"]), value: Value::from(format!("row {position}").as_str()) }];
-        let mut drafts = Drafts::default();
+        let mut drafts = MessageDrafts::default();
         let body = Body::State(StateBody::Report(ops));
         let paths = encode_body(&body, &mut self.bench.core.dictionary.write(), &mut drafts.bodies);
         drafts.push(id(TWINS[0]), Class::State, paths, Some(("source".into(), position)));

@@ -7,9 +7,9 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{Boot, Stay};
 
 use super::script::TWINS;
-use crate::core::append::{Appended, Promises, Stamped};
+use crate::core::append::{AppendedMessages, DurabilityPromises, MessageStamp};
 use crate::core::tests::harness::{Bench, NaiveNode};
-use crate::core::{Core, lane_of};
+use crate::core::{GatewayCore, lane_of};
 use crate::outbox::dead_letters::DeadLetter;
 use crate::outbox::format::Class;
 
@@ -20,7 +20,7 @@ type Stamp = (TwinId, Class, Stay, u64);
 #[derive(Default)]
 pub(super) struct Witness {
     /// All that was ever stamped, with its promise.
-    stamped: HashMap<Stamp, Rc<Promises>>,
+    stamped: HashMap<Stamp, Rc<DurabilityPromises>>,
     /// The highest boot that ever began.
     boot: Boot,
     /// The position of the source: the last that was said, and the last that was promised.
@@ -32,19 +32,19 @@ pub(super) struct Witness {
     discarded: HashSet<Stamp>,
 }
 
-fn stamp_of(core: &Core, stamped: Stamped) -> Stamp {
+fn stamp_of(core: &GatewayCore, stamped: MessageStamp) -> Stamp {
     (core.twins[stamped.twin as usize].id.clone(), stamped.class, stamped.stay, stamped.number.get())
 }
 
 impl Witness {
     /// The outbox is open. **Numbers never go back**: its boot is above all before it.
-    pub(super) fn opened(&mut self, core: &Core) {
+    pub(super) fn opened(&mut self, core: &GatewayCore) {
         assert!(core.boot > self.boot, "boot {} comes after boot {}", core.boot, self.boot);
         self.boot = core.boot;
     }
 
     /// These were taken.
-    pub(super) fn took(&mut self, core: &Core, stamped: Vec<Stamped>, promises: Promises) {
+    pub(super) fn took(&mut self, core: &GatewayCore, stamped: Vec<MessageStamp>, promises: DurabilityPromises) {
         let promises = Rc::new(promises);
         for one in stamped {
             let stamp = stamp_of(core, one);
@@ -54,14 +54,20 @@ impl Witness {
     }
 
     /// The row of the source at this position was taken.
-    pub(super) fn took_row(&mut self, core: &Core, position: u64, stamped: Vec<Stamped>, promises: Promises) {
+    pub(super) fn took_row(
+        &mut self,
+        core: &GatewayCore,
+        position: u64,
+        stamped: Vec<MessageStamp>,
+        promises: DurabilityPromises,
+    ) {
         self.said = position;
         self.position = stamped.first().map(|one| (position, stamp_of(core, *one)));
         self.took(core, stamped, promises);
     }
 
     /// A dead letter was replayed.
-    pub(super) fn replayed(&mut self, core: &Core, letter: &DeadLetter, appended: Appended) {
+    pub(super) fn replayed(&mut self, core: &GatewayCore, letter: &DeadLetter, appended: AppendedMessages) {
         let new = stamp_of(core, appended.stamped[0]);
         for number in letter.first.get()..=letter.last.get() {
             self.moved.insert((letter.twin.clone(), letter.class, letter.stay, number), new.clone());
@@ -133,7 +139,7 @@ fn is_with(node: &NaiveNode, (twin, class, stay, number): &Stamp) -> bool {
     effects.contains_key(&(twin.clone(), *stay, *number))
 }
 
-fn is_pending(core: &Core, (twin, class, stay, number): &Stamp) -> bool {
+fn is_pending(core: &GatewayCore, (twin, class, stay, number): &Stamp) -> bool {
     core.twin(twin).is_some_and(|twin| {
         twin.lanes[lane_of(*class)]
             .iter()
@@ -141,7 +147,7 @@ fn is_pending(core: &Core, (twin, class, stay, number): &Stamp) -> bool {
     })
 }
 
-fn is_dead(core: &Core, (twin, class, stay, number): &Stamp) -> bool {
+fn is_dead(core: &GatewayCore, (twin, class, stay, number): &Stamp) -> bool {
     core.dead.list().iter().any(|letter| {
         letter.twin == *twin
             && letter.class == *class

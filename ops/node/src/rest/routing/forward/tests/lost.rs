@@ -45,8 +45,8 @@ async fn a_change_with_a_key_goes_to_the_next_active_node_once_there_is_one() {
     let two = Two::start_with(true).await;
     let client = two.client();
     let put = |id: &str| client.json("PUT", &format!("twins/{id}"), &[(KEY, "k")], json!({"tags": {"of": id}}));
-    let nowhere = Active::Nowhere { retry_after: Duration::from_secs(1) };
-    let lose = |next: &Active| {
+    let nowhere = ActiveNode::Nowhere { retry_after: Duration::from_secs(1) };
+    let lose = |next: &ActiveNode| {
         *two.link.after_loss.lock() = Some(next.clone());
         two.link.lose_next(1);
     };
@@ -54,12 +54,12 @@ async fn a_change_with_a_key_goes_to_the_next_active_node_once_there_is_one() {
     let made = std::thread::scope(|scope| {
         let made = scope.spawn(|| put("a"));
         until("nobody leads", || *two.link.active.lock() == nowhere);
-        *two.link.active.lock() = Active::There(n1());
+        *two.link.active.lock() = ActiveNode::There(n1());
         made.join().unwrap()
     });
     assert_eq!(made.expect(201).header("idempotency-replayed"), Some("true"));
     // The next one is the standby itself, whose copy is a store of its own here.
-    lose(&Active::Here);
+    lose(&ActiveNode::Here);
     put("b").expect(201);
     assert_eq!(client.get("twins/b/tags/of").expect(200).json(), "b");
     two.stop().await;
