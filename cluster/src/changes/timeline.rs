@@ -75,11 +75,11 @@ mod tests {
     use super::*;
 
     fn note(timeline: &mut Timeline, at: u64, wave: u32, applied: u64) {
-        timeline.note(WallTime::new(at), wave, [(wave, Tally { applied, ..Tally::default() })].into());
+        timeline.note(WallTime::new(at as i64), wave, [(wave, Tally { applied, ..Tally::default() })].into());
     }
 
     fn done(timeline: &Timeline) -> Vec<(u64, u64)> {
-        timeline.samples().iter().map(|sample| (sample.at.get(), sample.done)).collect()
+        timeline.samples().iter().map(|sample| (sample.at.get().unsigned_abs(), sample.done)).collect()
     }
 
     #[test]
