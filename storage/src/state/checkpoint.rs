@@ -267,12 +267,12 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Deletes some rows of a group that is gone.
-    fn delete_leftovers(&self) {
-        let Some(number) = self.shared.prefixes.lock().next_leftover() else { return };
+    /// Deletes some rows that are of no use any more. `false`: there are none, or they cannot be deleted now.
+    pub(super) fn delete_leftovers(&self) -> bool {
+        let Some(number) = self.shared.prefixes.lock().next_leftover() else { return false };
         // Deleting takes room at first.
         if self.shared.space.is_short() {
-            return;
+            return false;
         }
         let deleted = self.change(|write| prefixes::delete_leftover(write, number));
         if let Ok(true) = deleted {
@@ -285,6 +285,7 @@ impl Checkpointer {
                 Err(error) => drop(self.shared.failure.set_error(DataFile::State, &error)),
             }
         }
+        deleted.is_ok()
     }
 }
 

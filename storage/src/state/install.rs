@@ -77,6 +77,10 @@ impl Checkpointer {
         covered: &CheckpointMetadata,
         remaining: &mut Remaining,
     ) -> io::Result<u32> {
+        // The new rows take the pages of earlier copies, so that these do not pile up.
+        while self.delete_leftovers() {
+            self.checkpoint()?;
+        }
         let prefix =
             self.shared.prefixes.lock().spare().ok_or_else(|| io::Error::other("no number is free for the rows"))?;
         loop {
