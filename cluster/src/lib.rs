@@ -59,7 +59,7 @@ pub use gateways::{
     CredentialKind, GatewayStatus, GatewaysSummary, IdempotentCallAnswer, MethodAnswer, RSSI_STEPS_DBM,
 };
 pub use membership::{DiskView, GroupView, NodeView};
-pub use service::nearness::{AutoMovePauseGuard, CellDistance, PlacementExplanation, PlacementRule};
+pub use service::nearness::{AutoMovePauseGuard, CellDistance, PlacementExplanation, PlacementReason};
 pub use service::{
     AddressConflict, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, Cluster, ClusterOptions,
     ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged, ExportCursor, ExportPage, ExportQuery,
@@ -71,7 +71,9 @@ pub use twin_hash::twin_hash;
 
 /// Types for the traffic between nodes.
 pub mod peers {
-    pub use twin_consensus::peers::{ByteStream, DeviceClient, ForwardedStream, OnForwarded, OnForwardedDevice};
+    pub use twin_consensus::peers::{
+        ByteStream, DeviceConnectionInfo, ForwardedStream, OnForwarded, OnForwardedDevice,
+    };
 
     pub use crate::membership::PeersOptions;
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use twin_consensus::peers::{ByteStream, ClusterMember, DeviceClient, GroupPeers, MemberLookup};
+use twin_consensus::peers::{ByteStream, ClusterMember, DeviceConnectionInfo, GroupPeers, MemberLookup};
 use twin_core::clock::Clock;
 use twin_storage::consensus::Raft;
 use twin_transports::link;
@@ -82,7 +82,7 @@ impl LeaderRoute {
     /// none.
     pub(crate) async fn open_device(
         &self,
-        client: DeviceClient,
+        client: DeviceConnectionInfo,
     ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
         let mut roles = self.roles();
         let (Some(peers), NodeRole::Standby { active: Some(active) }) = (&self.peers, self.role()) else {

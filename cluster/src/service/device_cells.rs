@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use tokio::time::{Instant, sleep_until};
-use twin_consensus::peers::{ClusterMember, DeviceClient};
+use twin_consensus::peers::{ClusterMember, DeviceConnectionInfo};
 use twin_core::command::TwinCommand;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::grain::ReplyHandle;
@@ -150,7 +150,7 @@ impl DeviceCells {
     pub async fn open_device(
         &self,
         cell: CellId,
-        client: DeviceClient,
+        client: DeviceConnectionInfo,
     ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
         let not_led = || io::Error::new(io::ErrorKind::NotConnected, "no other node leads the device's cell");
         let Some(leader) = leader(&self.cluster, cell) else { return Err(not_led()) };

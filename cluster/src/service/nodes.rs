@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::watch;
-use twin_consensus::peers::{ByteStream, ClusterMember, DeviceClient, OnForwarded, OnForwardedDevice, PeerLinks};
+use twin_consensus::peers::{
+    ByteStream, ClusterMember, DeviceConnectionInfo, OnForwarded, OnForwardedDevice, PeerLinks,
+};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_transports::link;
@@ -163,7 +165,7 @@ impl Cluster {
     /// another node is active, or none.
     pub async fn open_device(
         &self,
-        client: DeviceClient,
+        client: DeviceConnectionInfo,
     ) -> io::Result<(Box<dyn link::ByteStream>, impl Future<Output = ()> + Send + use<>)> {
         self.inner.route.open_device(client).await
     }

@@ -60,7 +60,7 @@ pub struct BackupReader<R> {
 
 impl<R> std::fmt::Debug for BackupReader<R> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reader").field("frames", &self.frames).finish_non_exhaustive()
+        f.debug_struct("BackupReader").field("frames", &self.frames).finish_non_exhaustive()
     }
 }
 

@@ -14,7 +14,7 @@ pub struct BackupWriter {
 
 impl std::fmt::Debug for BackupWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Writer").field("frames", &self.frames).finish_non_exhaustive()
+        f.debug_struct("BackupWriter").field("frames", &self.frames).finish_non_exhaustive()
     }
 }
 

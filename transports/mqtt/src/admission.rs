@@ -12,7 +12,7 @@ use twin_transports::server::SessionBackend;
 use crate::keys::{DeviceKey, MasterKey};
 use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
 use crate::options::CredentialLookup;
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 
 /// Why a device was let in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl LoginEvidence {
 }
 
 /// Looks at all devices from time to time, until the server stops.
-pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         tokio::select! {
             () = stop.cancelled() => return,

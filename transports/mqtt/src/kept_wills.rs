@@ -18,7 +18,7 @@ use twin_core::will::{Will, WillChange};
 use twin_transports::server::SessionBackend;
 
 use crate::limits::{WILLS_AFTER, WILLS_LOOK_INTERVAL};
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 use crate::will::last_message;
 
 /// A will that may have to be published.
@@ -38,7 +38,7 @@ struct InheritedWills {
 }
 
 /// Publishes wills that are due, while this node serves devices and until the server stops.
-pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
+pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     let mut looks = interval(WILLS_LOOK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut wills: Option<InheritedWills> = None;
@@ -64,7 +64,7 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: Can
     }
 }
 
-async fn read<B: SessionBackend>(door: &MqttListener<B>, now: Duration) -> Result<Vec<PendingWill>, Refusal> {
+async fn read<B: SessionBackend>(door: &MqttServerState<B>, now: Duration) -> Result<Vec<PendingWill>, Refusal> {
     let left = |(device, Will { attachment, silence_ms, .. })| PendingWill {
         device,
         attachment,
@@ -75,7 +75,7 @@ async fn read<B: SessionBackend>(door: &MqttListener<B>, now: Duration) -> Resul
 
 /// Publishes a will that is still kept; refused: after this time it should be tried again.
 async fn publish<B: SessionBackend>(
-    door: &MqttListener<B>,
+    door: &MqttServerState<B>,
     PendingWill { device, attachment, .. }: &PendingWill,
 ) -> Result<(), Duration> {
     let kept = door.options.nodes.will(device).filter(|will| will.attachment == *attachment);

@@ -60,11 +60,11 @@ impl RejectionReason {
 #[derive(Debug, Default)]
 pub struct MqttStats {
     connected: AtomicU64,
-    not_let_in: [RejectionCount; RejectionReason::ALL.len()],
+    not_let_in: [RejectedConnections; RejectionReason::ALL.len()],
 }
 
 #[derive(Debug, Default)]
-struct RejectionCount {
+struct RejectedConnections {
     total: AtomicU64,
     /// When the log had it last, and what the total was.
     told: Mutex<Option<(Instant, u64)>>,

@@ -14,14 +14,14 @@ use twin_transports::server::SessionBackend;
 
 use crate::limits::{CONNECT_TIMEOUT, LEAVE_TIMEOUT};
 use crate::options::TlsClient;
-use crate::serve::{MqttListener, PreLoginConnection, shown};
+use crate::serve::{MqttServerState, PreLoginConnection, shown};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::{PreLoginLimiter, PreLoginSlot};
 
 /// The port's task.
 pub(crate) async fn run<B: SessionBackend>(
     endpoint: Endpoint,
-    door: Arc<MqttListener<B>>,
+    door: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -62,7 +62,7 @@ pub(crate) async fn run<B: SessionBackend>(
     let _idle_or_late = timeout(LEAVE_TIMEOUT, endpoint.wait_idle()).await;
 }
 
-impl<B: SessionBackend> MqttListener<B> {
+impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a connection until it ends.
     async fn serve_quic(&self, incoming: Incoming, place: PreLoginSlot) {
         let (peer, until) = (incoming.remote_address(), Instant::now() + CONNECT_TIMEOUT);

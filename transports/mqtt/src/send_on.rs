@@ -15,10 +15,10 @@ use twin_transports::server::SessionBackend;
 use crate::limits::{ANSWER_TIMEOUT, READ_BYTES};
 use crate::options::{DeviceRouting, ForwardingConnection, TlsClient};
 use crate::packet::{ClientPacket, ConnackFailure};
-use crate::serve::{MqttListener, PreLoginConnection};
+use crate::serve::{MqttServerState, PreLoginConnection};
 use crate::wire::PacketStream;
 
-impl<B: SessionBackend> MqttListener<B> {
+impl<B: SessionBackend> MqttServerState<B> {
     /// Sends a client on whose first packet is here.
     pub(crate) async fn send_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,

@@ -40,7 +40,7 @@ use crate::websocket::{self, SniffedConnection};
 use crate::wire::PacketStream;
 
 /// The state that all connections share.
-pub(crate) struct MqttListener<B: SessionBackend> {
+pub(crate) struct MqttServerState<B: SessionBackend> {
     pub(crate) options: MqttOptions,
     pub(crate) addr: SocketAddr,
     pub(crate) backend: Arc<B>,
@@ -98,7 +98,7 @@ impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
     }
 }
 
-impl<B: SessionBackend> MqttListener<B> {
+impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a TCP connection until it ends.
     pub(crate) async fn serve_tcp(
         &self,

@@ -28,7 +28,7 @@ use crate::limits::{
 use crate::options::{BoxedFuture, MqttOptions, TlsClient};
 use crate::places::{ClientSlots, RejectionReason};
 use crate::quic;
-use crate::serve::{MqttListener, PortProtocols, PreLoginConnection};
+use crate::serve::{MqttServerState, PortProtocols, PreLoginConnection};
 use crate::site::SiteGateways;
 use crate::unauthenticated::PreLoginLimiter;
 
@@ -38,7 +38,7 @@ pub struct ForwardedDeviceHandler(Arc<dyn Fn(Box<dyn ByteStream>, TlsClient) + S
 
 impl std::fmt::Debug for ForwardedDeviceHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SentOnDevices").finish_non_exhaustive()
+        f.debug_struct("ForwardedDeviceHandler").finish_non_exhaustive()
     }
 }
 
@@ -86,7 +86,7 @@ impl MqttServer {
             |(listener, _): &(TcpListener, PortProtocols)| listener.local_addr().map_err(|cause| (options.addr, cause));
         let (addr, https_addr) = (bound(&listeners[0])?, listeners.get(1).map(bound).transpose()?);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let door = Arc::new(MqttListener {
+        let door = Arc::new(MqttServerState {
             addr,
             sites: SiteGateways::new(backend.clone()),
             backend,
@@ -145,13 +145,13 @@ impl Drop for MqttServer {
     }
 }
 
-fn dismiss<B: SessionBackend>(door: Arc<MqttListener<B>>) -> BoxedFuture<()> {
+fn dismiss<B: SessionBackend>(door: Arc<MqttServerState<B>>) -> BoxedFuture<()> {
     door.sites.close(STOPPING);
     Box::pin(async move { door.places.all_free().await })
 }
 
 fn serve_sent_on<B: SessionBackend>(
-    door: Arc<MqttListener<B>>,
+    door: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -207,7 +207,7 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 /// A port's task.
 struct AcceptLoop<B: SessionBackend> {
     port: PortProtocols,
-    door: Arc<MqttListener<B>>,
+    door: Arc<MqttServerState<B>>,
     unauthenticated: PreLoginLimiter,
     stop: CancellationToken,
     tasks: TaskTracker,

@@ -10,7 +10,7 @@ use twin_transports::server::SessionBackend;
 use crate::aws;
 use crate::options::{ClaimedIdentity, DeviceRouting};
 use crate::packet::{ClientPacket, ConnectPacket};
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 use crate::wire::PacketStream;
 
 /// The client as it calls itself; `None`: as nobody who could be registered.
@@ -24,7 +24,7 @@ fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option
     TwinId::new(id).ok().map(ClaimedIdentity::Device)
 }
 
-impl<B: SessionBackend> MqttListener<B> {
+impl<B: SessionBackend> MqttServerState<B> {
     /// The node that serves the client whose CONNECT is here, and the way there.
     pub(crate) fn nodes_of<S: AsyncRead + AsyncWrite + Unpin>(
         &self,

@@ -153,7 +153,7 @@ impl ServingSwitch {
 
 impl std::fmt::Debug for ServingSwitch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Serving").field("serves", &self.state.lock().serves()).finish_non_exhaustive()
+        f.debug_struct("ServingSwitch").field("serves", &self.state.lock().serves()).finish_non_exhaustive()
     }
 }
 

@@ -29,7 +29,7 @@ pub struct CaKeyCipher(Arc<DeriveKeyFn>);
 
 impl fmt::Debug for CaKeyCipher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeySeal(..)")
+        f.write_str("CaKeyCipher(..)")
     }
 }
 

@@ -10,10 +10,10 @@ use twin_storage::consensus::ReplicaId;
 use twin_transports::link::ByteStream;
 
 use super::links::{PeerLinks, TrafficKind};
-use super::wire::{DeviceClient, PeerRequest};
+use super::wire::{DeviceConnectionInfo, PeerRequest};
 
 /// Serves devices that standbys send on. Called on the node's runtime; must not block.
-pub type OnForwardedDevice = Arc<dyn Fn(Box<dyn ByteStream>, DeviceClient) + Send + Sync>;
+pub type OnForwardedDevice = Arc<dyn Fn(Box<dyn ByteStream>, DeviceConnectionInfo) + Send + Sync>;
 
 impl PeerLinks {
     /// Sets the handler for devices that standbys forward to this node.
@@ -22,7 +22,7 @@ impl PeerLinks {
     }
 
     /// A connection to what serves devices on a replica's node, on behalf of one.
-    pub async fn open_device(&self, to: ReplicaId, client: DeviceClient) -> io::Result<Box<dyn ByteStream>> {
+    pub async fn open_device(&self, to: ReplicaId, client: DeviceConnectionInfo) -> io::Result<Box<dyn ByteStream>> {
         let (send, recv) = self.open_to_node(TrafficKind::Devices, to, PeerRequest::Device(client)).await?;
         Ok(Box::new(tokio::io::join(recv, send)))
     }

@@ -39,4 +39,4 @@ pub use links::{ByteStream, PeerLinks};
 pub use member::{ClusterMember, MemberLookup};
 pub(crate) use network::ReplicaClientFactory;
 pub use questions::OnPeerRequest;
-pub use wire::DeviceClient;
+pub use wire::DeviceConnectionInfo;

@@ -58,7 +58,7 @@ pub enum PeerRequest {
         client: Option<SocketAddr>,
     },
     /// The connection of a device that reached a standby.
-    Device(DeviceClient),
+    Device(DeviceConnectionInfo),
     /// A question about a cell, and its answer.
     Question,
     /// A node that is not a member yet asks to become one. The only thing that a stranger may ask.
@@ -100,7 +100,7 @@ impl Condition {
 
 /// A device's side of a connection, as the standby knows it that the device reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DeviceClient {
+pub struct DeviceConnectionInfo {
     /// The device's address.
     pub addr: SocketAddr,
     /// The certificate whose key it has proven to hold: SHA-256 of that key, and its end in milliseconds since 1970.

@@ -14,7 +14,7 @@ use crate::service::sites::PlacementView;
 
 /// The part of the rule that decides about a site now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlacementRule {
+pub enum PlacementReason {
     /// The cluster has one cell.
     OneCell,
     /// An operator has named the cell.
@@ -50,7 +50,7 @@ pub struct PlacementExplanation {
     /// The place; `None`: the cluster has one cell.
     pub place: Option<PlacementView>,
     /// The part of the rule that decides.
-    pub rule: PlacementRule,
+    pub rule: PlacementReason,
     /// The decision in a sentence.
     pub detail: String,
     /// The gateway that answered the latest survey, and when.
@@ -70,7 +70,7 @@ impl Cluster {
             let detail = "the cluster has one cell; `twinctl cell add` makes another".to_owned();
             return Ok(PlacementExplanation {
                 place: None,
-                rule: PlacementRule::OneCell,
+                rule: PlacementReason::OneCell,
                 detail,
                 measured: None,
                 distances: Vec::new(),
@@ -83,9 +83,9 @@ impl Cluster {
         }
         let surveys = sites.get(site);
         let (rule, detail) = match &place.moving {
-            Some(cell) => (PlacementRule::Moving, format!("the site is on its way to cell {cell}")),
+            Some(cell) => (PlacementReason::Moving, format!("the site is on its way to cell {cell}")),
             None if *site == SiteId::default_site() => {
-                (PlacementRule::Pinned, format!("site {site} always stays in its cell"))
+                (PlacementReason::Pinned, format!("site {site} always stays in its cell"))
             }
             None => self.rule_in_words(site, self.site_standing(row.as_ref()), surveys)?,
         };
@@ -125,7 +125,7 @@ impl Cluster {
         site: &SiteId,
         standing: PlacementHistory,
         surveys: Option<&SiteSurveys>,
-    ) -> Result<(PlacementRule, String), Refusal> {
+    ) -> Result<(PlacementReason, String), Refusal> {
         let verdict = match surveys {
             Some(surveys) => surveys.trend.verdict(standing, self.inner.node.clock.monotonic()),
             None if standing == PlacementHistory::Pinned => PlacementDecision::Pinned,
@@ -134,31 +134,31 @@ impl Cluster {
         let held = surveys.and_then(|surveys| surveys.held.as_deref());
         Ok(match (verdict, held) {
             (PlacementDecision::Pinned, _) => (
-                PlacementRule::Pinned,
+                PlacementReason::Pinned,
                 format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
             ),
             (PlacementDecision::Move(cell), Some(held)) => {
-                (PlacementRule::Held, format!("cell {} is nearer, but {held}", self.name_of_cell(cell)?))
+                (PlacementReason::Held, format!("cell {} is nearer, but {held}", self.name_of_cell(cell)?))
             }
             (PlacementDecision::Move(cell), None) => {
-                (PlacementRule::Moving, format!("the site is about to move to cell {}", self.name_of_cell(cell)?))
+                (PlacementReason::Moving, format!("the site is about to move to cell {}", self.name_of_cell(cell)?))
             }
             (PlacementDecision::Wait(cell, left), _) => {
                 let (cell, minutes) = (self.name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
                 (
-                    PlacementRule::Waiting,
+                    PlacementReason::Waiting,
                     format!("cell {cell} is nearer; the site moves there if that lasts for {minutes} more minutes"),
                 )
             }
             (PlacementDecision::Stay, _) => {
                 let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
-                (PlacementRule::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
+                (PlacementReason::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
             }
             (PlacementDecision::Unmeasured, Some(held)) => {
-                (PlacementRule::Held, format!("measuring began anew, as {held}"))
+                (PlacementReason::Held, format!("measuring began anew, as {held}"))
             }
             (PlacementDecision::Unmeasured, None) => {
-                (PlacementRule::Unmeasured, unmeasured_in_words(surveys).to_owned())
+                (PlacementReason::Unmeasured, unmeasured_in_words(surveys).to_owned())
             }
         })
     }

@@ -23,7 +23,7 @@ use crate::directory::moves::{MoveRow, PlacedBy};
 use crate::limits::NEARNESS_LOOK_INTERVAL;
 use crate::nearness::PlacementHistory;
 
-pub use explain::{CellDistance, PlacementExplanation, PlacementRule};
+pub use explain::{CellDistance, PlacementExplanation, PlacementReason};
 pub use moving::AutoMovePauseGuard;
 pub(super) use moving::AutoMoveRequest;
 use surveys::SiteSurveys;

@@ -14,7 +14,7 @@ struct AuditCollector(AuditLog);
 
 impl fmt::Debug for AuditCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Lines")
+        f.write_str("AuditCollector")
     }
 }
 

@@ -46,7 +46,7 @@ impl NodeCollector {
 
 impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Collected")
+        f.write_str("NodeCollector")
     }
 }
 

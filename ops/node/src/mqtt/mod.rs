@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use twin_cluster::membership::role::NodeRole;
-use twin_cluster::peers::DeviceClient;
+use twin_cluster::peers::DeviceConnectionInfo;
 use twin_cluster::{Cluster, DeviceCells};
 use twin_core::clock::Clock;
 use twin_core::credentials::DeviceCredentials;
@@ -66,7 +66,7 @@ pub(crate) fn start(
     let server = MqttServer::start(options, Arc::new(cells));
     let server = server.map_err(|(addr, cause)| NodeError::Mqtt { addr, cause })?;
     let sent_on = server.sent_on().clone();
-    cluster.on_device(Arc::new(move |stream, DeviceClient { addr, certificate, alpn, thumbprints }| {
+    cluster.on_device(Arc::new(move |stream, DeviceConnectionInfo { addr, certificate, alpn, thumbprints }| {
         // Zeros, which no device is registered with, of a node that does not send them.
         let thumbprints = thumbprints.map(|(sha1, sha256)| Thumbprints { sha1, sha256 }).unwrap_or_default();
         let certificate = certificate.map(|(sha256, ends_at)| CertificateKey {
@@ -134,10 +134,10 @@ impl DeviceRouting for ClusterMqttRouting {
 }
 
 /// A client as other nodes are told of it.
-fn sent_on(TlsClient { addr, certificate, alpn }: TlsClient) -> DeviceClient {
+fn sent_on(TlsClient { addr, certificate, alpn }: TlsClient) -> DeviceConnectionInfo {
     let thumbprints = certificate.map(|key| (key.thumbprints.sha1, key.thumbprints.sha256));
     let certificate = certificate.map(|key| (key.sha256, key.ends_at.map(WallTime::get)));
-    DeviceClient { addr, certificate, alpn, thumbprints }
+    DeviceConnectionInfo { addr, certificate, alpn, thumbprints }
 }
 
 fn master_key(cluster: &Cluster) -> Result<Option<MasterKey>, Refusal> {

@@ -55,7 +55,7 @@ use crate::outbox::flash::FlashWriteBudget;
 use crate::outbox::format::{Class, FlashRow, OutboxMeta, encode_record};
 use crate::outbox::lane::PendingMessage;
 use crate::outbox::load::OpenedChunk;
-use crate::outbox::queue::{CommitBatch, CommitExtent, OutboxWrite, WriteQueue};
+use crate::outbox::queue::{CommitExtent, OutboxWrite, OutboxWriteBatch, WriteQueue};
 use crate::outbox::space::OutboxDiskSpace;
 use crate::shared::PendingWakeups;
 
@@ -336,7 +336,7 @@ impl GatewayCore {
     }
 
     /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
-    pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> CommitBatch {
+    pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> OutboxWriteBatch {
         let upto = self.writes.upto(extent);
         // Of what grows in the queue only what is taken must be whole.
         if self.chunks.open_write().is_some_and(|write| write <= upto) {
@@ -349,7 +349,7 @@ impl GatewayCore {
         {
             writes.push(OutboxWrite::Flash { row: encode_record(&FlashRow { left_bytes }) });
         }
-        CommitBatch { writes, upto, file_bytes: self.chunks.file_bytes() }
+        OutboxWriteBatch { writes, upto, file_bytes: self.chunks.file_bytes() }
     }
 
     /// Queues the paths that got numbers since, so that they are durable with the first message that uses them.

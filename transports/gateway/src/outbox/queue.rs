@@ -131,7 +131,7 @@ impl DurabilityPromise {
 }
 
 /// The writes of the writer's next commit.
-pub(crate) struct CommitBatch {
+pub(crate) struct OutboxWriteBatch {
     /// Without those that are spared.
     pub(crate) writes: Vec<OutboxWrite>,
     /// The number of the commit's last write.

@@ -16,7 +16,7 @@ use crate::limits::QUICK_REPAIR_FROM_BYTES;
 use crate::outbox::format::{
     CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, POSITIONS, TWINS,
 };
-use crate::outbox::queue::{CommitBatch, CommitExtent, DurabilityPromise, OutboxWrite};
+use crate::outbox::queue::{CommitExtent, DurabilityPromise, OutboxWrite, OutboxWriteBatch};
 use crate::shared::GatewayShared;
 
 /// Runs until the queue is closed and empty, or the disk fails; then the file is free.
@@ -31,7 +31,7 @@ pub(crate) fn run(shared: &GatewayShared) {
 
 fn write_all(shared: &GatewayShared, db: &Database) {
     while let Some(taken) = next(shared) {
-        let CommitBatch { writes, upto, file_bytes } = taken;
+        let OutboxWriteBatch { writes, upto, file_bytes } = taken;
         if writes.is_empty() {
             // Only word of what is gone, and the rows that it was about went meanwhile.
             shared.with(|core, now| core.written(upto, now));
@@ -66,7 +66,7 @@ fn finish(writes: &[OutboxWrite], result: &Result<(), Arc<str>>) {
 }
 
 /// Waits until there is something to commit; `None`: no more will come.
-fn next(shared: &GatewayShared) -> Option<CommitBatch> {
+fn next(shared: &GatewayShared) -> Option<OutboxWriteBatch> {
     let mut core = shared.core.lock();
     let (extent, notes) = wait(shared, &mut core)?;
     Some(core.take_writes(extent, notes))
@@ -176,7 +176,7 @@ fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb
 /// the file were large. For tests that drive the state by hand.
 #[cfg(test)]
 pub(crate) fn commit(core: &mut GatewayCore, all: bool, accounts: bool, now: Duration) -> Result<(), redb::Error> {
-    let CommitBatch { writes, upto, file_bytes } = core.take_writes(CommitExtent::All, all);
+    let OutboxWriteBatch { writes, upto, file_bytes } = core.take_writes(CommitExtent::All, all);
     if let Some(db) = core.db.clone() {
         apply(&db, &writes, if accounts { u64::MAX } else { file_bytes })?;
     }

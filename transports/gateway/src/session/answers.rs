@@ -8,13 +8,13 @@ use crate::session::end::SessionEnd;
 
 /// The last answer of each address, in the order of the first ones.
 #[derive(Debug, Default)]
-pub(crate) struct AddressAnswers {
+pub(crate) struct ConnectOutcomes {
     /// Why names have no address, and why there is no session by another way.
     failures: Vec<String>,
     answers: Vec<(SocketAddr, SessionEnd)>,
 }
 
-impl AddressAnswers {
+impl ConnectOutcomes {
     pub(crate) fn new(failures: Vec<String>) -> Self {
         Self { failures, answers: Vec::new() }
     }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     fn end(answers: &[(u8, SessionEnd)]) -> SessionEnd {
-        let mut all = AddressAnswers::default();
+        let mut all = ConnectOutcomes::default();
         for (last, end) in answers {
             all.note(at(*last), end.clone());
         }
@@ -112,7 +112,7 @@ mod tests {
     fn one_address_by_itself_speaks_for_itself() {
         let busy = refused(RefusalCode::Busy, 5);
         assert_eq!(end(&[(1, busy.clone())]), busy);
-        let lookup = AddressAnswers::new(vec!["cannot look up \"n1\"".into()]).into_end(None);
+        let lookup = ConnectOutcomes::new(vec!["cannot look up \"n1\"".into()]).into_end(None);
         assert_eq!(lookup, SessionEnd::Failed("cannot look up \"n1\"".into()));
     }
 

@@ -20,7 +20,7 @@ use crate::limits::{
 };
 use crate::nodes::NodeList;
 use crate::options::Options;
-use crate::session::answers::AddressAnswers;
+use crate::session::answers::ConnectOutcomes;
 use crate::session::end::SessionEnd;
 use crate::session::handshake::{ControlStream, RunIdentity, handshake};
 use crate::session::known_nodes::KnownNodes;
@@ -326,7 +326,7 @@ impl Connector {
         let standby_pause = || self.retry.lock().standby_pause(self.now(), self.draw());
         NodeSearch::new(
             addresses,
-            AddressAnswers::new(found.failures),
+            ConnectOutcomes::new(found.failures),
             shown,
             Arc::clone(&self.ways),
             patience,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use twin_transports::auth::Credentials;
 
 use crate::limits::NEXT_NODE_AFTER;
-use crate::session::answers::AddressAnswers;
+use crate::session::answers::ConnectOutcomes;
 use crate::session::end::SessionEnd;
 use crate::session::reached::{FreshLink, reach};
 use crate::session::ways::TransportChoice;
@@ -31,7 +31,7 @@ pub(crate) struct NodeSearch<P> {
     /// Addresses that were asked and have not answered yet.
     unanswered: usize,
     found: VecDeque<FreshLink>,
-    answers: AddressAnswers,
+    answers: ConnectOutcomes,
     shown: Arc<Credentials>,
     ways: Arc<Mutex<TransportChoice>>,
     /// How long an attempt may take.
@@ -52,7 +52,7 @@ struct ConnectAttempt {
 impl<P: Fn() -> Duration> NodeSearch<P> {
     pub(crate) fn new(
         addresses: VecDeque<SocketAddr>,
-        answers: AddressAnswers,
+        answers: ConnectOutcomes,
         shown: Arc<Credentials>,
         ways: Arc<Mutex<TransportChoice>>,
         patience: Duration,
@@ -221,7 +221,7 @@ mod tests {
             let pause = || Duration::from_millis(10);
             NodeSearch::new(
                 addresses,
-                AddressAnswers::default(),
+                ConnectOutcomes::default(),
                 Arc::new(credentials),
                 Arc::default(),
                 FOR_EVER,

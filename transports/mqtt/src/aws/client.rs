@@ -18,7 +18,7 @@ use crate::link::DeviceMailbox;
 use crate::login::{ConnectRefusal, LoginContext, silence_max};
 use crate::options::MqttIncident;
 use crate::packet::{ConnackFailure, ConnectPacket};
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 use crate::site::{ClientKey, SiteGateway};
 use crate::wire::PacketStream;
 
@@ -92,7 +92,7 @@ impl Drop for SiteClientGuard {
     }
 }
 
-impl<B: SessionBackend> MqttListener<B> {
+impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a client until its connection ends.
     pub(crate) async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
         &self,

@@ -19,7 +19,7 @@ use crate::ended::DisconnectReason;
 use crate::limits::{CLIENT_SESSION_LIFE, CLIENT_SESSION_LIFE_MAX, CLIENT_SESSION_PUT_OFF, CLIENT_SESSIONS_SWEPT};
 use crate::options::{ClientSession, ClientSessions, SessionKey};
 use crate::packet::{ConnackFailure, ConnectionParameters, MqttVersion, SessionState};
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 
 /// The life of a session beyond its connection.
 pub(crate) struct SessionPersistence {
@@ -168,7 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 }
 
 /// Removes sessions that have ended, until the server stops.
-pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttListener<B>>, stop: CancellationToken) {
+pub(crate) async fn sweep<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
     loop {
         if let Err(refusal) = door.options.client_sessions.sweep().await {
             tracing::debug!(%refusal, "sessions of AWS clients that have ended are still there");

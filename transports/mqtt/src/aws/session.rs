@@ -25,7 +25,7 @@ use crate::ended::DisconnectReason;
 use crate::link::DeviceMailbox;
 use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};
 use crate::packet::ClientPacket;
-use crate::serve::MqttListener;
+use crate::serve::MqttServerState;
 use crate::site::SiteGateway;
 use crate::wire::PacketStream;
 
@@ -55,7 +55,7 @@ pub(crate) struct AwsClientSession<S, B> {
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
     pub(crate) fn new(
         wire: PacketStream<S>,
-        door: &MqttListener<B>,
+        door: &MqttServerState<B>,
         client: AwsClient,
         site: Arc<SiteGateway>,
         link: Arc<DeviceMailbox>,

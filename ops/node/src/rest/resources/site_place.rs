@@ -6,7 +6,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementRule, SiteView};
+use twin_cluster::{CellDistance, PlacedBy, PlacementExplanation, PlacementReason, SiteView};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -131,13 +131,13 @@ pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Resu
     let PlacementExplanation { place, rule, detail, measured, distances } =
         rest.cluster.explain_site(&site_id(&request)?).await?;
     let rule = match rule {
-        PlacementRule::OneCell => "one-cell",
-        PlacementRule::Pinned => "pinned",
-        PlacementRule::Unmeasured => "unmeasured",
-        PlacementRule::Nearest => "nearest",
-        PlacementRule::Waiting => "waiting",
-        PlacementRule::Held => "held",
-        PlacementRule::Moving => "moving",
+        PlacementReason::OneCell => "one-cell",
+        PlacementReason::Pinned => "pinned",
+        PlacementReason::Unmeasured => "unmeasured",
+        PlacementReason::Nearest => "nearest",
+        PlacementReason::Waiting => "waiting",
+        PlacementReason::Held => "held",
+        PlacementReason::Moving => "moving",
     };
     let (measured_by, measured_at) = measured.map(|(gateway, at)| (gateway.to_string(), time(at))).unzip();
     let cells = distances.into_iter().map(Into::into).collect();

@@ -14,7 +14,7 @@ use super::feed::BodyFeedEvent;
 use super::item;
 use super::job::{BadItem, BatchOperation};
 use super::lines::{BodyLine, LineSplitter};
-use super::run::BodyFormat;
+use super::run::BatchFraming;
 use super::window::ResultSubject;
 use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_PATIENCE, BATCH_WINDOW_BYTES_MAX};
 use crate::rest::request::problem::HttpProblem;
@@ -41,7 +41,7 @@ pub(super) struct CellItem {
 pub(super) struct BatchIntake<J> {
     job: J,
     lines: LineSplitter,
-    form: BodyFormat,
+    form: BatchFraming,
     room: Arc<Semaphore>,
     queue: Sender<QueuedLine>,
 }
@@ -49,7 +49,7 @@ pub(super) struct BatchIntake<J> {
 impl<J: BatchOperation> BatchIntake<J> {
     pub(super) fn new(job: J, queue: Sender<QueuedLine>) -> Self {
         let room = Arc::new(Semaphore::new(BATCH_WINDOW_BYTES_MAX));
-        Self { job, lines: LineSplitter::new(J::LINE_BYTES_MAX), form: BodyFormat::Unknown, room, queue }
+        Self { job, lines: LineSplitter::new(J::LINE_BYTES_MAX), form: BatchFraming::Unknown, room, queue }
     }
 
     /// Reads until the body ends, the node stops, or nobody takes items any more.

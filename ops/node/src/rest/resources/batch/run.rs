@@ -46,7 +46,7 @@ struct ReadyItem {
 
 /// The body's format, as its first non-blank line shows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum BodyFormat {
+pub(super) enum BatchFraming {
     /// None came yet.
     Unknown,
     /// An item a line.
@@ -55,7 +55,7 @@ pub(super) enum BodyFormat {
     OneText,
 }
 
-impl BodyFormat {
+impl BatchFraming {
     /// Takes the body's next line, and gives its text or why it is refused. `None`: the line gets no result.
     pub(super) fn item_of(&mut self, line: BodyLine, line_bytes_max: usize) -> Option<Result<Bytes, HttpProblem>> {
         let (form, text) = match line {
@@ -91,7 +91,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     /// Empty but for a moment; kept for its memory.
     taken: Vec<IndexedAnswer>,
     lines: LineSplitter,
-    form: BodyFormat,
+    form: BatchFraming,
     /// Members that were said to be ignored.
     ignored: BTreeSet<&'static str>,
     window: BatchWindow<J::Outcome>,
@@ -141,7 +141,7 @@ impl<J: BatchOperation> BatchRun<J> {
             answers: Arc::default(),
             taken: Vec::new(),
             lines: LineSplitter::new(J::LINE_BYTES_MAX),
-            form: BodyFormat::Unknown,
+            form: BatchFraming::Unknown,
             ignored: BTreeSet::new(),
             window,
             ready: VecDeque::new(),
