@@ -21,6 +21,7 @@ use crate::measure::{Arrivals, CpuWatch, Latencies, open_loop};
 use crate::ndjson::batch_update;
 use crate::output::{Figure, Target};
 use crate::plan::{Chain, DOCUMENT_BYTES};
+use crate::seeded::seed;
 use crate::stage::{SITE, Stage};
 use crate::thin::{ThinGateways, register};
 use crate::thin_devices::{Progress, serve};
@@ -64,7 +65,9 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
 pub(super) fn change_prices(bench: &mut Bench, route: Route) -> anyhow::Result<Measured> {
     let documents = Documents::prepare(DOCUMENT_BYTES)?;
     let chain = bench.plan.changed;
-    let stage = Stage::with(bench, 0, 1, OTHER_DEVICES, &documents)?;
+    let mut spec = bench.node()?;
+    seed(&mut spec, SITE, 0, &documents)?;
+    let stage = Stage::on(bench, spec, 1, OTHER_DEVICES, &documents)?;
     // Other boxes in life: their work is not in the way of the other traffic's tasks, but on the same two cores.
     let stores = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("stores").build()?;
     let progress = Arc::<Progress>::default();
