@@ -111,8 +111,13 @@ async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
             fifth = events.id.clone();
         }
     }
-    let mut again = full.client.observe_after("events?prefix=freezer", &fifth);
+    let mut again = full.client.observe_after("events?site=store&prefix=freezer", &fifth);
     assert_eq!(again.next().1["number"], 6);
+    // Reports of other sites made no events so far: who asks for them now is told, and still gets each alarm.
+    let mut wider = full.client.observe_after("events?prefix=freezer", &fifth);
+    let (kind, reset) = wider.next();
+    assert_eq!((kind.as_str(), &reset["eventsFollow"]), ("reset", &json!(true)));
+    assert_eq!(wider.next().1["number"], 6);
 
     // They can be read, and are no part of the document.
     // A reading is refused while the node is full, with a time to try again.
