@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn note(timeline: &mut Timeline, at: u64, wave: u32, applied: u64) {
-        timeline.note(WallTime::new(at as i64), wave, [(wave, Tally { applied, ..Tally::default() })].into());
+        timeline.note(WallTime::new(at.cast_signed()), wave, [(wave, Tally { applied, ..Tally::default() })].into());
     }
 
     fn done(timeline: &Timeline) -> Vec<(u64, u64)> {
