@@ -35,7 +35,11 @@ pub(super) async fn call(
     let method = match given.remove("methodName") {
         Some(Value::String(name)) => parse_method(name.into()).map_err(|problem| problem.at("/methodName"))?,
         _ => {
-            return Err(HttpProblem::rule("missing-member", "/methodName", "methodName is the method's name, a string"));
+            return Err(HttpProblem::rule(
+                "missing-member",
+                "/methodName",
+                "methodName is the method's name, a string",
+            ));
         }
     };
     let mut time = |name, range| seconds(given.remove(name), name, range);
