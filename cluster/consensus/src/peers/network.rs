@@ -28,6 +28,9 @@ use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 /// Of a copy's stream, where all others have 0: QUIC sends what is of higher priority first.
 const COPY_PRIORITY: i32 = -1;
 
+/// Stands for a replica's last index until its first answer on a stream.
+const UNANSWERED: u64 = u64::MAX;
+
 /// The header of a snapshot's stream.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SnapshotHead {
@@ -134,16 +137,16 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                 }
                 send.finish().map_err(io::Error::other)
             }));
-            // Until the first answer nobody knows what the replica has.
             let target = self.target;
-            let results = stream::unfold(Some((recv, sending, peers, u64::MAX)), move |state| async move {
+            let results = stream::unfold(Some((recv, sending, peers, UNANSWERED)), move |state| async move {
                 let (mut recv, sending, peers, matched) = state?;
                 let result = tokio::select! {
                     result = wire::read::<StreamAppendResult<TypeConfig>>(&mut recv) => result,
                     () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too slow for the log: it gets a snapshot")),
                 };
-                if !matches!(result, Ok(Some(_))) {
-                    // openraft pauses within the stream of requests, of which a replica that does not run yet waits for none.
+                // openraft pauses within the stream of requests, of which a replica that does not run yet waits for none. A stream that ends
+                // behind an answer has not failed: a new leader finds a replica's last entry with some ten such streams, one after the other.
+                if result.as_ref().map_or(true, |answer| answer.is_none() && matched == UNANSWERED) {
                     sleep_until(again_at).await;
                 }
                 match result {
