@@ -124,7 +124,14 @@ impl Cluster {
         self.inner.cell.lead()?.proven().await?;
         if self.has_further_cells() {
             // Where the site is on its way, the cell may not have its gateways yet, or no more: that refuses no credential.
-            self.inner.directory.site(&gateway.site)?;
+            self.inner.directory.site(&gateway.site).map_err(|refusal| match refusal {
+                // Gateways take a busy node for overloaded, and let their pauses grow to half a minute.
+                Refusal::Busy { retry_after_ms, .. } => Refusal::Unavailable {
+                    message: format!("site {} moves to this cell", gateway.site),
+                    retry_after_ms,
+                },
+                other => other,
+            })?;
         }
         self.inner.gateways.get(gateway)
     }

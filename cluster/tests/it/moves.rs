@@ -4,10 +4,11 @@ use std::time::{Duration, Instant};
 
 use twin_cluster::{Cluster, EnrolmentPolicy, MovePoint, PlacementView, TwinQuery};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
-use twin_core::ids::{GatewayName, SiteId};
+use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_transports::server::SessionBackend as _;
 
 use super::cells::{add_cell, ask, leader, make, make_site, parts};
 use super::nodes::{PATIENCE, Three, found, until};
@@ -258,6 +259,13 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             let old = &cells.first[at];
             let refused = old.call(&twin(&id(0)), TwinCommand::Read, 10).await;
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{point:?}: {refused:?}");
+        }
+        if point == MovePoint::Committed {
+            // Not `Busy`, after which a gateway stays away longer each time.
+            let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
+            let hello = cells.first[at].credential(&gateway).await.map(|_| ());
+            // A later leader of the registry may have taken the move further.
+            assert!(matches!(hello, Ok(()) | Err(Refusal::Unavailable { .. })), "{hello:?}");
         }
         drop(cells);
 
