@@ -20,6 +20,9 @@ use crate::rest::Rest;
 
 /// Longest rest of a site between two moves, in milliseconds.
 const REST_MS_MAX: u64 = 1000;
+/// Longest rest of the store where its gateways cannot reach the address that they are sent on to, in milliseconds. They try one node after the
+/// other, and would hardly ever find a store that has moved on by then.
+const STORE_REST_MS_MAX: u64 = 6000;
 /// Pause between two looks at a site's place.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time after which a move that has not come about is asked for anew.
@@ -72,8 +75,9 @@ impl Mover {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || {
                 let (mut random, mut moves) = (SmallRng::seed_from_u64(seed), 0);
+                let rest_ms_max = if site == SITE && !is_automatic { STORE_REST_MS_MAX } else { REST_MS_MAX };
                 while !shared.stop.load(Ordering::Relaxed) {
-                    std::thread::sleep(Duration::from_millis(random.random_range(0..=REST_MS_MAX)));
+                    std::thread::sleep(Duration::from_millis(random.random_range(0..=rest_ms_max)));
                     moves += u32::from(shared.move_once(site, lines.as_deref(), &mut random).is_some());
                 }
                 moves
