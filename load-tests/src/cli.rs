@@ -8,7 +8,7 @@ use twin_cluster::PlantedBug;
 
 use crate::audit::Kind;
 use crate::cluster::Fault;
-use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningArgs};
+use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningArgs, StoreArgs};
 use crate::cluster::cells::args::{CellLoadArgs, NearestArgs, RepeatedArgs};
 use crate::links::args::{LinksArgs, WaysArgs};
 use crate::member::Member;
@@ -40,6 +40,10 @@ pub(crate) enum Command {
     CellFailover(RepeatedArgs),
     /// CPU of the busiest node for an update with several cells, beside that with one
     CellLoad(CellLoadArgs),
+    /// Memory and CPU that a further cell takes of an idle node
+    CellIdle(StoreArgs),
+    /// The ack of a store beside one of three distant nodes, by the place of its cell's leader and voters
+    CellDistance(StoreArgs),
     /// Stores with lines of 5 to 80 ms find their nearest cell: the ack before and after
     Nearest(NearestArgs),
     /// How long the gateways of a store wait when the one that holds their uplink is killed or hangs

@@ -55,6 +55,8 @@ fn main() -> ExitCode {
         Command::SiteMove(args) => cluster::cells::site_move::run(&args),
         Command::CellFailover(args) => cluster::cells::failover::run(&args),
         Command::CellLoad(args) => cluster::cells::load::run(&args),
+        Command::CellIdle(args) => cluster::cells::idle::run(&args),
+        Command::CellDistance(args) => cluster::cells::distance::run(&args),
         Command::Nearest(args) => cluster::cells::nearest::run(&args),
         Command::Drain(args) => cluster::drain::run(&args),
         Command::Returning(args) => cluster::returning::run(&args),

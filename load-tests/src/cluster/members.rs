@@ -280,6 +280,12 @@ impl Members {
         Ok(())
     }
 
+    /// Puts a node into a second place: from now on the wires delay only packets between the two places.
+    pub(crate) fn set_apart(&self, at: usize) -> anyhow::Result<()> {
+        self.wires()?.set_apart(self.specs[at].member.peer.context("a node without peers")?);
+        Ok(())
+    }
+
     fn wires(&self) -> anyhow::Result<&TestNetwork> {
         self.wires.as_ref().context("there are no wires that could be cut")
     }

@@ -1,36 +1,28 @@
 //! The subcommand `nearest`: stores with lines of 5 to 80 ms to each of four nodes find their nearest of three further cells.
 //!
-//! The nodes advertise an address at which wires delay each packet. The wires cannot tell stores apart, so these come one after the other, each with
-//! lines of its own. A store is held in the cell that it was made in while its acks are timed, then left to the rule, and timed again.
+//! The wires cannot tell stores apart, so these come one after the other, each with lines of its own.
+//! A store is held in the cell that it was made in while its acks are timed, then left to the rule, and timed again.
 
-use std::net::{Ipv4Addr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
-use twin_wires::{NetworkImpairment, TestNetwork};
 
 use super::args::NearestArgs;
+use super::lines::{FRONT, StoreLines};
 use super::operator::{add_cells, leader, place, settled, start};
-use crate::cluster::store::{Store, begin};
-use crate::document::Documents;
+use crate::cluster::store::begin;
 use crate::output::figure::ratios;
 use crate::output::{Figure, Target, print_table};
-use crate::plan::DOCUMENT_BYTES;
-use crate::stage::open_fleet_of_site;
 
 const COMMAND: &str = "nearest";
 const NODES: usize = 4;
-/// Address of this machine at which the stores' lines end.
-const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// Round trips of the lines, in milliseconds.
 const LINES_MS: std::ops::RangeInclusive<u32> = 5..=80;
 /// Stretch in which acks are timed.
 const TIMED: Duration = Duration::from_secs(1);
-/// Reports a second of a store.
-const RATE: f64 = 50.0;
 /// A new site stays where another cell is nearer by less than a tenth: so much, in milliseconds, on the longest line.
 const EXCESS_MS_MAX: f64 = 8.0;
 
@@ -42,40 +34,21 @@ pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
     founder.member.advertise = Some(FRONT);
     let members = start(founder, NODES)?;
     let cells = add_cells(&members)?;
-    let (mut wires, mut fronts) = (Vec::new(), Vec::new());
-    for node in members.quic_addrs() {
-        let wire = TestNetwork::new()?;
-        fronts.push(wire.between(SocketAddr::from((FRONT, node.port())), node)?.to_string());
-        wires.push(wire);
-    }
-    let (documents, mut random) = (Documents::prepare(DOCUMENT_BYTES)?, StdRng::seed_from_u64(args.seed));
+    let (wires, mut random) = (StoreLines::to(&members)?, StdRng::seed_from_u64(args.seed));
     let (mut before, mut after, mut excess, mut took, mut lost) = (Vec::new(), Vec::new(), Vec::new(), Vec::new(), 0.0);
     for number in 1..=args.stores {
         bench.doing(format!("store {number} of {}", args.stores));
-        let lines: Vec<u32> = wires.iter().map(|_| random.random_range(LINES_MS)).collect();
-        for (wire, line) in wires.iter().zip(&lines) {
-            wire.set_weather(NetworkImpairment {
-                delay: Duration::from_millis(u64::from(*line)) / 2,
-                lost_every: None,
-            });
-        }
+        let lines = [(); NODES].map(|()| random.random_range(LINES_MS));
+        wires.set(&lines);
         let site = format!("store-{number}");
         let made = place(&members, &site, Value::Null)?;
         place(&members, &site, json!({"cell": made["cell"]}))?;
-        let fleet = open_fleet_of_site(
-            &mut bench,
-            (&members.rests()[0], &site),
-            fronts.join(","),
-            (1, args.store.devices),
-            &documents,
-            false,
-        )?;
-        let mut store = Store::of_fleet(&bench, &site, fleet, RATE)?;
-        let (pinned, left) = timed(&mut store)?;
+        let mut store = wires.open_store(&mut bench, &members, &site)?;
+        let (pinned, left) = store.go_on_for(TIMED)?;
         place(&members, &site, json!({"auto": true}))?;
         let found = settled(&members, &site, |place| place["why"] == "nearest")?;
         took.push(left.elapsed().as_secs_f64());
-        let (from, to) = timed(&mut store)?;
+        let (from, to) = store.go_on_for(TIMED)?;
         let calls = store.close(&mut bench, COMMAND, &members.rests()[0])?;
         lost += bench.figures.pop().context("the count of what was lost")?.spread.median;
         before.push(calls.latencies(pinned, left).ms(0.5));
@@ -97,11 +70,4 @@ pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
     ]);
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.store.json.as_deref())
-}
-
-/// A stretch in which the store goes on, and of which something is acked.
-fn timed(store: &mut Store) -> anyhow::Result<(Instant, Instant)> {
-    let (_, from) = store.load.acked_since(Instant::now())?;
-    std::thread::sleep(TIMED);
-    Ok((from, Instant::now()))
 }
