@@ -125,7 +125,10 @@ async fn the_summary_counts_gateways_and_what_devices_lack() {
     client.put("sites/kassel", json!({})).expect(201);
     client.post("sites/kassel/gateways", json!({ "name": "gw-01" })).expect(201);
     client.put("twins/a", json!({ "site": "kassel", "desired": { "price": 1 } })).expect(201);
-    client.put("twins/b", json!({ "site": "kassel" })).expect(201);
+    // More than are counted at a time.
+    for number in 0..299 {
+        client.put(&format!("twins/b{number}"), json!({ "site": "kassel" })).expect(201);
+    }
     let kassel = || client.get("sites:summary?site=kassel").expect(200).json()["sites"][0].take();
     let begun = std::time::Instant::now();
     while kassel()["twins"].is_null() {
@@ -135,7 +138,7 @@ async fn the_summary_counts_gateways_and_what_devices_lack() {
     let counted = kassel();
     assert_eq!((&counted["gateways"], &counted["connected"]), (&json!(1), &json!(0)));
     let twins = &counted["twins"];
-    assert_eq!((&twins["total"], &twins["unapplied"], &twins["late"]), (&json!(2), &json!(1), &json!(0)), "{twins}");
+    assert_eq!((&twins["total"], &twins["unapplied"], &twins["late"]), (&json!(300), &json!(1), &json!(0)), "{twins}");
     let all = client.get("sites:summary").expect(200).json();
     assert_eq!(all["sites"].as_array().unwrap().len(), 2, "{all}");
     assert_eq!(client.get("sites:summary?site=none").problem(404), "site-not-found");
