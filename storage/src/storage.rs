@@ -1,36 +1,30 @@
-//! A node's storage: opening it, its groups, ending it.
+//! A node's running storage: its groups, and how it ends.
+
+mod opened_files;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::mpsc::{Sender, channel, sync_channel};
+use std::sync::atomic::AtomicU64;
+use std::sync::mpsc::{Sender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use twin_core::numbers::CellId;
 
 use crate::budgets::StorageBudgets;
 use crate::consensus::LogId;
-use crate::disk::Disk;
 use crate::failure::{DataFile, FailureFlag, StorageFailure};
-use crate::guard::{OpenDatabase, guarded};
-use crate::limits::LOG_CACHE_BYTES;
-use crate::log::{self, GroupLog, Journal, LogStore, LogThread, SharedFile, StoredGroup};
-use crate::open::{FileOpenStats, claim, node_of, open_file};
-use crate::open_error::{FileLoss, OpenError};
+use crate::log::{self, GroupLog, LogStore, SharedFile, StoredGroup};
+use crate::open_error::OpenError;
 use crate::options::StorageOptions;
-use crate::seal::{self, SealOptions, ValueCipher};
+use crate::seal::ValueCipher;
 use crate::space::DiskSpace;
-use crate::state::{
-    self, BackupSource, CheckpointMetadata, CheckpointView, Checkpointer, GroupKeyPrefixes, GroupState, StateMachine,
-    StateReader, StateShared,
-};
+use crate::state::{self, BackupSource, CheckpointMetadata, GroupState, StateMachine, StateReader, StateShared};
 use crate::stats::StorageStats;
-use crate::stopwatch::Stopwatch;
+
+pub use opened_files::{OpenedFiles, StorageOpenStats};
 
 /// The stores that openraft needs to run a replica of one group, and a watch on its durable state.
 #[derive(Debug)]
@@ -66,248 +60,6 @@ pub struct Storage {
 impl fmt::Debug for Storage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Storage").field("groups", &self.groups()).finish_non_exhaustive()
-    }
-}
-
-/// How the files were opened: what a start after a kill takes its time for, besides applying the log again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StorageOpenStats {
-    /// How long `log.redb` and the journal took together.
-    pub log_took: Duration,
-    /// `state.redb`.
-    pub state: FileOpenStats,
-    /// Bytes of entries that the log held.
-    pub log_bytes: u64,
-    /// Bytes of a write at the end of the log that was not finished, and is dropped.
-    pub log_unfinished_bytes: u64,
-}
-
-/// The files of a node, opened and found to belong together. This process has their locks; nothing runs yet.
-pub struct OpenedFiles {
-    options: StorageOptions,
-    stats: Arc<StorageStats>,
-    space: Arc<DiskSpace>,
-    log_file: OpenDatabase,
-    journal: Journal,
-    log_seal: Option<Arc<ValueCipher>>,
-    state_file: OpenDatabase,
-    state_seal: Option<Arc<ValueCipher>>,
-    stored: BTreeMap<u32, StoredGroup>,
-    covered: BTreeMap<u32, CheckpointMetadata>,
-    /// Groups that were being dropped when the node ended.
-    dropped: Vec<u32>,
-    openings: StorageOpenStats,
-    node: Option<String>,
-}
-
-impl fmt::Debug for OpenedFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OpenedFiles").field("node", &self.node).finish_non_exhaustive()
-    }
-}
-
-fn damaged(disk: &dyn Disk, file: DataFile) -> impl Fn(redb::Error) -> OpenError {
-    let path = disk.path(file);
-    move |error| OpenError::of_redb(path.clone(), error)
-}
-
-impl OpenedFiles {
-    /// Opens or makes the files. Blocks for as long as the disk takes.
-    pub fn open(options: StorageOptions) -> Result<Self, OpenError> {
-        let (disk, left) = (Arc::clone(&options.disk), options.first_start_bytes_left());
-        let needed_bytes = left.unwrap_or(options.disk_reserve_bytes);
-        let free_bytes = || disk.free_bytes().ok().flatten();
-        Self::open_all(options).map_err(|error| error.or_no_room(free_bytes, needed_bytes, left.is_some()))
-    }
-
-    fn open_all(options: StorageOptions) -> Result<Self, OpenError> {
-        let disk = &*options.disk;
-        let has_journal = has_bytes(&disk.path(DataFile::Journal));
-        check_log_is_there(disk, has_journal)?;
-        let stats = Arc::new(StorageStats::default());
-        let space = Arc::new(DiskSpace::new(Arc::clone(&options.disk), Arc::clone(&stats), options.disk_reserve_bytes));
-        let seal = options.seal.as_ref();
-        let watch = Stopwatch::start();
-        let (log_file, _) = open_file(disk, &space, DataFile::Log, LOG_CACHE_BYTES, seal, log::make_tables)
-            .map_err(|error| error.or_replaced(has_journal))?;
-        let log::OpenedLog { journal, groups: mut stored, unfinished_bytes } =
-            log::open_journal(&log_file, disk, &space, options.log_slot_bytes)?;
-        let log_took = watch.elapsed();
-        // As the log began, also where a first start was cut short between the two, and this one has other options.
-        let is_sealed = guarded(|| seal::is_sealed(&log_file)).map_err(damaged(disk, DataFile::Log))?;
-        let state_options = seal.cloned().map(|seal| SealOptions { is_wanted: is_sealed, ..seal });
-        let (state_file, state) = open_file(
-            disk,
-            &space,
-            DataFile::State,
-            options.state_cache_bytes,
-            state_options.as_ref(),
-            state::make_tables,
-        )
-        .map_err(|error| error.or_replaced(journal.has_begun()))?;
-        let log_node = node_of(&log_file).map_err(damaged(disk, DataFile::Log))?;
-        let state_node = node_of(&state_file).map_err(damaged(disk, DataFile::State))?;
-        let journal_node = journal.node().map(ToOwned::to_owned);
-        // Looked at first: what does not belong together need not even fit together.
-        let claims = [(DataFile::Log, log_node), (DataFile::Journal, journal_node), (DataFile::State, state_node)];
-        let mut claims = claims.into_iter().filter_map(|(file, node)| Some((file, node?)));
-        let first = claims.next();
-        if let Some((file, node)) = &first
-            && let Some((other, other_node)) = claims.find(|(_, other)| other != node)
-        {
-            let (path, other) = (disk.path(*file), disk.path(other));
-            return Err(OpenError::Strangers { path, node: node.clone(), other, other_node });
-        }
-        drop(claims);
-        let log_seal = ValueCipher::open(&log_file, disk, DataFile::Log, seal)?;
-        let state_seal = ValueCipher::open(&state_file, disk, DataFile::State, state_options.as_ref())?;
-        log::read_last(&journal, disk, log_seal.as_deref(), &mut stored)?;
-        let covered = guarded(|| state::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
-        let dropped = guarded(|| state::dropped_groups(&state_file)).map_err(damaged(disk, DataFile::State))?;
-        check_match(disk, &stored, &covered, &dropped)?;
-        let found = journal.last_frame();
-        for (witness, durable) in [
-            (DataFile::State, guarded(|| state::journal_durable(&state_file))),
-            (DataFile::Log, guarded(|| log::journal_durable(&log_file))),
-        ] {
-            let durable = durable.map_err(damaged(disk, witness))?;
-            if found < durable {
-                let (path, witness) = (disk.path(DataFile::Journal), disk.path(witness));
-                return Err(OpenError::LogBehind { path, witness, found, durable });
-            }
-        }
-        let node = first.map(|(_, node)| node);
-        let log_bytes = stored.values().map(StoredGroup::bytes).sum();
-        let openings = StorageOpenStats { log_took, state, log_bytes, log_unfinished_bytes: unfinished_bytes };
-        Ok(Self {
-            options,
-            stats,
-            space,
-            log_file,
-            journal,
-            log_seal,
-            state_file,
-            state_seal,
-            stored,
-            covered,
-            dropped,
-            openings,
-            node,
-        })
-    }
-
-    /// How they were opened.
-    pub fn openings(&self) -> StorageOpenStats {
-        self.openings
-    }
-
-    /// The node that has claimed the files; `None`: they are new, or of an earlier release.
-    pub fn node(&self) -> Option<&str> {
-        self.node.as_deref()
-    }
-
-    /// Are their values sealed?
-    pub fn are_sealed(&self) -> bool {
-        self.log_seal.is_some()
-    }
-
-    /// Has a group ever run on them, here or where a backup was taken that they were restored from?
-    pub fn have_groups(&self) -> bool {
-        self.stored.keys().any(|group| !self.dropped.contains(group))
-    }
-
-    /// Writes into all files that they are of this node, unless they say so already. A crash in between leaves one that says so and one
-    /// that says nothing, and the next claim goes on.
-    pub fn claim(&mut self, node: &str) -> Result<(), OpenError> {
-        let disk = &*self.options.disk;
-        for (file, database) in [(DataFile::State, &self.state_file), (DataFile::Log, &self.log_file)] {
-            match node_of(database).map_err(damaged(disk, file))? {
-                Some(found) if found != node => {
-                    return Err(OpenError::OtherNode { path: disk.path(file), found, expected: node.to_owned() });
-                }
-                Some(_) => {}
-                None => claim(database, node).map_err(|cause| OpenError::of_redb(disk.path(file), cause))?,
-            }
-        }
-        let path = || disk.path(DataFile::Journal);
-        match self.journal.node() {
-            Some(found) if found != node => {
-                return Err(OpenError::OtherNode { path: path(), found: found.to_owned(), expected: node.to_owned() });
-            }
-            Some(_) => {}
-            None => self.journal.claim(node).map_err(|cause| OpenError::Io { path: path(), cause })?,
-        }
-        self.node = Some(node.to_owned());
-        Ok(())
-    }
-
-    /// Starts the threads.
-    pub fn start(self) -> Result<Storage, OpenError> {
-        let Self { options, stats, space, log_file, journal, log_seal, state_file, state_seal, .. } = self;
-        let (stored, mut covered, dropped) = (self.stored, self.covered, self.dropped);
-        let disk = &*options.disk;
-        let failure = FailureFlag::new(state_file.damage());
-        let base = guarded(|| CheckpointView::open(&state_file, state_seal.clone(), failure.clone()));
-        let base = base.map_err(damaged(disk, DataFile::State))?;
-
-        let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
-
-        // Now the directory is there.
-        space.look();
-        let budgets = Arc::new(StorageBudgets::new(options.dirty_bytes_max, options.log_bytes_max, Arc::clone(&space)));
-        let (state_sender, state_receiver) = channel();
-        let (log_sender, log_receiver) = channel();
-        let file: SharedFile = Arc::new(RwLock::new(Some(journal.reader())));
-        let state = Arc::new(StateShared {
-            groups: RwLock::new(BTreeMap::new()),
-            prefixes: Mutex::new(prefixes),
-            backup: Mutex::new(None),
-            base: RwLock::new(Arc::new(base)),
-            budgets: Arc::clone(&budgets),
-            stats: Arc::clone(&stats),
-            space: Arc::clone(&space),
-            journal_durable: journal.durable(),
-            failure: failure.clone(),
-            sender: Mutex::new(state_sender),
-            asked_early: AtomicBool::new(false),
-            pace: state_file.pace(),
-        });
-        let mut storage = Storage {
-            state: Arc::clone(&state),
-            groups: Mutex::new(BTreeMap::new()),
-            log_sender,
-            budgets,
-            space,
-            stats: Arc::clone(&stats),
-            failure: failure.clone(),
-            log_file: Arc::clone(&file),
-            log_seal,
-            threads: Vec::new(),
-        };
-        let mut logs = BTreeMap::new();
-        for (number, stored) in &stored {
-            let cell = CellId::new(*number);
-            if dropped.contains(number) {
-                logs.insert(*number, storage.make_log(cell, stored, Arc::default()));
-                continue;
-            }
-            let (log, group) = storage.make_group(cell, stored, covered.remove(number).unwrap_or_default());
-            logs.insert(*number, Arc::clone(&log));
-            storage.groups.lock().insert(cell, (log, group));
-        }
-        let mut log_thread = LogThread::new(journal, file, log_file, &stored, logs, (failure, stats));
-        for group in dropped {
-            let gone = log_thread.drop_group(group);
-            gone.map_err(|cause| OpenError::Io { path: disk.path(DataFile::Journal), cause })?;
-            guarded(|| state::end_drop(&state_file, group)).map_err(damaged(disk, DataFile::State))?;
-        }
-        storage.space.be_patient();
-        let thread = |file: DataFile| move |cause| OpenError::Thread { file, cause };
-        storage.threads.push(log::spawn(log_thread, log_receiver).map_err(thread(DataFile::Journal))?);
-        let interval = options.checkpoint_interval;
-        let checkpointer = Checkpointer { database: state_file, seal: state_seal, shared: state, interval };
-        storage.threads.push(state::spawn(checkpointer, state_receiver).map_err(thread(DataFile::State))?);
-        Ok(storage)
     }
 }
 
@@ -475,43 +227,4 @@ impl Drop for Storage {
 fn shut_down() -> StorageFailure {
     let (file, cause) = (DataFile::State, "the storage is shut down".to_owned());
     StorageFailure { file, cause, damaged: false, no_room: false }
-}
-
-/// Is there anything in it? Of a disk that is none of the system's nobody knows.
-fn has_bytes(path: &Path) -> bool {
-    std::fs::metadata(path).is_ok_and(|file| file.len() > 0)
-}
-
-/// Refuses a journal without the file beside it, before that is made anew: what is refused stays as it is.
-fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
-    let (lost, left) = (disk.path(DataFile::Log), disk.path(DataFile::Journal));
-    let how = match std::fs::metadata(&lost) {
-        Ok(found) if found.is_file() && found.len() == 0 => FileLoss::Empty,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => FileLoss::Gone,
-        _ => return Ok(()),
-    };
-    if has_journal { Err(OpenError::Lost { lost, how, left }) } else { Ok(()) }
-}
-
-/// Refuses a log and a state that cannot have been beside each other: one of them was lost or rolled back.
-fn check_match(
-    disk: &dyn Disk,
-    stored: &BTreeMap<u32, StoredGroup>,
-    covered: &BTreeMap<u32, CheckpointMetadata>,
-    dropped: &[u32],
-) -> Result<(), OpenError> {
-    for (number, log) in stored.iter().filter(|(number, _)| !dropped.contains(number)) {
-        let checkpoint = covered.get(number).and_then(|covered| covered.applied).map(|id| id.index);
-        let Some(purged) = log.purged().map(|id| id.index) else { continue };
-        if checkpoint.is_none_or(|checkpoint| checkpoint < purged) {
-            let (path, group) = (disk.path(DataFile::State), CellId::new(*number));
-            return Err(OpenError::StateBehind { path, group, purged, checkpoint });
-        }
-    }
-    // A replica without its vote could vote twice in a term, or lead a term that is long over.
-    let lost = covered.iter().find(|(number, covered)| covered.applied.is_some() && !stored.contains_key(number));
-    match lost {
-        Some((number, _)) => Err(OpenError::LogLost { path: disk.path(DataFile::Log), group: CellId::new(*number) }),
-        None => Ok(()),
-    }
 }
