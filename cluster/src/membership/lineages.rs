@@ -8,6 +8,7 @@
 //! | a leader of its own lineage | takes part |
 //! | a later lineage | stops: its cluster was given up |
 //! | a leader of an older lineage, and was just recovered itself | stops: there is nothing to recover |
+//! | two nodes of an older lineage, and was just recovered itself | stops: they may be a majority in the midst of an election |
 //!
 //! **Invariant:** of two lineages whose nodes reach each other at their known addresses, one stands for election.
 
@@ -20,7 +21,7 @@ use twin_storage::consensus::Raft;
 use super::taking_part::Membership;
 use crate::FIRST_CELL;
 use crate::directory::Directory;
-use crate::limits::LINEAGE_ASK_INTERVAL;
+use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};
 
 /// Why a node stops instead of taking part: its cluster has another lineage.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +48,15 @@ pub enum LineageMismatch {
         /// The node that leads that cluster.
         peer: String,
     },
+    /// This node was recovered from a cluster of which enough nodes run to elect a leader.
+    #[error(
+        "the cluster that this disk was recovered from may go on: the nodes at {peers} still run. Give up the recovered directory; or, if \
+         it is to take the cluster's place, stop them first"
+    )]
+    EarlierMajority {
+        /// Addresses of the nodes that answered, with commas between them.
+        peers: String,
+    },
 }
 
 /// Draws the conclusion from one node's answer; `None` means waiting for the others.
@@ -61,6 +71,45 @@ fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Optio
     (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
 }
 
+/// Answers that decide nothing until all nodes were asked.
+#[derive(Debug, Default)]
+struct Answers {
+    later: Option<LineageMismatch>,
+    /// Nodes of the cluster that this one was just recovered from, which run and do not lead.
+    earlier: Vec<String>,
+}
+
+impl Answers {
+    /// Takes one node's answer, and gives the verdict if no other answer can change it.
+    fn hear(
+        &mut self,
+        own: u64,
+        is_recovered: bool,
+        peer: &str,
+        other: PeerPresence,
+    ) -> Option<Result<(), LineageMismatch>> {
+        match judge(own, is_recovered, peer, other) {
+            // A leader of this lineage outweighs a copy that was restored where one of its nodes was.
+            Some(Err(why @ LineageMismatch::Later { .. })) => self.later = Some(why),
+            Some(verdict) => return Some(verdict),
+            None if is_recovered && other.lineage < own => self.earlier.push(peer.to_owned()),
+            None => {}
+        }
+        None
+    }
+
+    /// The verdict where no node leads. Neither the recovered rows nor the answers say which nodes vote, so each counts as a voter.
+    fn verdict(self) -> Result<(), LineageMismatch> {
+        match self.later {
+            Some(why) => Err(why),
+            None if self.earlier.len() > VOTERS_MAX / 2 => {
+                Err(LineageMismatch::EarlierMajority { peers: self.earlier.join(", ") })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
 /// Asks all nodes that the directory knows, those of the old cluster if this one was just recovered. `true`: nobody is left to ask.
 pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
@@ -73,11 +122,9 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
     });
     let ask = async |ClusterMember { peer, .. }: ClusterMember| (peers.ask_presence(&peer).await, peer);
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
-    let (mut all_said, mut later) = (true, Ok(()));
+    let (mut all_said, mut heard) = (true, Answers::default());
     while let Some((answer, peer)) = answers.next().await {
-        match answer.map(|other| judge(cell.lineage, is_recovered, &peer, other)) {
-            // A leader of this lineage outweighs a copy that was restored where one of its nodes was.
-            Ok(Some(Err(why @ LineageMismatch::Later { .. }))) => later = Err(why),
+        match answer.map(|other| heard.hear(cell.lineage, is_recovered, &peer, other)) {
             Ok(Some(verdict)) => return verdict.map(|()| true),
             Ok(None) => {}
             Err(error) => {
@@ -86,7 +133,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
             }
         }
     }
-    later.map(|()| all_said)
+    heard.verdict().map(|()| all_said)
 }
 
 impl Membership {
@@ -157,5 +204,22 @@ mod tests {
         }
         assert!(matches!(judged(true, 4, true), Some(Err(LineageMismatch::Earlier { .. }))));
         assert_eq!(judged(false, 4, true), None);
+    }
+
+    #[test]
+    fn a_recovered_node_starts_beside_one_old_node_and_not_beside_two_that_elect() {
+        let verdict = |is_recovered, lineages: &[u64]| {
+            let mut heard = Answers::default();
+            for (peer, lineage) in ["n1:9443", "n2:9443", "n3:9443"].into_iter().zip(lineages) {
+                assert_eq!(heard.hear(5, is_recovered, peer, PeerPresence { lineage: *lineage, leads: false }), None);
+            }
+            heard.verdict()
+        };
+        // The first answer is its own, from the address that it had before.
+        assert_eq!(verdict(true, &[5, 4]), Ok(()));
+        let peers = "n2:9443, n3:9443".to_owned();
+        assert_eq!(verdict(true, &[5, 4, 4]), Err(LineageMismatch::EarlierMajority { peers }));
+        assert_eq!(verdict(false, &[5, 4, 4]), Ok(()), "old nodes that turn up later stop themselves");
+        assert!(matches!(verdict(true, &[6, 4, 4]), Err(LineageMismatch::Later { .. })));
     }
 }

@@ -137,7 +137,7 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
 
     let (peer, wire) = (three.members[at].peer.to_string(), three.members[at].wire.to_string());
     let args = ["--node-name", "new", "--peer", &peer, "--advertise-peer", &wire];
-    // The others are a majority, and lead. A node that asks them in the midst of an election finds no leader, and serves.
+    // The others are a majority, whether one leads or they elect. On a busy machine they may not answer in time, and count as gone.
     let is_refused = || {
         let recovered = twind(&["recover", "--data-dir"]).arg(&from).arg("--to").arg(&to).output().unwrap();
         assert!(recovered.status.success(), "{recovered:?}");
@@ -155,7 +155,7 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
         None
     };
     let said = (0..3).find_map(|_| is_refused()).expect("it serves beside its old cluster");
-    assert!(said.contains("goes on"), "{said}");
+    assert!(said.contains("the cluster that this disk was recovered from"), "{said}");
     assert_eq!(put(three.members[(at + 1) % 3].process()), 200);
 
     // Once they are gone it takes their place, and they find it there when they come back.
