@@ -112,6 +112,8 @@ pub const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(60);
 pub const ROUND_HANGS_AFTER: Duration = Duration::from_secs(10);
 /// A leader that has committed nothing for this long, though it was asked to, gives the lead away: as long as a write waits for its outcome.
 pub const STANDSTILL_AFTER: Duration = twin_consensus::limits::COMMIT_DEADLINE;
+/// Pause between two proofs that a further cell commits. Each is a round among its voters, and an idle cell is to cost next to nothing.
+pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
 /// Interval at which a node that leads and takes no writes says so in its log.
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A node gives the lead away for trouble of its own at most once in this time: where all are in trouble, gateways would only connect anew.

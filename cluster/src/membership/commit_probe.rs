@@ -15,6 +15,8 @@ use crate::limits::DISK_LOOK_INTERVAL;
 #[derive(Debug)]
 pub(super) struct CommitProbe {
     runtime: Handle,
+    /// Time between a proof and the next question.
+    pause: Duration,
     asked: Option<JoinHandle<Result<(), Refusal>>>,
     /// For how long it was looked and no question was answered by a proof. A pause of this process is no standstill of its commits.
     unproven_for: Duration,
@@ -22,8 +24,8 @@ pub(super) struct CommitProbe {
 }
 
 impl CommitProbe {
-    pub(super) fn new(runtime: Handle, now: Duration) -> Self {
-        Self { runtime, asked: None, unproven_for: Duration::ZERO, looked_at: now }
+    pub(super) fn new(runtime: Handle, pause: Duration, now: Duration) -> Self {
+        Self { runtime, pause, asked: None, unproven_for: Duration::ZERO, looked_at: now }
     }
 
     /// For how long nothing has been committed, though something may wait. To be called now and then; `leads`: by Raft.
@@ -36,10 +38,10 @@ impl CommitProbe {
         {
             self.unproven_for = Duration::ZERO;
         }
-        if leads && self.asked.is_none() {
+        if leads && self.asked.is_none() && self.unproven_for >= self.pause {
             let directory = Arc::clone(directory);
             self.asked = Some(self.runtime.spawn(async move { directory.confirm().await }));
         }
-        self.unproven_for
+        self.unproven_for.saturating_sub(self.pause)
     }
 }

@@ -24,9 +24,10 @@ use super::full_disk::DiskState;
 use super::handing_over::SuccessorRequirement;
 use super::slow_disk::LogWriteLatencies;
 use super::taking_part::Membership;
+use crate::directory::Directory;
 use crate::limits::{
-    DISK_LOOK_INTERVAL, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN, STANDSTILL_AFTER,
-    STANDSTILL_LOG_INTERVAL,
+    DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
+    SLOW_ROUND_MIN, STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL,
 };
 
 /// Why this node should not lead.
@@ -85,7 +86,15 @@ impl FreeSpaceProbe {
 }
 
 /// This node's replicas of further cells.
-pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft)> + Send + Sync>;
+pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<Directory>)> + Send + Sync>;
+
+/// The watch over a further cell in which this node has a replica.
+#[derive(Debug)]
+struct FurtherCellWatch {
+    commits: CommitProbe,
+    /// When this node last tried to give the cell's lead away.
+    left_at: Option<Duration>,
+}
 
 /// Does this node lead, by Raft? It may serve nobody all the same.
 fn leads(raft: &Raft) -> bool {
@@ -105,10 +114,10 @@ impl Membership {
         runtime: Handle,
         further_cells: FurtherCellReplicas,
     ) {
-        let mut further_left_at = BTreeMap::new();
+        let mut watches: BTreeMap<CellId, FurtherCellWatch> = BTreeMap::new();
         let (mut disk, mut rounds, mut room) =
             (DiskState::default(), LogWriteLatencies::default(), FreeSpaceProbe::default());
-        let mut commits = CommitProbe::new(runtime, self.clock.monotonic());
+        let mut commits = CommitProbe::new(runtime.clone(), Duration::ZERO, self.clock.monotonic());
         let (mut rounds_looked_at, mut left_at) = (None::<Duration>, None::<Duration>);
         let mut looks = interval(DISK_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -136,25 +145,28 @@ impl Membership {
             let leads = leads(&raft);
             let stands_still_for = commits.look(leads, &self.directory, now).await;
             *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
-            let trouble = if disk.is_full(now) {
-                Some(StepDownReason::NoRoom)
-            } else if let Some(elapsed) = hangs {
-                Some(StepDownReason::Hangs(elapsed))
-            } else if stands_still_for >= STANDSTILL_AFTER {
-                Some(StepDownReason::StandsStill(stands_still_for))
-            } else {
-                rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow)
+            // The disk is the same for all cells; that one of them stands still says nothing of others.
+            let no_writes = disk.is_full(now).then_some(StepDownReason::NoRoom).or(hangs.map(StepDownReason::Hangs));
+            let slow = rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow);
+            let trouble_after = move |standstill: Duration| {
+                let stands_still = (standstill >= STANDSTILL_AFTER).then_some(StepDownReason::StandsStill(standstill));
+                no_writes.or(stands_still).or(slow)
             };
-            let Some(trouble) = trouble else { continue };
-            if leads {
+            if leads && let Some(trouble) = trouble_after(stands_still_for) {
                 self.leave_lead(&raft, trouble, now, &mut left_at).await;
             }
-            // The disk is the same for all cells; that the first one stands still says nothing of others.
-            if matches!(trouble, StepDownReason::StandsStill(_)) {
-                continue;
-            }
-            for (cell, raft) in further_cells().into_iter().filter(|(_, raft)| self::leads(raft)) {
-                self.leave_lead(&raft, trouble, now, further_left_at.entry(cell).or_default()).await;
+            let replicas = further_cells();
+            watches.retain(|watched, _| replicas.iter().any(|(cell, ..)| cell == watched));
+            for (cell, raft, directory) in replicas {
+                let watch = watches.entry(cell).or_insert_with(|| FurtherCellWatch {
+                    commits: CommitProbe::new(runtime.clone(), FURTHER_CELL_PROBE_PAUSE, now),
+                    left_at: None,
+                });
+                let leads = self::leads(&raft);
+                let stands_still_for = watch.commits.look(leads, &directory, now).await;
+                if leads && let Some(trouble) = trouble_after(stands_still_for) {
+                    self.leave_lead(&raft, trouble, now, &mut watch.left_at).await;
+                }
             }
         }
     }

@@ -225,7 +225,10 @@ impl Cluster {
                 let node = Arc::downgrade(&self.inner.node);
                 let further_cells = Arc::new(move || {
                     let parts = node.upgrade().map(|node| node.further_cells.lock().clone()).unwrap_or_default();
-                    parts.into_iter().filter_map(|(cell, part)| Some((cell, part.raft().ok()?))).collect()
+                    parts
+                        .into_iter()
+                        .filter_map(|(cell, part)| Some((cell, part.raft().ok()?, part.inner.directory.clone())))
+                        .collect()
                 });
                 let watch = membership.clone().watch_disk(raft.clone(), budgets, stats, runtime, further_cells);
                 let peers = peers.clone();

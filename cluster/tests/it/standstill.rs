@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
+use twin_core::ids::SiteId;
 use twin_wires::TestNetwork;
 
+use super::cells::{add_cell, make_site, put};
 use super::nodes::{Member, Three, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
+async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_still() {
     // Raft has threads of its own, and goes on.
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let wires = Arc::new(TestNetwork::new().unwrap());
@@ -20,6 +22,9 @@ async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
     let wires = Arc::into_inner(wires).unwrap();
     let three = Three { nodes: vec![first, second, third], joined, wires };
     three.whole().await;
+    let (berlin, site) = (add_cell(&three, "berlin", 0).await, SiteId::new("store-17").unwrap());
+    make_site(&berlin, &site).await;
+    put(&berlin, |_| true, ("shelf", &site), 1).await;
     three.prefer(0).await;
     three.whole().await;
 
@@ -27,8 +32,10 @@ async fn the_lead_leaves_a_node_whose_committing_threads_stand_still() {
     // Not awaited: it blocks the only thread, as no future should.
     drop(own.spawn(async move { stuck.recv() }));
     three.put(|at| at != 0, "t", 1).await;
+    put(&berlin, |at| at != 0, ("shelf", &site), 2).await;
     drop(release);
     three.whole().await;
+    drop(berlin);
     three.stop().await;
     own.shutdown_background();
 }
