@@ -303,3 +303,32 @@ fn gateways_of_all_pages_of_sites_are_looked_at() {
     let ran = Operator::new().run(&server.url(), &["doctor"]);
     says(&ran, "warn", "gateways", &["2 not connected: s1/g, s2/g"]);
 }
+
+/// The answers of a node that is well, up to its list of the nodes.
+fn well() -> Vec<String> {
+    let version = json("200 OK", r#"{"info":{"version":"99.0.0"}}"#);
+    vec![json("200 OK", "{}"), version, answer("200 OK", "", ""), json("200 OK", "{}")]
+}
+
+#[test]
+fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
+    let refuses = || problem("401 Unauthorized", "", "{}");
+    let bad_gateway = || answer("502 Bad Gateway", "", "<h1>Bad Gateway</h1>");
+    let stranger = Server::start([refuses(), json("200 OK", "{}"), json("200 OK", "{}")]);
+    let proxy = Server::start([bad_gateway(), bad_gateway(), bad_gateway()]);
+    let nodes = r#"{"lossesSurvived":0,"nodes":[{"name":"n1","state":"away","addressTaken":true},{"name":"n3","state":"active"}]}"#;
+    let lists = [nodes, r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
+    let member = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
+    let ran = Operator::new().run(&[stranger.url(), proxy.url(), member.url()].join(","), &["doctor"]);
+    says(&ran, "ok", "reachable", &[&format!("{} answers", member.url())]);
+    says(&ran, "ok", "token", &["taken"]);
+    says(&ran, "warn", "cluster", &["node n1 does not answer: a node of another cluster is at its address"]);
+
+    // Nor while the cluster has no leader.
+    let stranger = Server::start([refuses(), refuses()]);
+    let none_leads = || problem("503 Service Unavailable", "", r#"{"code":"no-active-node"}"#);
+    let copy = json("200 OK", r#"{"nodes":[{"name":"n2","state":"standby"},{"name":"n3","state":"standby"}]}"#);
+    let member = Server::start([vec![none_leads()], well(), vec![none_leads(), copy]].concat());
+    let ran = Operator::new().run(&[stranger.url(), member.url()].join(","), &["doctor"]);
+    says(&ran, "WRONG", "cluster", &["no node leads, though n2, n3 answer"]);
+}

@@ -76,7 +76,7 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
     };
     ready(&mut findings, client)?;
     load::look(&mut findings, &metrics)?;
-    if let Some((speaker, known)) = token(&mut findings, client)? {
+    if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker)?;
@@ -159,13 +159,13 @@ fn refused(findings: &mut Findings, seen: &Seen) -> Result<Speaker, Failure> {
 
 /// The node knows of no active one. Another may, and otherwise the token and the nodes are looked at by the copies of those that answer. Gateways
 /// have no sessions then.
-fn by_copy(findings: &mut Findings, client: &Client) -> Result<Speaker, Failure> {
+fn by_copy(findings: &mut Findings, client: &Client, given: &[String]) -> Result<Speaker, Failure> {
     match client.look(ApiPath::new("nodes").query("consistency", "stale")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
         Ok(seen) if seen.status == StatusCode::OK => {
             findings.fine("token", "taken")?;
             let Some(copy) = Copy::read(&seen) else { return Ok(None) };
-            match survey::speaker_beside(client, copy) {
+            match survey::speaker_beside(client, given, copy) {
                 Found::Speaker(speaker, seen) => {
                     let found =
                         format!("{} is cut off from the others, which work: {} says so", client.base(), speaker.base());
@@ -189,10 +189,10 @@ fn by_copy(findings: &mut Findings, client: &Client) -> Result<Speaker, Failure>
 }
 
 /// Is the token taken?
-fn token(findings: &mut Findings, client: &Client) -> Result<Speaker, Failure> {
+fn token(findings: &mut Findings, client: &Client, given: &[String]) -> Result<Speaker, Failure> {
     match client.look(ApiPath::new("nodes")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
-        Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => by_copy(findings, client),
+        Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => by_copy(findings, client, given),
         Ok(seen) => {
             findings.fine("token", "taken")?;
             let known = cluster::look(findings, client, &seen.body)?;

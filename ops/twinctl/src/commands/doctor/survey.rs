@@ -44,21 +44,30 @@ pub(super) enum Found {
     Copies(Vec<Copy>),
 }
 
-/// The first of several given nodes that answers for the cluster.
+/// The first of several given nodes that answers for the cluster, or else the one whose answer comes nearest to that.
 pub(super) fn first_speaker(client: &Client) -> Option<Client> {
+    // A node that takes the token, one that knows of no active node, one that refuses the token and may be of another cluster. Last is what is no node.
+    const NEAREST_FIRST: [StatusCode; 3] =
+        [StatusCode::FORBIDDEN, StatusCode::SERVICE_UNAVAILABLE, StatusCode::UNAUTHORIZED];
     let given = client.bases().iter().filter(|_| client.bases().len() > 1);
-    given.filter_map(|base| client.at(base).ok()).find(|node| {
-        let answer = node.look(ApiPath::new("nodes"));
-        answer.is_ok_and(|seen| seen.status != StatusCode::SERVICE_UNAVAILABLE)
-    })
+    let mut others = Vec::new();
+    for node in given.filter_map(|base| client.at(base).ok()) {
+        let Ok(seen) = node.look(ApiPath::new("nodes")) else { continue };
+        if seen.status == StatusCode::OK {
+            return Some(node);
+        }
+        let distance = NEAREST_FIRST.iter().position(|status| *status == seen.status);
+        others.push((distance.unwrap_or(NEAREST_FIRST.len()), node));
+    }
+    others.into_iter().min_by_key(|(distance, _)| *distance).map(|(_, node)| node)
 }
 
-/// Looks for a node that answers for the cluster, where the current one of `client` does not: among the other addresses that were given, and among
+/// Looks for a node that answers for the cluster, where the current one of `client` does not: among the other addresses that were `given`, and among
 /// those in the copy of each that answers.
-pub(super) fn speaker_beside(client: &Client, copy: Copy) -> Found {
+pub(super) fn speaker_beside(client: &Client, given: &[String], copy: Copy) -> Found {
     let mut asked = BTreeSet::from([client.base().to_owned()]);
     let known = copy.nodes.iter().filter_map(|node| node.http.clone());
-    let mut addresses: VecDeque<String> = client.bases().iter().cloned().chain(known).collect();
+    let mut addresses: VecDeque<String> = given.iter().cloned().chain(known).collect();
     let mut copies = vec![copy];
     while let Some(base) = addresses.pop_front() {
         if asked.len() > NODES_MAX || !asked.insert(base.clone()) {
