@@ -332,3 +332,28 @@ fn neither_a_node_of_another_cluster_nor_a_proxy_speaks_for_the_cluster() {
     let ran = Operator::new().run(&[stranger.url(), member.url()].join(","), &["doctor"]);
     says(&ran, "WRONG", "cluster", &["no node leads, though n2, n3 answer"]);
 }
+
+#[test]
+fn nodes_that_are_away_are_asked_before_recovery_is_advised_and_their_clocks_are_looked_at() {
+    let behind = || answer("200 OK", "Date: Wed, 01 Jan 2020 00:00:30 GMT\r\n", "{}");
+    let cut_off = Server::start([behind(), behind(), behind(), behind()]);
+    let stranger = Server::start([behind(), behind()]);
+    let nodes = serde_json::json!({"lossesSurvived": 0, "nodes": [
+        {"name": "n3", "state": "active"},
+        {"name": "n4", "state": "away", "http": cut_off.url()},
+        {"name": "n5", "state": "away"},
+        {"name": "n6", "state": "away", "http": stranger.url(), "addressTaken": true},
+    ]});
+    let nodes = nodes.to_string();
+    let cells = r#"{"cells":[{"name":"first","leader":"n3","nodes":["n3"],"away":[],"sites":1},
+        {"name":"berlin","leader":null,"nodes":["n3","n4","n5"],"away":["n4","n5"],"sites":2},
+        {"name":"paris","leader":null,"nodes":["n3","n5","n6"],"away":["n5","n6"],"sites":2}]}"#;
+    let lists = [nodes.as_str(), r#"{"sites":[]}"#, r#"{"entries":[]}"#, cells].map(|body| json("200 OK", body));
+    let server = Server::start(well().into_iter().chain(lists));
+    let ran = Operator::new().run(&server.url(), &["doctor"]);
+    says(&ran, "warn", "cluster", &["node n4 runs, and does not answer the active one -> look at the network"]);
+    says(&ran, "warn", "cells", &["a majority of cell berlin runs", "does not hear n4 -> look at the network"]);
+    assert!(!ran.stdout.contains("recover berlin"), "{}", ran.stdout);
+    says(&ran, "WRONG", "cells", &["`twinctl cell recover paris --from n3`"]);
+    says(&ran, "warn", "clock", &[&format!("{}: ", cut_off.url()), " s behind the one here"]);
+}

@@ -1,10 +1,13 @@
 //! Further cells that nobody leads. The first one has a leader, or nobody would list them.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
 use super::finding::{Findings, Level};
+use super::survey::{Address, runs};
 use crate::client::Client;
 use crate::failure::Failure;
 
@@ -26,12 +29,22 @@ struct Cell {
 
 /// Looks at the list of cells. An earlier release has none.
 ///
-/// **Invariant:** recovery is advised only where no majority of a cell's nodes answers.
-pub(super) fn look(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
+/// **Invariant:** recovery is advised only where no majority of a cell's nodes answers, be it the active node or, at their `addresses`, this
+/// program.
+pub(super) fn look(findings: &mut Findings, client: &Client, addresses: &[Address]) -> Result<(), Failure> {
     let seen = client.look(ApiPath::new("cells")).ok().filter(|seen| seen.status == StatusCode::OK);
     let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else { return Ok(()) };
+    // Each is asked once: one that is gone takes its time.
+    let mut asked = BTreeMap::new();
+    let mut is_running = |name: &str| {
+        let address = addresses.iter().find(|address| address.name == name && !address.is_displaced);
+        address.is_some_and(|address| *asked.entry(name.to_owned()).or_insert_with(|| runs(client, &address.http)))
+    };
     for Cell { name, leader, nodes, away, recovering_from, sites } in cells.into_iter().skip(1) {
         let present: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
+        let seems_lost = present.len() <= nodes.len() / 2;
+        let cut_off: Vec<&str> =
+            away.iter().map(String::as_str).filter(|node| seems_lost && is_running(node)).collect();
         let lost = format!("cell {name} has lost its majority: {} do not answer", away.join(", "));
         let (level, found, remedy) = match (recovering_from, present.first()) {
             (Some(from), _) => (
@@ -45,6 +58,11 @@ pub(super) fn look(findings: &mut Findings, client: &Client) -> Result<(), Failu
                 format!("no node leads cell {name}"),
                 "its nodes are choosing one: run it again in some seconds. If it stays so, look at the network between them, and at their disks"
                     .to_owned(),
+            ),
+            (None, _) if present.len() + cut_off.len() > nodes.len() / 2 => (
+                Level::Warning,
+                format!("a majority of cell {name} runs, but the active node does not hear {}", cut_off.join(", ")),
+                "look at the network between them (UDP, the addresses of --peer), and at their logs".to_owned(),
             ),
             (None, _) if sites == 0 => {
                 (Level::Wrong, lost, format!("start them again with their disks, or `twinctl cell remove {name}`, as it has no sites"))

@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::address_conflict;
 use super::finding::{Findings, Level};
-use super::survey::{Copy, runs};
+use super::survey::{Address, Copy, runs};
 use crate::client::Client;
 use crate::failure::Failure;
 
@@ -68,7 +68,7 @@ pub(super) fn look_at_copies(findings: &mut Findings, copies: &[Copy]) -> Result
 }
 
 /// Looks at the answer of `GET /nodes`, and gives where the REST of each node is. A release without clusters says nothing of them.
-pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Result<Vec<String>, Failure> {
+pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Result<Vec<Address>, Failure> {
     let Ok(Nodes { nodes, losses_survived }) = serde_json::from_str(answer) else { return Ok(Vec::new()) };
     if nodes.len() < 2 {
         return Ok(Vec::new());
@@ -106,5 +106,6 @@ pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Re
         };
         findings.add(Level::Warning, "cluster", "writes stop with the loss of one more node", remedy)?;
     }
-    Ok(nodes.into_iter().filter_map(|node| node.http).collect())
+    let address = |Node { name, http, is_displaced, .. }| Some(Address { name, http: http?, is_displaced });
+    Ok(nodes.into_iter().filter_map(address).collect())
 }

@@ -18,7 +18,7 @@ use twin_client::{ApiPath, Problem};
 
 use self::finding::{Findings, Level};
 use self::moment::from_date_header;
-use self::survey::{Copy, Found};
+use self::survey::{Address, Copy, Found};
 use crate::cli::Connection;
 use crate::client::{Client, Seen};
 use crate::failure::Failure;
@@ -79,7 +79,7 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
     if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
-        cells::look(&mut findings, &speaker)?;
+        cells::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known)?;
     }
     findings.end(false)
@@ -142,7 +142,7 @@ fn ready(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
 }
 
 /// A node that answers for the cluster, and where the REST of all nodes is.
-type Speaker = Option<(Client, Vec<String>)>;
+type Speaker = Option<(Client, Vec<Address>)>;
 
 /// The token is not taken.
 fn refused(findings: &mut Findings, seen: &Seen) -> Result<Speaker, Failure> {

@@ -36,6 +36,15 @@ impl Copy {
     }
 }
 
+/// The address of a node's REST, by the active node's list.
+#[derive(Debug)]
+pub(super) struct Address {
+    pub(super) name: String,
+    pub(super) http: String,
+    /// A node of another cluster answers there.
+    pub(super) is_displaced: bool,
+}
+
 /// Outcome of the search for nodes.
 pub(super) enum Found {
     /// A node that answers for the cluster, and its list of the nodes.
@@ -101,11 +110,11 @@ pub(super) fn look_at_others(
     findings: &mut Findings,
     client: &Client,
     given: &[String],
-    known: Vec<String>,
+    known: Vec<Address>,
 ) -> Result<(), Failure> {
     let mut asked = BTreeSet::from([client.base().to_owned()]);
     let given = given.iter().map(|base| (base.clone(), true));
-    for (base, is_given) in given.chain(known.into_iter().map(|base| (base, false))) {
+    for (base, is_given) in given.chain(known.into_iter().map(|node| (node.http, false))) {
         if asked.len() > NODES_MAX || !asked.insert(base.clone()) {
             continue;
         }
