@@ -12,7 +12,7 @@ use twin_core::command::TwinCommand;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
-use twin_core::numbers::CellId;
+use twin_core::numbers::{CellId, OwnerClock};
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
 use twin_transports::credit::NodeLoad;
@@ -103,14 +103,15 @@ impl DeviceCells {
         (!led.is_empty()).then(|| hasher.finish())
     }
 
-    /// Wills that devices of the cells led here left while another node led them, or this one under an earlier lead.
-    pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will)>, Refusal> {
+    /// Wills that devices of the cells led here left while another node led them, or this one under an earlier lead. Each comes with the
+    /// present lead of its cell.
+    pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will, OwnerClock)>, Refusal> {
         let mut left = Vec::new();
         for part in self.led_here() {
-            let mut after = None;
+            let (owner, mut after) = (part.inner.directory.time()?.owner, None);
             loop {
                 let page = part.wills_left(after).await?;
-                left.extend(page.wills);
+                left.extend(page.wills.into_iter().map(|(device, will)| (device, will, owner)));
                 after = page.next;
                 if after.is_none() {
                     break;

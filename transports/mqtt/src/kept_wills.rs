@@ -3,6 +3,7 @@
 //! Devices come back after that, each in its time. The will of one that does not is published once it has been silent for as long as it may be, and not
 //! before [`WILLS_AFTER`]. **Invariant:** a device that has come back has another attachment, for which its twin refuses the old will.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,12 +13,13 @@ use tokio_util::sync::CancellationToken;
 use twin_core::command::TwinCommand;
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
-use twin_core::numbers::AttachmentNo;
+use twin_core::numbers::{AttachmentNo, OwnerClock};
 use twin_core::refusal::Refusal;
 use twin_core::will::{Will, WillChange};
 use twin_transports::server::SessionBackend;
 
 use crate::limits::{WILLS_AFTER, WILLS_LOOK_INTERVAL};
+use crate::options::DeviceWills;
 use crate::serve::MqttServerState;
 use crate::will::last_message;
 
@@ -26,6 +28,8 @@ use crate::will::last_message;
 struct PendingWill {
     device: TwinId,
     attachment: AttachmentNo,
+    /// The lead of the device's cell under which the wait began.
+    owner: OwnerClock,
     /// By the monotonic clock.
     due_at: Duration,
 }
@@ -50,8 +54,11 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
         let Some(lead) = door.options.nodes.lead() else { continue };
         let now = door.options.clock.monotonic();
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
-            match read(&door, now).await {
-                Ok(waiting) => wills = Some(InheritedWills { lead, waiting }),
+            match door.options.nodes.wills_left().await {
+                Ok(left) => {
+                    let before = wills.take().map(|wills| wills.waiting).unwrap_or_default();
+                    wills = Some(InheritedWills { lead, waiting: schedule(left, &before, now) });
+                }
                 Err(refusal) => tracing::debug!(%refusal, "the wills of devices are not known yet"),
             }
         }
@@ -64,13 +71,18 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
     }
 }
 
-async fn read<B: SessionBackend>(door: &MqttServerState<B>, now: Duration) -> Result<Vec<PendingWill>, Refusal> {
-    let left = |(device, Will { attachment, silence_ms, .. })| PendingWill {
-        device,
-        attachment,
-        due_at: now + WILLS_AFTER.max(Duration::from_millis(silence_ms)),
+/// Sets the time of each will that is `left`. One that waited `before` keeps its time if this node has led its cell ever since: the device could have
+/// come back all along, whatever happened to other cells.
+fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<PendingWill> {
+    let before: BTreeMap<&TwinId, &PendingWill> = before.iter().map(|will| (&will.device, will)).collect();
+    let pending = |(device, Will { attachment, silence_ms, .. }, owner): (TwinId, Will, OwnerClock)| {
+        let due_at = match before.get(&device) {
+            Some(waits) if waits.attachment == attachment && waits.owner == owner => waits.due_at,
+            _ => now + WILLS_AFTER.max(Duration::from_millis(silence_ms)),
+        };
+        PendingWill { device, attachment, owner, due_at }
     };
-    Ok(door.options.nodes.wills_left().await?.into_iter().map(left).collect())
+    left.into_iter().map(pending).collect()
 }
 
 /// Publishes a will that is still kept; refused: after this time it should be tried again.
@@ -104,4 +116,27 @@ async fn publish<B: SessionBackend>(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_core::numbers::CellId;
+
+    use super::*;
+
+    fn left(device: &str, attachment: u64, term: u64) -> (TwinId, Will, OwnerClock) {
+        let attachment = AttachmentNo::new(attachment);
+        let will = Will { attachment, silence_ms: 1000, topic: String::new(), payload: String::new() };
+        (TwinId::new(device).unwrap(), will, OwnerClock { cell: CellId::new(1), lineage: 1, term })
+    }
+
+    #[test]
+    fn a_will_keeps_its_time_while_its_cell_stays_led_and_its_device_away() {
+        let wills = vec![left("away", 1, 7), left("was-back", 1, 7), left("led-anew", 1, 7), left("gone", 1, 7)];
+        let before = schedule(wills, &[], Duration::ZERO);
+        let now = WILLS_AFTER / 2;
+        let wills = vec![left("away", 1, 7), left("was-back", 2, 7), left("led-anew", 1, 9), left("arrived", 1, 7)];
+        let due: Vec<Duration> = schedule(wills, &before, now).iter().map(|will| will.due_at).collect();
+        assert_eq!(due, [WILLS_AFTER, now + WILLS_AFTER, now + WILLS_AFTER, now + WILLS_AFTER]);
+    }
 }

@@ -10,7 +10,7 @@ use tokio_rustls::server::TlsStream;
 use twin_core::clock::Clock;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{SiteId, TwinId};
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{OwnerClock, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::will::Will;
 use twin_transports::auth::CertificateKey;
@@ -132,8 +132,8 @@ pub enum ClaimedIdentity {
     Client([u8; 32]),
 }
 
-/// Wills by device.
-pub type DeviceWills = Vec<(TwinId, Will)>;
+/// Wills by device, each with the lead under which this node serves the device's cell.
+pub type DeviceWills = Vec<(TwinId, Will, OwnerClock)>;
 
 /// Knowledge of which node serves devices, the way there, and what devices left with it.
 pub trait DeviceRouting: Send + Sync {
