@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 use twin_consensus::peers::ClusterMember;
+use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
 use super::taking_part::Membership;
 use crate::limits::{KEEPER_INTERVAL, SILENT_AFTER};
-use crate::routing::NodeRole;
+use crate::routing::{LeaderRoute, NodeRole};
 
 /// Lines that were logged of the other nodes so far.
 #[derive(Debug, Default)]
@@ -70,6 +71,40 @@ impl LoggedPeerStates {
 }
 
 impl Membership {
+    /// The node that leads a cell in which this one has that role.
+    fn leader_by(&self, role: NodeRole) -> Option<ClusterMember> {
+        match role {
+            NodeRole::Active => Some(self.this_node()),
+            NodeRole::Standby { active } => active,
+            NodeRole::TakingOver => None,
+        }
+    }
+
+    /// Says which node leads a further cell, whenever it is another one than before. To be ended with this node's replica of the cell.
+    pub(crate) async fn tell_who_leads_cell(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
+        let Some(peers) = self.own.peers.clone() else { return };
+        let (mut said, mut roles) = (None::<ClusterMember>, route.roles());
+        loop {
+            if let Some(leader) = self.leader_by(route.role())
+                && let Some(before) = said.replace(leader.clone())
+                && before.replica != leader.replica
+                && let Ok(Some(row)) = self.directory.cell_row(cell)
+            {
+                let silent_for_ms = peers.silences().get(&before.replica).map(|silence| silence.as_millis() as u64);
+                tracing::warn!(
+                    cell = row.name,
+                    leader = leader.name,
+                    before = before.name,
+                    silent_for_ms,
+                    "another node leads the cell"
+                );
+            }
+            if roles.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Runs until the cluster stops.
     pub(crate) async fn tell_people(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
@@ -84,12 +119,7 @@ impl Membership {
             }
             said.tell_of_foreign_nodes(&self.displaced(), &self.called_by_foreign_nodes());
             let silences = peers.silences();
-            let active = match self.route.role() {
-                NodeRole::Active => Some(self.this_node()),
-                NodeRole::Standby { active } => active,
-                NodeRole::TakingOver => None,
-            };
-            if let Some(active) = active {
+            if let Some(active) = self.leader_by(self.route.role()) {
                 said.tell_who_leads(active, |replica| silences.get(&replica).copied());
             }
             for other in self.others() {

@@ -141,6 +141,7 @@ impl Cluster {
         cell.serve(roster)?;
         node.further_cells.lock().insert(id, cell.clone());
         cell.spawn_while_it_runs(cell.clone().tell_of_lead());
+        cell.spawn_while_it_runs(node.membership.clone().tell_who_leads_cell(id, cell.inner.route.clone()));
         cell.spawn_while_it_runs(node.membership.clone().keep_drain(raft.clone(), cell.inner.route.clone()));
         cell.lead_or_follow(raft);
         Ok(cell)

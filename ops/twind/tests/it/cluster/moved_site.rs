@@ -50,4 +50,12 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
         let reported = &twin["properties"]["reported"];
         assert_eq!((&reported["n"], &reported["$version"]), (&json!(last), &json!(last + 1)), "{}", member.name);
     }
+
+    // The failover of a further cell is in the log too.
+    let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
+    let leader = until("a node leads the second cell", leader, Value::is_string);
+    three.members.iter_mut().find(|member| leader.as_str() == Some(&*member.name)).unwrap().kill();
+    let logs = || [0, 1, 2].map(|at| three.members[at].log()).concat();
+    let says_who = |line: &str| line.contains("another node leads the cell") && line.contains("cell=\"berlin\"");
+    until("who leads now is named", logs, |logs| logs.lines().any(says_who));
 }
