@@ -357,3 +357,22 @@ fn nodes_that_are_away_are_asked_before_recovery_is_advised_and_their_clocks_are
     says(&ran, "WRONG", "cells", &["`twinctl cell recover paris --from n3`"]);
     says(&ran, "warn", "clock", &[&format!("{}: ", cut_off.url()), " s behind the one here"]);
 }
+
+#[test]
+fn many_wrong_keys_within_the_last_hour_are_told_with_their_source() {
+    let examined = |count: u64| {
+        let entries = serde_json::json!({"entries": [
+            {"at": "2026-01-01T11:59:00Z", "what": "credential-refused", "from": "192.0.2.7", "count": count},
+            {"at": "2026-01-01T11:30:00Z", "what": "token-refused", "from": "192.0.2.8"},
+            {"at": "2026-01-01T11:20:00Z", "what": "node-joined", "from": "192.0.2.9", "count": 500},
+            {"at": "2026-01-01T10:00:00Z", "what": "token-refused", "from": "192.0.2.9", "count": 500},
+        ]});
+        let audit = answer("200 OK", "Date: Thu, 01 Jan 2026 12:00:00 GMT\r\n", &entries.to_string());
+        let [nodes, sites, cells] =
+            [r#"{"nodes":[]}"#, r#"{"sites":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
+        let server = Server::start(well().into_iter().chain([nodes, sites, audit, cells]));
+        Operator::new().run(&server.url(), &["doctor"])
+    };
+    says(&examined(98), "ok", "keys", &["hardly any"]);
+    says(&examined(99), "warn", "keys", &["100 wrong keys or tokens", "99 of them from 192.0.2.7"]);
+}

@@ -1,6 +1,9 @@
 //! Reproduces the traffic of Azure's SDKs packet by packet, including SDKs that the other tests do not run, such as Node's, which
 //! subscribes with QoS 0.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
@@ -334,6 +337,17 @@ fn a_report_that_was_refused_stands_in_the_audit_log() {
     let key = node.register("lamp-8");
     Client::signed_in(&node, "lamp-8", &key, true).publish("twins/lamp-8/reported", "21.5 C");
     node.is_told("twins/lamp-8/reported");
+}
+
+#[test]
+fn a_device_whose_tls_fails_is_counted_and_stands_in_the_audit_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    // A CONNECT, of a device that was set up without TLS.
+    let mut device = TcpStream::connect((node.host.as_str(), 8883)).unwrap();
+    device.write_all(b"\x10\x10\x00\x04MQTT\x04\x02\x00\x3c\x00\x04lamp").unwrap();
+    node.is_told("over MQTT: TLS failed");
+    assert_eq!(node.twind.metric("twinmesh_mqtt_refused_total{reason=\"tls\"}"), 1);
 }
 
 #[test]
