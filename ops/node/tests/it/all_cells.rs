@@ -14,7 +14,7 @@ const STORES: [(&str, &str); 4] = [("a", "first"), ("b", "berlin"), ("c", "first
 
 /// Each store has four devices, whose ids go round the stores as well.
 pub(super) fn furnish(client: &Client) {
-    let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
+    let berlin = json!({"name": "berlin", "near": "n2"});
     // 400: it was added, and the answer was lost.
     answered(|| client.post("cells", berlin.clone()), &[201, 400]);
     for (at, (site, cell)) in STORES.into_iter().enumerate() {

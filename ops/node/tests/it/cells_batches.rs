@@ -25,7 +25,7 @@ fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
 async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, clients) = three(folder.path()).await;
-    let berlin = json!({"name": "berlin", "near": "n2", "preview": true});
+    let berlin = json!({"name": "berlin", "near": "n2"});
     answered(|| clients[0].post("cells", berlin.clone()), &[201, 400]);
     let sites = ["first", "berlin"];
     for site in sites {

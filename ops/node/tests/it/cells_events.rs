@@ -75,7 +75,7 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     let (mut of_only_cell, old_id) = observe_only_cell(&clients[0]);
 
     let near = if leader(&clients[0], "first") == "n2" { "n3" } else { "n2" };
-    let berlin = json!({"name": "berlin", "near": near, "preview": true});
+    let berlin = json!({"name": "berlin", "near": near});
     answered(|| clients[0].post("cells", berlin.clone()), &[201, 400]);
     put(&clients[0], "sites/store", &json!({"enrolment": "open", "place": {"cell": "berlin"}}));
     let credentials = add_gateway(&clients[0]);

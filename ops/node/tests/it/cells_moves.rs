@@ -41,7 +41,7 @@ async fn a_gateway_goes_on_reporting_while_its_store_moves_and_each_report_count
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];
     let near = if leader(n1, "first") == "n2" { "n3" } else { "n2" };
-    let berlin = json!({"name": "berlin", "near": near, "preview": true});
+    let berlin = json!({"name": "berlin", "near": near});
     answered(|| n1.post("cells", berlin.clone()), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
     let credentials = add_gateway(n1);

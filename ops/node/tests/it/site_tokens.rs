@@ -217,7 +217,7 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];
     // 400: it was added, and the answer was lost.
-    answered(|| admin.post("cells", json!({ "name": "berlin", "near": "n2", "preview": true })), &[201, 400]);
+    answered(|| admin.post("cells", json!({ "name": "berlin", "near": "n2" })), &[201, 400]);
     leader(admin, "berlin");
     let sites = [("kassel", "berlin"), ("potsdam", "berlin"), ("lyon", "first")];
     for (site, cell) in sites {

@@ -172,9 +172,6 @@ pub(crate) enum Cell {
     Add {
         /// Its name.
         name: String,
-        /// Has no effect.
-        #[arg(long)]
-        preview: bool,
         /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
         #[arg(long, value_name = "NODE")]
         near: Option<String>,

@@ -40,7 +40,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
             client.ask(Request::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
-        Cell::Add { name, near, .. } => {
+        Cell::Add { name, near } => {
             let body = json!({ "name": name, "near": near });
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
             let added: CellView = answer.read()?;

@@ -239,7 +239,7 @@ fn cells_are_added_listed_recovered_and_removed() {
         json("204 No Content", ""),
     ]);
     let operator = Operator::new();
-    let ran = operator.run(&server.url(), &["cell", "add", "berlin", "--preview", "--near", "n2"]);
+    let ran = operator.run(&server.url(), &["cell", "add", "berlin", "--near", "n2"]);
     assert!(ran.code == 0 && ran.stdout.contains("led by n2"), "{ran:?}");
     let asked = server.asked();
     assert!(asked.line.starts_with("POST") && asked.line.ends_with("/api/v1/cells"), "{}", asked.line);

@@ -63,8 +63,6 @@ pub(crate) struct AddBody {
     name: String,
     /// The node that leads it at first, and whose zone it gets; one that leads no other cell unless given.
     near: Option<String>,
-    /// Has no effect.
-    preview: Option<bool>,
 }
 
 #[utoipa::path(
@@ -95,7 +93,7 @@ pub(crate) async fn post(
     QueryParameters::read(&request, &[])?;
     keyless(&request, "adding a cell (a repeat is refused, as its name is taken)")?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
-    let given = members(body.value, &["name", "near", "preview"], "a cell")?;
+    let given = members(body.value, &["name", "near"], "a cell")?;
     let text = |member: &str| match given.get(member) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.to_string())),
@@ -103,9 +101,6 @@ pub(crate) async fn post(
     };
     let (name, near) = (text("name")?, text("near")?);
     let name = name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "a cell has a name"))?;
-    if !matches!(given.get("preview"), None | Some(Value::Null | Value::Bool(_))) {
-        return Err(HttpProblem::rule("not-a-boolean", "/preview", "preview is true or false, and has no effect"));
-    }
     audit_detail(&request, format!("cell {name}"));
     let added = rest.cluster.add_cell(&name, near.as_deref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))

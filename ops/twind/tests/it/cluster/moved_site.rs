@@ -19,7 +19,7 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
-    let berlin = json!({"name": "berlin", "preview": true});
+    let berlin = json!({"name": "berlin"});
     // 400: it was added, and the answer was lost.
     let add = || three.any().request("POST", "cells", Some(berlin.clone()));
     until("there is a second cell", add, |(status, _)| matches!(status, 201 | 400));

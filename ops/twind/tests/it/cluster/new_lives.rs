@@ -58,7 +58,7 @@ fn is_whole(nodes: &Value) -> bool {
 fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in_it_again() {
     let mut three = Three::start();
     // 400: it was added, and the answer was lost.
-    let berlin = json!({"name": "berlin", "preview": true});
+    let berlin = json!({"name": "berlin"});
     until(
         "the cell is added",
         || three.any().request("POST", "cells", Some(berlin.clone())).0,

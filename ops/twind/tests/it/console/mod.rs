@@ -145,7 +145,7 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     let mut three = Three::start();
     let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
     // 400: it was added, and the answer was lost.
-    let added = || ask("POST", "cells", json!({ "name": "berlin", "preview": true }));
+    let added = || ask("POST", "cells", json!({ "name": "berlin" }));
     until("a cell is added", added, |status| matches!(status, 201 | 400));
     let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));
     until("a store is in it", placed, |status| matches!(status, 200 | 201));

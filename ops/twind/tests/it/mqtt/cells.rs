@@ -34,7 +34,7 @@ fn three(dir: &tempfile::TempDir) -> [Node; 3] {
     };
     until("three nodes vote", votes, |votes| *votes == 3);
     // 400: it was added, and the answer was lost.
-    done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2", "preview": true}), &[201, 400]);
+    done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
     done(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);
     [first, second, third]
 }
