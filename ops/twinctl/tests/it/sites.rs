@@ -68,3 +68,26 @@ fn a_cell_is_emptied_into_the_one_with_the_fewest_sites_but_for_the_default_site
     assert_eq!(asked[1], "GET /api/v1/sites?cell=first&limit=1000");
     assert_eq!(asked[3], "PUT /api/v1/sites/store");
 }
+
+#[test]
+fn a_site_is_left_to_the_rule_where_it_is_or_in_the_cell_that_it_is_going_to() {
+    let auto = ["site", "move", "store", "--auto"];
+    let sent_place = |server: &Server| {
+        server.asked();
+        let asked = server.asked();
+        assert_eq!(asked.line, "PUT /api/v1/sites/store");
+        serde_json::from_str::<serde_json::Value>(&asked.body).unwrap()["place"].clone()
+    };
+    let server = Server::start([placed("rome", "null", "null"), placed("rome", "null", "null")]);
+    let ran = Operator::new().run(&server.url(), &auto);
+    let told = "site store: stays in cell rome, led by n2; it goes to the nearest cell by itself\n";
+    assert!(ran.code == 0 && ran.stdout == told, "{ran:?}");
+    assert_eq!(sent_place(&server), serde_json::json!({"cell": "rome", "reason": null, "auto": true}));
+
+    // A move under way is not cancelled, and the rule may have taken the site further by the next look.
+    let moving = || placed("rome", "\"berlin\"", "null");
+    let server = Server::start([moving(), moving(), placed("tokyo", "null", "null")]);
+    let ran = Operator::new().run(&server.url(), &auto);
+    assert!(ran.code == 0 && ran.stdout.starts_with("site store: is now in cell tokyo"), "{ran:?}");
+    assert_eq!(sent_place(&server), serde_json::json!({"cell": "berlin", "reason": null, "auto": true}));
+}
