@@ -75,6 +75,11 @@ impl MoveRow {
         self.step != MoveStep::Over
     }
 
+    /// Is the move from or to one of these cells?
+    pub(crate) fn involves(&self, cells: [CellId; 2]) -> bool {
+        cells.contains(&self.from) || cells.contains(&self.to)
+    }
+
     /// The site belongs to the new cell from the commit of this on. `None`: the move is not copying any more.
     ///
     /// The epoch is above that of the sealed row and that in the registry, so that the new owner is above all that there were.

@@ -47,7 +47,7 @@ impl Directory {
     /// Do both cells take sites, with no site on its way to or from either?
     fn are_ready_for_move(&self, cells: [CellId; 2]) -> Result<bool, Refusal> {
         for site in self.moves_under_way()? {
-            if self.latest_move(&site)?.is_some_and(|row| cells.contains(&row.from) || cells.contains(&row.to)) {
+            if self.latest_move(&site)?.is_some_and(|row| row.involves(cells)) {
                 return Ok(false);
             }
         }

@@ -8,6 +8,10 @@
 
 mod rule;
 #[cfg(test)]
+mod spread_tests;
+#[cfg(test)]
 mod tests;
+mod turns;
 
 pub(crate) use rule::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
+pub(crate) use turns::{is_survey_due, requests_of_look};

@@ -113,6 +113,15 @@ impl SurveyTrend {
         self.surveys = self.surveys.saturating_add(1);
     }
 
+    /// The cell to ask the registry for, for a site in the cell `here`. That cell itself: a new site has found its place.
+    pub(crate) fn wanted_cell(&self, here: CellId, standing: PlacementHistory, now: Duration) -> Option<CellId> {
+        match self.verdict(standing, now) {
+            PlacementDecision::Move(to) => Some(to),
+            PlacementDecision::Stay if standing == PlacementHistory::New => Some(here),
+            _ => None,
+        }
+    }
+
     /// Applies the rule.
     pub(crate) fn verdict(&self, standing: PlacementHistory, now: Duration) -> PlacementDecision {
         let nearest = |counts: &dyn Fn(&SurveyStreak) -> bool| {

@@ -11,7 +11,7 @@ use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::directory::moves::MoveRow;
 use crate::membership::overview::NodeState;
-use crate::nearness::{PlacementDecision, PlacementHistory};
+use crate::nearness::requests_of_look;
 use crate::service::cluster::Cluster;
 use crate::service::questions::MemberRequest;
 
@@ -55,12 +55,8 @@ impl Cluster {
         let now = self.inner.node.clock.monotonic();
         let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
             let standing = self.site_standing(surveys.row.as_ref());
-            let to = match surveys.trend.verdict(standing, now) {
-                _ if *site == SiteId::default_site() => return None,
-                PlacementDecision::Move(to) => to,
-                PlacementDecision::Stay if standing == PlacementHistory::New => self.inner.id,
-                _ => return None,
-            };
+            let to =
+                surveys.trend.wanted_cell(self.inner.id, standing, now).filter(|_| *site != SiteId::default_site())?;
             let reason = self.gain_in_words(surveys, to).unwrap_or_default();
             Some((
                 surveys.tried_at,
@@ -68,8 +64,7 @@ impl Cluster {
             ))
         };
         let all: Vec<_> = self.inner.nearness.sites.lock().iter().filter_map(wanted).collect();
-        let (stay, go): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, wanted)| wanted.to == wanted.from);
-        for (_, wanted) in go.into_iter().min_by_key(|(tried_at, _)| *tried_at).into_iter().chain(stay) {
+        for wanted in requests_of_look(all, |wanted| wanted.to == wanted.from) {
             let site = wanted.site.clone();
             let granted = self.ask_for_nearer_move(wanted).await;
             let mut sites = self.inner.nearness.sites.lock();

@@ -9,8 +9,8 @@ use twin_transports::frames::survey::{Survey, SurveyAnswer};
 
 use super::reach::CellLeaderInfo;
 use crate::directory::moves::MoveRow;
-use crate::limits::{NEW_SITE_SURVEYS, SURVEY_INTERVAL, SURVEY_TIMEOUT};
-use crate::nearness::{CellRoundTrips, PlacementHistory, SurveyTrend};
+use crate::limits::{SURVEY_INTERVAL, SURVEY_TIMEOUT};
+use crate::nearness::{CellRoundTrips, PlacementHistory, SurveyTrend, is_survey_due};
 use crate::service::cluster::Cluster;
 
 /// The cells at the time of a survey, shared by all sites that were asked then.
@@ -82,7 +82,7 @@ impl SiteSurveys {
         }
     }
 
-    /// Is it time for the next survey? A new site is surveyed at each look, for as long as that may lead to a verdict.
+    /// Is it time for the next survey? Gives up one that is not answered in time.
     fn is_due(&mut self, standing: PlacementHistory, now: Duration) -> bool {
         let Some(age) = self.asked_at.map(|at| now.saturating_sub(at)) else { return true };
         if self.pending.is_some() {
@@ -91,7 +91,7 @@ impl SiteSurveys {
             }
             (self.pending, self.unanswered, self.turn) = (None, self.unanswered.saturating_add(1), self.turn + 1);
         }
-        standing == PlacementHistory::New && self.asked < 10 * NEW_SITE_SURVEYS || age >= SURVEY_INTERVAL
+        is_survey_due(standing, self.asked, age)
     }
 }
 
