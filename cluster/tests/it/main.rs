@@ -20,6 +20,7 @@ mod kept_events;
 mod lead_lost;
 mod lives;
 mod moves;
+mod moves_in_outages;
 mod nodes;
 mod numbering;
 mod once;

@@ -39,7 +39,7 @@ impl Cells {
     }
 
     /// Asks for a move until somebody has taken it.
-    async fn begin(&self, site: &SiteId, to: &str, reason: &str) {
+    pub(super) async fn begin(&self, site: &SiteId, to: &str, reason: &str) {
         let begun = Instant::now();
         while let Err(refusal) = self.first[0].move_site(site, self.id(to), reason.to_owned()).await {
             assert!(begun.elapsed() < PATIENCE && refusal.retry_after().is_some(), "{refusal}");
@@ -48,7 +48,7 @@ impl Cells {
     }
 
     /// Waits until the site is no longer on its way to the cell `to`, and returns its placement.
-    async fn settled(&self, site: &SiteId, to: &str) -> PlacementView {
+    pub(super) async fn settled(&self, site: &SiteId, to: &str) -> PlacementView {
         let begun = Instant::now();
         loop {
             let cells = self.of_site(site).await;
@@ -104,7 +104,7 @@ impl Cells {
         }
     }
 
-    async fn set(&self, site: &SiteId, id: &str, value: i64) {
+    pub(super) async fn set(&self, site: &SiteId, id: &str, value: i64) {
         let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
         let put = || TwinCommand::Put {
             site: Some(site.clone()),
@@ -115,7 +115,7 @@ impl Cells {
         self.ask(site, id, put).await.unwrap();
     }
 
-    async fn version(&self, site: &SiteId, id: &str) -> u64 {
+    pub(super) async fn version(&self, site: &SiteId, id: &str) -> u64 {
         document(self.ask(site, id, || TwinCommand::Read).await).desired_version.get()
     }
 }
@@ -133,7 +133,7 @@ pub(super) async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Res
     }
 }
 
-async fn new_site(cells: &[Cluster], site: &SiteId) {
+pub(super) async fn new_site(cells: &[Cluster], site: &SiteId) {
     let begun = Instant::now();
     while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, EnrolmentPolicy::List).await {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");

@@ -1,0 +1,141 @@
+//! Moves during which the cells lose their majorities, or whose cancellation loses its leader.
+
+use std::time::{Duration, Instant};
+
+use twin_cluster::peers::PeersOptions;
+use twin_cluster::{Cluster, MovePoint};
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use super::cells::{add_cell, make};
+use super::moves::{Cells, new_site};
+use super::nodes::{Member, PATIENCE, Three, found, peers, value};
+use super::world::twin;
+
+const LABELS: [&str; 3] = ["label-1", "label-2", "label-3"];
+
+/// Three nodes with a cell `berlin`, and a site in the first cell whose labels have the value 0.
+async fn cluster_with_site() -> (Three, SiteId) {
+    let three = Three::start().await;
+    let leads = three.active(|_| true).await;
+    add_cell(&three, "berlin", (leads + 1) % 3).await;
+    let cells = Cells::of(&three).await;
+    let site = SiteId::new("store-17").unwrap();
+    new_site(&cells.first, &site).await;
+    for id in LABELS {
+        make(&cells.first, id, &site).await.unwrap();
+        cells.set(&site, id, 0).await;
+    }
+    (three, site)
+}
+
+fn hold_moves(cells: &Cells, point: Option<MovePoint>) {
+    for node in &cells.first {
+        node.hold_moves(point);
+    }
+}
+
+/// Begins a move and holds it at a point. Returns the node that drives it.
+async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point: MovePoint) -> usize {
+    let begun = Instant::now();
+    loop {
+        hold_moves(cells, Some(point));
+        cells.begin(site, to, "a test").await;
+        let held = || cells.first.iter().position(Cluster::holds_move);
+        // On a machine that does much else it may be cancelled before the point, or taken past it by the next leader.
+        let place = tokio::select! {
+            at = found("the move is held", held) => return at,
+            place = cells.settled(site, to) => place,
+        };
+        assert!(begun.elapsed() < PATIENCE, "no move is held at {point:?}");
+        hold_moves(cells, None);
+        if place.cell == to {
+            cells.move_to(site, from).await;
+        }
+    }
+}
+
+/// Stops all nodes but one, lets that one go on with its move alone for a while, and starts the others again.
+async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
+    let mut stopped = Vec::new();
+    for at in (0..3).rev().filter(|at| *at != survivor) {
+        let Member { directory, cluster, socket, wire, .. } = three.nodes.remove(at);
+        cluster.shutdown().await;
+        stopped.push((at, directory, socket, wire));
+    }
+    let alone = three.nodes[0].cluster.clone();
+    alone.hold_moves(None);
+    let id = twin("unheard");
+    for (name, part) in alone.parts() {
+        let (tags, desired) = (Value::empty_object(), Value::empty_object());
+        let put = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
+        let answer = tokio::time::timeout(Duration::from_millis(500), part.call(&id, put, 10)).await;
+        assert!(!matches!(answer, Ok(Ok(_))), "cell {name} writes without a majority");
+    }
+    // Time for the driver to fail at its next step.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for (at, directory, socket, wire) in stopped.into_iter().rev() {
+        let options = PeersOptions { joined: three.joined[at].clone(), ..peers(directory.path(), socket, wire) };
+        three.nodes.insert(at, Member::start(directory, &format!("n{}", at + 1), options).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_majorities() {
+    let (mut three, site) = cluster_with_site().await;
+    let ways = [("first", "berlin"), ("berlin", "first")];
+    let cases = [MovePoint::Sealed, MovePoint::Committed].into_iter().flat_map(|point| ways.map(|way| (point, way)));
+    for ((point, (from, to)), round) in cases.zip(0_i64..) {
+        let cells = Cells::of(&three).await;
+        let version = cells.version(&site, LABELS[0]).await;
+        let driver = held_move(&cells, &site, (from, to), point).await;
+        drop(cells);
+        leave_alone(&mut three, driver, &site).await;
+
+        let cells = Cells::of(&three).await;
+        let place = cells.settled(&site, to).await;
+        if place.cell != to {
+            assert_eq!(point, MovePoint::Sealed, "a committed move is never cancelled: {place:?}");
+            cells.move_to(&site, to).await;
+        }
+        assert_eq!(cells.version(&site, LABELS[0]).await, version, "{point:?} to {to}");
+        for id in LABELS {
+            let read = cells.ask(&site, id, || TwinCommand::Read).await;
+            assert_eq!(value(read), Some(Value::from(round)), "{point:?} to {to}: {id}");
+            cells.set(&site, id, round + 1).await;
+        }
+        for old in if from == "first" { &cells.first } else { &cells.berlin } {
+            let answer = old.call(&twin(LABELS[0]), TwinCommand::Read, 10).await;
+            assert!(answer.is_err(), "{point:?}: cell {from} still answers: {answer:?}");
+        }
+    }
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_never_shows() {
+    let (mut three, site) = cluster_with_site().await;
+    let cells = Cells::of(&three).await;
+    let driver = held_move(&cells, &site, ("first", "berlin"), MovePoint::Copied).await;
+    // The registry has the cancellation, and the driver stops before it has told either cell.
+    cells.begin(&site, "first", "").await;
+    drop(cells);
+    three.restart(driver).await;
+    let cells = Cells::of(&three).await;
+    hold_moves(&cells, None);
+    assert_eq!(cells.settled(&site, "first").await.cell, "first");
+
+    let [changed, deleted, untouched] = LABELS;
+    cells.set(&site, changed, 1).await;
+    let answer = cells.ask(&site, deleted, || TwinCommand::Delete { precondition: Precondition::None }).await;
+    assert!(matches!(answer, Ok(_) | Err(Refusal::NotFound { .. })), "{answer:?}");
+    cells.move_to(&site, "berlin").await;
+    assert_eq!(value(cells.ask(&site, changed, || TwinCommand::Read).await), Some(Value::from(1)));
+    assert_eq!(value(cells.ask(&site, untouched, || TwinCommand::Read).await), Some(Value::from(0)));
+    let answer = cells.ask(&site, deleted, || TwinCommand::Read).await;
+    assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
+    drop(cells);
+    three.stop().await;
+}
