@@ -19,6 +19,7 @@ mod join_tokens;
 mod kept_events;
 mod lead_lost;
 mod lives;
+mod moved_attachments;
 mod moves;
 mod moves_in_outages;
 mod nodes;
