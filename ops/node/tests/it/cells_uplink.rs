@@ -1,0 +1,76 @@
+//! A store in a further cell whose gateways share one uplink, and know only a node that does not lead that cell.
+
+use serde_json::{Value, json};
+use twin_core::ids::TwinId;
+use twin_gateway::{Credentials, Gateway, Lan, Options};
+
+use crate::cells::{answered, leader, put, report, three};
+use crate::http::Client;
+use crate::looks::until;
+
+const GATEWAYS: [&str; 3] = ["g1", "g2", "g3"];
+
+/// Adds a gateway. One whose credentials were lost with their answer is removed first.
+fn add_gateway(client: &Client, name: &str) -> Credentials {
+    let add = || {
+        let made = client.post("sites/store/gateways", json!({ "name": name }));
+        if made.status == 409 {
+            answered(|| client.delete(&format!("sites/store/gateways/{name}")), &[204, 404]);
+        }
+        made
+    };
+    Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
+}
+
+/// Waits until the proxy carries so many followers over the store's only connection, and returns its name.
+fn proxy_of(client: &Client, followers: usize) -> String {
+    let proxy = || {
+        let site = answered(|| client.get("sites/store"), &[200]);
+        let holder = site["uplink"]["holder"].as_str()?;
+        let is_carried = |gateway: &&Value| gateway["connected"] == true && gateway["link"] == format!("via {holder}");
+        let carried = site["gateways"].as_array()?.iter().filter(is_carried).count();
+        (site["uplink"]["connections"] == 1 && carried == followers).then(|| holder.to_owned())
+    };
+    until(proxy, Option::is_some).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_and_its_followers_find_a_further_cell_through_a_wrong_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let n1 = &clients[0];
+    // 400: it was added, and the answer was lost.
+    answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    put(n1, "sites/store", &json!({"enrolment": "open", "uplink": {"mode": "one"}, "place": {"cell": "berlin"}}));
+    let credentials = GATEWAYS.map(|name| add_gateway(n1, name));
+    let wrong = &nodes[if leader(n1, "berlin") == "n3" { 1 } else { 2 }];
+    let mut store = Vec::new();
+    for ((name, credentials), host) in GATEWAYS.into_iter().zip(credentials).zip(2_u8..) {
+        let mut options = Options::new(wrong.quic_addr().to_string(), credentials, folder.path().join(name));
+        options.lan = Some(Lan::new(format!("127.0.0.{host}:0")));
+        store.push((name, TwinId::new(&format!("label-{name}")).unwrap(), Gateway::open(options).unwrap()));
+    }
+
+    // The second time the followers have lost their proxy, and one of them takes its place.
+    for price in 1..=2_u32 {
+        let proxy = proxy_of(n1, store.len() - 1);
+        for (_, label, gateway) in &store {
+            report(gateway, label, price).await;
+            let twin = answered(|| n1.get(&format!("twins/{label}")), &[200]);
+            let reported = &twin["properties"]["reported"];
+            assert_eq!((&reported["price"], &reported["$version"]), (&json!(price), &json!(price + 1)), "{twin}");
+        }
+        let at = store.iter().position(|(name, ..)| *name == proxy).unwrap();
+        let (_, _, gateway) = store.remove(at);
+        gateway.shutdown().await;
+        let holder = || answered(|| n1.get("sites/store"), &[200])["uplink"]["holder"].clone();
+        until(holder, |holder| *holder != proxy.as_str());
+    }
+    assert_eq!(answered(|| n1.get("sites/store"), &[200])["place"]["cell"], "berlin");
+    for (_, _, gateway) in store {
+        gateway.shutdown().await;
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
