@@ -6,6 +6,7 @@ mod alarms;
 mod all_cells;
 mod audit;
 mod audited;
+mod backup_during_moves;
 mod backup_keys;
 mod backup_sent_on;
 mod batch;

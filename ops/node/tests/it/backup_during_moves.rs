@@ -1,0 +1,109 @@
+//! A backup that meets a move has all of the site, or is refused.
+
+use serde_json::{Value, json};
+use twin_cluster::MovePoint;
+use twin_node::restore::{RestoreError, RestoreOptions, restore};
+use twin_node::{Node, NodeOptions};
+
+use crate::cells::{answered, put, three};
+use crate::cells_moves::move_to;
+use crate::http::{Client, read_chunk};
+use crate::looks::until;
+use crate::world::client_of;
+
+const LABELS: [&str; 3] = ["twins/label-1", "twins/label-2", "twins/label-3"];
+/// Twins of 28 KB that together are more than a connection buffers: a backup that nobody reads stands still among them.
+const BULKY_TWINS: usize = 250;
+
+/// Has the store move to `berlin` as far as a point that every leader passes, and no further.
+fn hold_move(nodes: &[Node], client: &Client, point: MovePoint) {
+    for node in nodes {
+        node.cluster().hold_moves(Some(point));
+    }
+    let is_held = || {
+        let is_held = nodes.iter().any(|node| node.cluster().holds_move());
+        if !is_held {
+            // Again and again: a machine that does much else may cancel it.
+            client.put("sites/store", json!({"place": {"cell": "berlin", "reason": "a test"}}));
+        }
+        is_held
+    };
+    until(is_held, |is_held| *is_held);
+}
+
+/// Restores a backup, and checks that the store is whole there and takes writes. `Err`: why the backup cannot be restored.
+async fn check_restored(backup: Vec<u8>) -> Result<(), String> {
+    let folder = tempfile::tempdir().unwrap();
+    let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
+    std::fs::write(&from, backup).unwrap();
+    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    match tokio::task::spawn_blocking(move || restore(&options, |_, _| {})).await.unwrap() {
+        Ok(_) => {}
+        Err(error @ RestoreError::Backup { .. }) => return Err(error.to_string()),
+        Err(error) => panic!("{error}"),
+    }
+    let alone = Node::start(NodeOptions::local(data_dir)).await.unwrap();
+    alone.ready().await;
+    let client = client_of(&alone);
+    for label in LABELS {
+        let twin = answered(|| client.get(label), &[200, 404]);
+        assert_eq!((&twin["site"], &twin["tags"]["aisle"]), (&json!("store"), &json!(7)), "{twin}");
+        put(&client, label, &json!({"desired": {"on": true}}));
+    }
+    alone.shutdown().await;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let n1 = &clients[0];
+    // 400: it was added, and the answer was lost.
+    answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    put(n1, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
+    for label in LABELS {
+        put(n1, label, &json!({"site": "store", "tags": {"aisle": 7}}));
+    }
+    let back_up = || n1.send("POST", "backup", &[], None);
+
+    // The site is sealed in its old cell, and the new one has a hidden copy.
+    hold_move(&nodes, n1, MovePoint::Copied);
+    let mut failures = Vec::new();
+    while let Err(why) = check_restored(until(back_up, |answer| answer.status == 200).body).await {
+        // An election may break a backup off.
+        failures.push(why);
+        assert!(failures.len() < 10, "{failures:?}");
+    }
+
+    // Both cells have its rows.
+    hold_move(&nodes, n1, MovePoint::Opened);
+    let refused = until(back_up, |answer| {
+        assert_ne!(answer.status, 200, "a backup begins while a site changes its cell");
+        answer.status == 429 && answer.json()["detail"].as_str().is_some_and(|detail| detail.contains("on its way"))
+    });
+    assert!(refused.header("retry-after").is_some(), "{refused:?}");
+    for node in &nodes {
+        node.cluster().hold_moves(None);
+    }
+    move_to(n1, "berlin");
+    move_to(n1, "first");
+
+    // The site goes to a cell whose part is written already, while the first cell's is being read.
+    let texts: serde_json::Map<String, Value> = (0..7).map(|at| (format!("t{at}"), json!("x".repeat(4000)))).collect();
+    let bulky = json!({ "desired": texts });
+    for number in 0..BULKY_TWINS {
+        put(n1, &format!("twins/bulky-{number}"), &bulky);
+    }
+    let (_, _, mut body) = until(|| n1.open("POST", "backup"), |(status, ..)| *status == 200);
+    move_to(n1, "berlin");
+    let backup = std::iter::from_fn(|| read_chunk(&mut body)).flatten().collect();
+    // The node gives it up, unless the machine's buffers took all of it before the move.
+    if let Err(why) = check_restored(backup).await {
+        println!("{why}");
+    }
+    drop(body);
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
