@@ -16,6 +16,7 @@ mod batch_stream;
 mod cells;
 mod cells_batches;
 mod cells_events;
+mod cells_held;
 mod cells_moves;
 mod cells_uplink;
 mod cells_zones;
