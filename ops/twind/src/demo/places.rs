@@ -121,11 +121,7 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
     say(&format!(
         "\nNow it is left to the rule, as every new store is. Its gateway measures the way to each cell.\n  $ twinctl site move {SITE} --auto"
     ));
-    until(rest, (Method::PUT, &path, Some(json!({"place": {"auto": true}}))), |status, _| status < 300).await?;
-    let is_placed = |_, said: &Value| {
-        said["place"]["why"] == "nearest" && said["place"]["moving"].is_null() && said["measuredBy"].is_string()
-    };
-    let said = until(rest, (Method::GET, &format!("{path}/place"), None), is_placed).await?;
+    let said = leave_to_rule(rest, &path).await?;
     for cell in said["cells"].as_array().into_iter().flatten() {
         let ms = |member: &str| cell[member].as_f64().map_or_else(|| "?".to_owned(), |ms| format!("{ms:.1}"));
         let (name, to_leader, to_voter) =
@@ -137,6 +133,26 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
     gateway.shutdown().await;
     say(&format!("\ncell={cell} before_ms={before:.1} after_ms={after:.1}"));
     Ok(())
+}
+
+/// Has the rule place the site at this path, and gives the explanation. Asks again while that shows Tokyo to be clearly nearer: on a busy machine one
+/// slow survey may settle a new site where it is.
+async fn leave_to_rule(rest: &Client, path: &str) -> anyhow::Result<Value> {
+    let is_placed = |_, said: &Value| {
+        said["place"]["why"] == "nearest" && said["place"]["moving"].is_null() && said["measuredBy"].is_string()
+    };
+    let clock = SystemClock::new();
+    let begun = clock.monotonic();
+    loop {
+        until(rest, (Method::PUT, path, Some(json!({"place": {"auto": true}}))), |status, _| status < 300).await?;
+        let said = until(rest, (Method::GET, &format!("{path}/place"), None), is_placed).await?;
+        let ms = |name: &str| said["cells"].as_array()?.iter().find(|cell| cell["name"] == name)?["totalMs"].as_f64();
+        let margin_ms = ROUND_TRIP.as_secs_f64() * 1e3 / 2.0;
+        let is_tokyo_nearer = ms("tokyo").zip(ms("berlin")).is_some_and(|(tokyo, berlin)| tokyo + margin_ms < berlin);
+        if said["place"]["cell"] == "tokyo" || !is_tokyo_nearer || clock.monotonic().saturating_sub(begun) > PATIENCE {
+            return Ok(said);
+        }
+    }
 }
 
 /// Reports one after the other, and gives the median time until the ack.

@@ -132,5 +132,15 @@ fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
     // On a busy machine any node may lead by now, and so any cell may be the nearest. Berlin's voters are far in any case.
     assert!(figure(&stdout, "before_ms") >= 40.0 && figure(&stdout, "after_ms") > 0.0, "{stdout}");
     assert_eq!(stdout.matches(" ms to its leader").count(), 3, "{stdout}");
+    let distance_ms = |cell: &str| {
+        let line =
+            stdout.lines().find(|line| line.trim_start().starts_with(cell) && line.contains(" ms to its leader"));
+        let ways: Vec<f64> = line.unwrap().split_whitespace().filter_map(|word| word.parse().ok()).collect();
+        (ways.len() == 2).then(|| ways.iter().sum::<f64>())
+    };
+    // Holds unless an election has taken the lead of the cell in Tokyo to Berlin, where it stays for ten minutes.
+    if distance_ms("tokyo").zip(distance_ms("berlin")).is_some_and(|(tokyo, berlin)| tokyo + 25.0 < berlin) {
+        assert!(stdout.lines().last().unwrap().starts_with("cell=tokyo "), "{stdout}");
+    }
     println!("{stdout}");
 }
