@@ -50,13 +50,17 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
     if !is_over {
         return RolloutDecision::Wait;
     }
-    let Some(least) = rule.next_applied.filter(|_| concerned > 0) else { return RolloutDecision::Next };
+    if concerned == 0 || rule.next_applied.or(rule.halt_rejected).is_none() {
+        return RolloutDecision::Next;
+    }
     if !is_enough {
         return RolloutDecision::Pause(format!(
             "{answered} of {concerned} devices answered in time, and {needed} are needed"
         ));
     }
-    if part(wave.applied, answered) < u64::from(least) {
+    if let Some(least) = rule.next_applied
+        && part(wave.applied, answered) < u64::from(least)
+    {
         let why = format!(
             "{} of {answered} devices that answered applied it, which is less than {} %",
             wave.applied,
@@ -132,5 +136,13 @@ mod tests {
         assert_eq!(judge(&none, &wave(0, 7, 3), WavePhase::Settled), RolloutDecision::Next);
         let all_gone = Tally { gone: 5, superseded: 3, ..Tally::default() };
         assert_eq!(judge(&RULE, &all_gone, WavePhase::Settling), RolloutDecision::Next);
+    }
+
+    #[test]
+    fn a_silent_wave_does_not_pass_a_rule_that_only_halts() {
+        let only_halts = Rule { next_applied: None, ..RULE };
+        assert!(is_pause(&judge(&only_halts, &wave(0, 0, 100), WavePhase::Settled), "0 of 100"));
+        assert!(is_pause(&judge(&only_halts, &wave(0, 49, 51), WavePhase::Settled), "49 of 100"));
+        assert_eq!(judge(&only_halts, &wave(50, 0, 50), WavePhase::Settled), RolloutDecision::Next);
     }
 }
