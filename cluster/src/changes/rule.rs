@@ -33,7 +33,7 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
     let is_enough = answered >= needed && answered > 0;
     if let Some(most) = rule.halt_rejected
         && is_enough
-        && part(wave.rejected, answered) > u64::from(most)
+        && wave.rejected * u64::from(WHOLE) > u64::from(most) * answered
     {
         let why = format!(
             "{} of {answered} devices that answered refuse it, which is more than {} %",
@@ -59,7 +59,7 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
         ));
     }
     if let Some(least) = rule.next_applied
-        && part(wave.applied, answered) < u64::from(least)
+        && wave.applied * u64::from(WHOLE) < u64::from(least) * answered
     {
         let why = format!(
             "{} of {answered} devices that answered applied it, which is less than {} %",
@@ -69,10 +69,6 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
         return RolloutDecision::Pause(why);
     }
     RolloutDecision::Next
-}
-
-fn part(some: u64, all: u64) -> u64 {
-    some * u64::from(WHOLE) / all.max(1)
 }
 
 fn shown(hundredths: u32) -> f64 {
@@ -144,5 +140,12 @@ mod tests {
         assert!(is_pause(&judge(&only_halts, &wave(0, 0, 100), WavePhase::Settled), "0 of 100"));
         assert!(is_pause(&judge(&only_halts, &wave(0, 49, 51), WavePhase::Settled), "49 of 100"));
         assert_eq!(judge(&only_halts, &wave(50, 0, 50), WavePhase::Settled), RolloutDecision::Next);
+    }
+
+    #[test]
+    fn no_refusal_is_rounded_away() {
+        let strict = Rule { halt_rejected: Some(0), ..RULE };
+        assert!(is_pause(&judge(&strict, &wave(999_999, 1, 0), WavePhase::Settling), "1 of 1000000"));
+        assert_eq!(judge(&strict, &wave(1_000_000, 0, 0), WavePhase::Settling), RolloutDecision::Next);
     }
 }
