@@ -15,7 +15,7 @@ mod waves;
 pub use plan::{ChangeMethod, ChangePlan, ChangeTargets, Job, RolloutWave, Rule};
 pub(crate) use rows::{ChangeRow, ChangeStage, ChangeTwinRow, GatherCursor};
 pub use rows::{PauseReason, Share};
-pub(crate) use rule::{RolloutDecision, WavePhase, judge};
+pub(crate) use rule::{RolloutDecision, WavePhase, halt_reason, judge};
 pub use tally::Tally;
 pub(crate) use tally::TwinRolloutState;
 pub use timeline::ChangeSample;

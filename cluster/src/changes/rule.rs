@@ -28,20 +28,10 @@ pub(crate) enum RolloutDecision {
 /// Decides by the twins of the present wave. Only devices that answered count, and only where enough did: one label of a thousand that refuses
 /// first must not stop all, and a store whose gateway is off must not pass for one that is well.
 pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDecision {
-    let (answered, concerned) = (wave.answered(), wave.concerned());
-    let needed = rule.at_least.min(concerned);
-    let is_enough = answered >= needed && answered > 0;
-    if let Some(most) = rule.halt_rejected
-        && is_enough
-        && wave.rejected * u64::from(WHOLE) > u64::from(most) * answered
-    {
-        let why = format!(
-            "{} of {answered} devices that answered refuse it, which is more than {} %",
-            wave.rejected,
-            shown(most)
-        );
+    if let Some(why) = halt_reason(rule, wave) {
         return RolloutDecision::Pause(why);
     }
+    let (answered, concerned) = (wave.answered(), wave.concerned());
     let is_over = match moment {
         WavePhase::BeingChanged => false,
         WavePhase::Settling => wave.open() == 0,
@@ -53,7 +43,8 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
     if concerned == 0 || rule.next_applied.or(rule.halt_rejected).is_none() {
         return RolloutDecision::Next;
     }
-    if !is_enough {
+    let needed = answers_needed(rule, wave);
+    if answered < needed {
         return RolloutDecision::Pause(format!(
             "{answered} of {concerned} devices answered in time, and {needed} are needed"
         ));
@@ -69,6 +60,19 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
         return RolloutDecision::Pause(why);
     }
     RolloutDecision::Next
+}
+
+/// Says why a wave's rejections stop the change; `None`: they do not, or too few devices have answered to tell.
+pub(crate) fn halt_reason(rule: &Rule, wave: &Tally) -> Option<String> {
+    let (most, answered, rejected) = (rule.halt_rejected?, wave.answered(), wave.rejected);
+    let halts = answered >= answers_needed(rule, wave) && rejected * u64::from(WHOLE) > u64::from(most) * answered;
+    halts.then(|| {
+        format!("{rejected} of {answered} devices that answered refuse it, which is more than {} %", shown(most))
+    })
+}
+
+fn answers_needed(rule: &Rule, wave: &Tally) -> u64 {
+    rule.at_least.min(wave.concerned()).max(1)
 }
 
 fn shown(hundredths: u32) -> f64 {

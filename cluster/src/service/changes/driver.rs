@@ -8,7 +8,7 @@ use twin_core::ids::ChangeId;
 use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
-use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, judge};
+use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, halt_reason, judge};
 use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_SETTLED_KEPT};
 
 /// Next step of a driver.
@@ -90,8 +90,9 @@ impl Cluster {
             let is_settled = !calls && settled_ms >= row.plan.rule.settle_ms;
             let moment = if is_settled { WavePhase::Settled } else { WavePhase::Settling };
             let mut verdict = judge(&row.plan.rule, &counts.total, moment);
-            // Behind the last wave there is nothing to stop.
-            if matches!(verdict, RolloutDecision::Pause(_)) && (row.is_overruled || is_last) {
+            // No wave follows the last one, so only `halt` pauses it.
+            let is_waived = row.is_overruled || is_last && halt_reason(&row.plan.rule, &counts.total).is_none();
+            if matches!(verdict, RolloutDecision::Pause(_)) && is_waived {
                 let is_over = is_settled || counts.total.open() == 0 || row.is_overruled && !calls;
                 verdict = if is_over { RolloutDecision::Next } else { RolloutDecision::Wait };
             }

@@ -233,3 +233,42 @@ async fn a_list_names_what_is_wrong_with_it_before_anything_is_changed() {
     assert_eq!(price(0), json!(8));
     world.node.shutdown().await;
 }
+
+/// Has the store's only device reject the next price that reaches it behind `after`.
+async fn reject_next_price(store: &Store, after: Version) {
+    loop {
+        let change = tokio::time::timeout(DEADLINE, store.gateway.desired().recv()).await.unwrap().unwrap();
+        if change.version > after {
+            let path = Path::from_keys(["price"]);
+            let rejection = store.gateway.reject_desired(&change.twin, &path, change.version, "no such article");
+            rejection.await.unwrap().acked().await.unwrap();
+            return;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejections_halt_a_running_change() {
+    let store = Store::open().await;
+    let client = &store.client;
+    let label = TwinId::new("a").unwrap();
+    store.gateway.report(&label, &json!({"battery": 90})).await.unwrap().acked().await.unwrap();
+    client.patch("twins/a", json!({"tags": {"kind": "label"}})).expect(200);
+    let resume = |id: &str| client.send("POST", &format!("changes/{id}/resume"), &[("Content-Length", "0")], None);
+    let stopped = |id: &str| {
+        until(client, &format!("changes/{id}"), |change| change["state"] == "paused" || change["state"] == "completed")
+    };
+
+    // The only wave has gone out when its device answers.
+    let only =
+        json!({"id": "only", "where": "tags.kind = 'label'", "desired": {"price": 2}, "halt": {"rejectedPercent": 0}});
+    client.post("changes", only).expect(201);
+    reject_next_price(&store, Version::new(1)).await;
+    let change = stopped("only");
+    assert!(change["why"].as_str().is_some_and(|why| why.contains("1 of 1 devices")), "{change}");
+    resume("only").expect(200);
+    until(client, "changes/only", |change| change["state"] == "completed");
+
+    store.gateway.shutdown().await;
+    store.world.node.shutdown().await;
+}
