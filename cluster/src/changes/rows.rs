@@ -155,6 +155,11 @@ impl ChangeRow {
         matches!(self.stage, ChangeStage::Completed | ChangeStage::Cancelled)
     }
 
+    /// Does no wave follow the present one?
+    pub(crate) fn is_at_last_wave(&self) -> bool {
+        self.wave as usize + 1 >= self.plan.waves.len()
+    }
+
     /// Are its sites known, and each of their twins?
     pub(crate) fn has_shares(&self) -> bool {
         self.begun_at != WallTime::default() && !self.is_put_away

@@ -73,29 +73,27 @@ impl Cluster {
         }
     }
 
-    /// Waits for the devices of the present wave, and decides whether the next one begins.
+    /// Waits for the devices of the present wave, and decides whether the next one begins. Their time runs on while counts are refused.
     async fn settle_wave(&self, lead: &LeaderHandle, id: &ChangeId, row: &ChangeRow) -> Result<DriverStep, Refusal> {
         let clock = &self.inner.node.clock;
         let begun = clock.monotonic();
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
-        let waves = row.plan.waves.len().max(1) as u32;
-        let is_last = row.wave + 1 >= waves;
+        let is_last = row.is_at_last_wave();
         // Each call has a timeout of its own, and the wave ends with the last of them.
         let calls = row.plan.method.is_some();
+        let mut refused_before = false;
         loop {
             let counting = clock.monotonic();
-            let counts = self.count_change(id, row, Some(row.wave)).await?;
-            let took = clock.monotonic().saturating_sub(counting);
-            let settled_ms = waited();
-            let is_settled = !calls && settled_ms >= row.plan.rule.settle_ms;
-            let moment = if is_settled { WavePhase::Settled } else { WavePhase::Settling };
-            let mut verdict = judge(&row.plan.rule, &counts.total, moment);
-            // No wave follows the last one, so only `halt` pauses it.
-            let is_waived = row.is_overruled || is_last && halt_reason(&row.plan.rule, &counts.total).is_none();
-            if matches!(verdict, RolloutDecision::Pause(_)) && is_waived {
-                let is_over = is_settled || counts.total.open() == 0 || row.is_overruled && !calls;
-                verdict = if is_over { RolloutDecision::Next } else { RolloutDecision::Wait };
-            }
+            let is_settled = !calls && waited() >= row.plan.rule.settle_ms;
+            let (verdict, took) = match self.judge_settling(id, row, is_settled).await {
+                Ok(verdict) => (verdict, clock.monotonic().saturating_sub(counting)),
+                Err(refusal) => {
+                    if !std::mem::replace(&mut refused_before, true) {
+                        tracing::warn!(change = %id, %refusal, "a change's wave cannot be counted; trying again");
+                    }
+                    (RolloutDecision::Wait, Duration::ZERO)
+                }
+            };
             let (is_same, now) = ((row.wave, row.stage.clone()), clock.wall());
             let is_same = |row: &ChangeRow| row.hold.is_none() && (row.wave, &row.stage) == (is_same.0, &is_same.1);
             match verdict {
@@ -117,8 +115,8 @@ impl Cluster {
                 RolloutDecision::Wait => {}
             }
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
-            let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(settled_ms));
-            if !self.pause(if calls { looks_at } else { looks_at.min(left) }).await {
+            let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(waited()));
+            if !self.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
                 return Ok(DriverStep::Over);
             }
             if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {
@@ -134,6 +132,24 @@ impl Cluster {
                 return Ok(DriverStep::Next);
             }
         }
+    }
+
+    /// Counts a wave that has gone out, and decides by the rule. `is_settled`: its devices' time is over.
+    async fn judge_settling(
+        &self,
+        id: &ChangeId,
+        row: &ChangeRow,
+        is_settled: bool,
+    ) -> Result<RolloutDecision, Refusal> {
+        let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
+        let verdict = judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling });
+        // No wave follows the last one, so only `halt` pauses it.
+        let is_waived = row.is_overruled || row.is_at_last_wave() && halt_reason(rule, &wave).is_none();
+        if !is_waived || !matches!(verdict, RolloutDecision::Pause(_)) {
+            return Ok(verdict);
+        }
+        let is_over = is_settled || wave.open() == 0 || row.is_overruled && row.plan.method.is_none();
+        Ok(if is_over { RolloutDecision::Next } else { RolloutDecision::Wait })
     }
 
     /// Stops a change, unless something else became of it meanwhile.
