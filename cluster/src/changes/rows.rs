@@ -36,7 +36,7 @@ record! {
         pub(crate) wave: u32,
         /// How long the wave's devices have had to answer, in milliseconds.
         pub(crate) settled_ms: u64,
-        /// The operator went on in spite of the rule: it does not count for the present wave.
+        /// The operator went on in spite of the rule: it does not count for the waves so far.
         pub(crate) is_overruled: bool,
         /// When the first twin was changed; zero: none was.
         pub(crate) begun_at: WallTime,
@@ -46,6 +46,8 @@ record! {
         pub(crate) is_put_away: bool = false,
         /// Twins of earlier waves may wait again: a backup has the rows of further cells from an earlier moment than this one.
         pub(crate) is_restored: bool = false,
+        /// First wave whose rejections still stop the change: the operator went on in spite of the earlier ones.
+        pub(crate) first_watched_wave: u32 = 0,
     }
 }
 
@@ -147,6 +149,7 @@ impl ChangeRow {
             ended_at: WallTime::default(),
             is_put_away: false,
             is_restored: false,
+            first_watched_wave: 0,
         }
     }
 

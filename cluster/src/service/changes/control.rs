@@ -88,6 +88,7 @@ impl Cluster {
             ended_at: WallTime::default(),
             is_put_away: false,
             is_restored: false,
+            first_watched_wave: 0,
         };
         writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))]).await?;
         drop(writing);
@@ -141,7 +142,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Has a change go on that waits. Where its rule had stopped it, that no longer counts for the present wave. One whose list had faults begins
+    /// Has a change go on that waits. Where its rule had stopped it, that no longer counts for the waves so far. One whose list had faults begins
     /// without them.
     ///
     /// # Errors

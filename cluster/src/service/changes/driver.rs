@@ -1,5 +1,6 @@
 //! Drives one change from stage to stage.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use twin_consensus::LeaderHandle;
@@ -103,6 +104,9 @@ impl Cluster {
                         if goes && is_last {
                             (row.stage, row.ended_at) = (ChangeStage::Completed, now);
                         } else if goes {
+                            if row.is_overruled {
+                                row.first_watched_wave = row.wave + 1;
+                            }
                             (row.stage, row.wave, row.settled_ms, row.is_overruled) =
                                 (ChangeStage::Changing, row.wave + 1, 0, false);
                         }
@@ -141,6 +145,9 @@ impl Cluster {
         row: &ChangeRow,
         is_settled: bool,
     ) -> Result<RolloutDecision, Refusal> {
+        if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
+            return Ok(RolloutDecision::Pause(why));
+        }
         let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
         let verdict = judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling });
         // No wave follows the last one, so only `halt` pauses it.
@@ -150,6 +157,25 @@ impl Cluster {
         }
         let is_over = is_settled || wave.open() == 0 || row.is_overruled && row.plan.method.is_none();
         Ok(if is_over { RolloutDecision::Next } else { RolloutDecision::Wait })
+    }
+
+    /// Says why the rejections in one of these waves stop the change. Each is judged alone, so that a large wave does not hide a small one's.
+    pub(super) async fn halt_reason_of(
+        &self,
+        id: &ChangeId,
+        row: &ChangeRow,
+        waves: Range<u32>,
+    ) -> Result<Option<String>, Refusal> {
+        if row.plan.rule.halt_rejected.is_none() || row.is_overruled {
+            return Ok(None);
+        }
+        for wave in waves {
+            let counts = self.count_change(id, row, Some(wave)).await?;
+            if let Some(why) = halt_reason(&row.plan.rule, &counts.total) {
+                return Ok(Some(if wave == row.wave { why } else { format!("in wave {}, {why}", wave + 1) }));
+            }
+        }
+        Ok(None)
     }
 
     /// Stops a change, unless something else became of it meanwhile.

@@ -18,7 +18,7 @@ use super::carry_out::SiteStep;
 use super::driver::DriverStep;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, judge};
+use crate::changes::{ChangeRow, ChangeStage, PauseReason};
 use crate::limits::{CHANGE_CALLS_MAX, CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL};
 
 /// Sites of a wave that are changed one after the other: those that one cell had when the wave began.
@@ -44,17 +44,17 @@ impl Cluster {
         let clock = &self.inner.node.clock;
         let is_same =
             |now: &ChangeRow| now.hold.is_none() && now.stage == ChangeStage::Changing && now.wave == row.wave;
+        let next_wave = row.wave + 1;
         let queues = self.site_queues(row).await?;
         let advance = |queue| self.advance(lead, id, row, queue);
         let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
         let ends_at = row.plan.job.as_ref().and_then(|job| job.execution_max_ms);
         let ends_at = ends_at.map(|limit| clock.monotonic() + Duration::from_millis(limit));
         loop {
-            if row.plan.rule.halt_rejected.is_some() && !row.is_overruled && clock.monotonic() >= looks_at {
+            if clock.monotonic() >= looks_at {
                 let counting = clock.monotonic();
                 // No cell goes on without the rule while another one cannot be counted.
-                let counts = self.count_change(id, row, Some(row.wave)).await?;
-                if let RolloutDecision::Pause(why) = judge(&row.plan.rule, &counts.total, WavePhase::BeingChanged) {
+                if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..next_wave).await? {
                     return self.stop_by_rule(lead, id, why, is_same).await;
                 }
                 let took = clock.monotonic().saturating_sub(counting);

@@ -269,6 +269,22 @@ async fn rejections_halt_a_running_change() {
     resume("only").expect(200);
     until(client, "changes/only", |change| change["state"] == "completed");
 
+    // The first wave's device follows, and rejects the price only when the second wave is out.
+    client.put("sites/far", json!({})).expect(201);
+    client.put("twins/e", json!({"site": "far", "tags": {"kind": "label"}})).expect(201);
+    let canary = json!({
+        "id": "canary", "where": "tags.kind = 'label'", "desired": {"price": 3}, "halt": {"rejectedPercent": 0},
+        "waves": [{"sites": ["store"]}, {"percent": 100}],
+    });
+    client.post("changes", canary).expect(201);
+    until(client, "twins/a", |twin| twin["properties"]["desired"]["price"] == 3);
+    store.gateway.report(&label, &json!({"price": 3})).await.unwrap().acked().await.unwrap();
+    until(client, "twins/e", |twin| twin["properties"]["desired"]["price"] == 3);
+    store.gateway.report(&label, &json!({"price": 1})).await.unwrap().acked().await.unwrap();
+    reject_next_price(&store, Version::new(2)).await;
+    let change = stopped("canary");
+    assert!(change["why"].as_str().is_some_and(|why| why.starts_with("in wave 1, 1 of 1")), "{change}");
+
     store.gateway.shutdown().await;
     store.world.node.shutdown().await;
 }
