@@ -236,3 +236,43 @@ async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
     assert_eq!(world.cluster.change_counts(&name(last)).await.unwrap().total.pending, 4);
     world.cluster.revert_change(&name(last), "t").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
+    let world = World::new().await;
+    let cluster = &world.cluster;
+    furnish(cluster, 2, 5).await;
+    // Ids of the greatest length, which differ only at their ends.
+    let long = |ending: char| id(&format!("{}{ending}", "x".repeat(63)));
+    let changes = [(long('a'), r#"{"price": 2}"#), (long('b'), r#"{"unit": "kg"}"#), (id("c"), r#"{"row": 7}"#)];
+    for (change, desired) in &changes {
+        let mut plan = plan("tags.kind = 'label'", desired);
+        plan.rule.settle_ms = 3_600_000;
+        cluster.begin_change(change, plan, "t").await.unwrap();
+    }
+    let until_desired = async |expected: &str| {
+        let begun = tokio::time::Instant::now();
+        for name in (0..10).map(|label| format!("l-{}-{}", label / 5, label % 5)) {
+            while world.read(&name).await.unwrap().desired != json(expected) {
+                assert!(begun.elapsed() < PATIENCE, "{name} never desires {expected}");
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    };
+    until_desired(r#"{"price": 2, "row": 7, "unit": "kg"}"#).await;
+
+    // A revert that is refused leaves its change running.
+    cluster.begin_change(&id("c-revert"), plan("tags.kind = 'none'", r#"{"a": 1}"#), "t").await.unwrap();
+    assert_eq!(cluster.revert_change(&id("c"), "t").await, Err(ChangeError::Exists(id("c-revert"))));
+    for (change, _) in &changes {
+        assert_eq!(cluster.change(change).await.unwrap().state, ChangeState::Running, "{change}");
+    }
+
+    for (change, _) in &changes[..2] {
+        let (revert, is_new) = cluster.revert_change(change, "t").await.unwrap();
+        assert!(is_new && revert.id.as_str().ends_with("-revert"), "{revert:?}");
+        assert_eq!(cluster.revert_change(change, "t").await.unwrap().0.id, revert.id);
+        assert_eq!(cluster.change(change).await.unwrap().state, ChangeState::Cancelled);
+    }
+    until_desired(r#"{"price": 1, "row": 7}"#).await;
+}

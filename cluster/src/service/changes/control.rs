@@ -1,9 +1,10 @@
 //! Steering changes: begin, pause, resume, cancel, revert.
 
+use ring::digest::{SHA256, digest};
 use twin_consensus::WriteGuard;
 use twin_core::command::{ChangeKind, SectionChange};
 use twin_core::ids::ChangeId;
-use twin_core::limits::CALL_BYTES_MAX;
+use twin_core::limits::{CALL_BYTES_MAX, CHANGE_ID_BYTES_MAX};
 use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
 use twin_core::payload::Payload;
@@ -56,7 +57,12 @@ impl Cluster {
                 Err(ChangeError::Exists(id.clone()))
             };
         }
-        if rows.iter().filter(|(_, row)| !row.is_over()).count() >= CHANGES_OPEN_MAX {
+        let open = || rows.iter().filter(|(_, row)| !row.is_over());
+        // A change that is reverted ends in the entry that begins its revert, so that a refusal leaves it as it was.
+        let is_reverted =
+            |other: &ChangeId| matches!(&plan.targets, ChangeTargets::Revert(reverted) if reverted == other);
+        let mut ended = open().find(|(other, _)| is_reverted(other)).cloned();
+        if open().count() - usize::from(ended.is_some()) >= CHANGES_OPEN_MAX {
             writing.confirm().await?;
             return Err(ChangeError::TooMany);
         }
@@ -90,8 +96,16 @@ impl Cluster {
             is_restored: false,
             first_watched_wave: 0,
         };
-        writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))]).await?;
+        let mut written = vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))];
+        if let Some((other, reverted)) = &mut ended {
+            cancel(reverted, now);
+            written.push(RowChange::put(Family::Cluster, cluster_family::change(other), encode(&*reverted)));
+        }
+        writing.commit(written).await?;
         drop(writing);
+        if let Some((other, reverted)) = &ended {
+            self.tell_of_change(other, reverted, "cancelled");
+        }
         self.inner.changes.woken.notify_one();
         Ok((ChangeView::new(id.clone(), row), true))
     }
@@ -191,13 +205,9 @@ impl Cluster {
         if self.change_row(id)?.is_none_or(|row| row.is_put_away) {
             return Err(ChangeError::PutAway(id.clone()));
         }
-        let reverting = ChangeId::new(&format!("{id}{REVERT}")).map_err(|error| Refusal::Invalid {
+        let reverting = ChangeId::new(&revert_name(id)).map_err(|error| Refusal::Invalid {
             message: format!("the change that reverts {id} has no name: {error}"),
         })?;
-        match self.cancel_change(id).await {
-            Ok(_) | Err(ChangeError::Over(_)) => {}
-            Err(error) => return Err(error),
-        }
         let plan = ChangePlan {
             targets: ChangeTargets::Revert(id.clone()),
             tags: None,
@@ -239,6 +249,18 @@ impl Cluster {
 
 /// Ending of the ids of changes that revert others.
 const REVERT: &str = "-revert";
+
+/// Id of the change that reverts `id`. One that would be too long is cut, and a hash keeps it apart from others that begin alike.
+fn revert_name(id: &ChangeId) -> String {
+    let id = id.as_str();
+    if id.len() + REVERT.len() <= CHANGE_ID_BYTES_MAX {
+        return format!("{id}{REVERT}");
+    }
+    let hash = digest(&SHA256, id.as_bytes());
+    let hash = hash.as_ref().iter().take(4).fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
+    let ending = format!("-{hash:08x}{REVERT}");
+    id.chars().take(CHANGE_ID_BYTES_MAX - ending.len()).chain(ending.chars()).collect()
+}
 
 fn cancel(row: &mut ChangeRow, now: WallTime) {
     (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
