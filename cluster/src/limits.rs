@@ -213,11 +213,15 @@ pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 pub const COUNT_PAUSE_TIMES: u32 = 9;
 /// Changes of many twins that have not ended. Each has a task on the leader, and one look a second.
 pub const CHANGES_OPEN_MAX: usize = 32;
-/// Changes that have ended and are remembered: a row each, and one for each of their sites.
+/// Ended changes that are remembered whatever their age: a row each, and one for each of their sites.
 pub const CHANGES_ENDED_MAX: usize = 100;
-/// Of them those of which each twin's state is known, the newest: a week with two each night.
+/// How long each twin's state in a change is kept after its end, so that it can be reverted: a mistake of Friday night is found after the weekend.
+pub const CHANGE_WHOLE_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Ended changes that are remembered while they are younger than that: one every ten minutes. The leader reads all their rows for each new one.
+pub const CHANGES_RECENT_MAX: usize = 1000;
+/// The newest ended changes, of which each twin's state is kept whatever their age: a clock that jumps ahead cannot take them.
 pub const CHANGES_WHOLE_MAX: usize = 16;
-/// And all of their twins together, but for the newest change: some 100 bytes each, on all nodes.
+/// Twins of all ended changes whose states are kept, but for the newest change: some 100 bytes each, on all nodes.
 pub const CHANGES_WHOLE_TWINS_MAX: u64 = 10_000_000;
 /// Most twins of a change.
 pub const CHANGE_TWINS_MAX: u64 = 10_000_000;

@@ -1,24 +1,48 @@
 //! Changes of many twins: they take effect once for each twin, and go on by themselves.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use twin_cluster::limits::CHANGES_WHOLE_MAX;
 use twin_cluster::{
-    ChangeError, ChangePlan, ChangeState, ChangeTargets, ChangeView, Cluster, EnrolmentPolicy, PauseReason,
-    RolloutWave, Rule,
+    ChangeError, ChangePlan, ChangeState, ChangeTargets, ChangeView, Cluster, ClusterOptions, EnrolmentPolicy,
+    PauseReason, RolloutWave, Rule,
 };
+use twin_core::clock::{Clock, SystemClock};
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::json::parse;
+use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_storage::{Storage, StorageOptions};
 
 use crate::world::{World, document, twin};
 
 /// How long something may take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// A wall clock that can be put forward.
+#[derive(Debug, Default)]
+struct ClockAhead {
+    clocks: SystemClock,
+    by_ms: AtomicI64,
+}
+
+impl Clock for ClockAhead {
+    fn wall(&self) -> WallTime {
+        WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.clocks.monotonic()
+    }
+}
 
 pub(super) fn json(text: &str) -> Value {
     parse(text.as_bytes(), "test").unwrap()
@@ -217,11 +241,17 @@ async fn what_a_twin_cannot_take_is_counted_and_stops_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
-    let world = World::new().await;
+    let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
+    let cluster = Cluster::start(storage, ClusterOptions::default(), clock.clone()).await.unwrap();
+    let world = World { directory, cluster };
     furnish(&world.cluster, 2, 2).await;
     let name = |number: usize| id(&format!("c-{number:03}"));
     let last = CHANGES_WHOLE_MAX + 3;
     for number in 0..=last {
+        if number == 1 {
+            clock.by_ms.store(8 * 24 * HOUR_MS, Ordering::Relaxed);
+        }
         let plan = plan("tags.kind = 'label'", &format!(r#"{{"price": {number}}}"#));
         world.cluster.begin_change(&name(number), plan, "t").await.unwrap();
         until(&world.cluster, &name(number), &[ChangeState::Completed]).await;
@@ -235,6 +265,8 @@ async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
     assert_eq!((counts.sites.len(), counts.total.superseded, counts.late.len()), (2, 4, 0), "{:?}", counts.total);
     assert_eq!(world.cluster.change_counts(&name(last)).await.unwrap().total.pending, 4);
     world.cluster.revert_change(&name(last), "t").await.unwrap();
+    // A change of this week stays whole behind many newer ones.
+    world.cluster.revert_change(&name(1), "t").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

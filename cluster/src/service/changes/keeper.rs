@@ -75,7 +75,7 @@ impl Cluster {
         let cluster = self.clone();
         let read = move || {
             let rows = cluster.change_rows()?;
-            let to_put_away = super::retention::due(&rows);
+            let to_put_away = super::retention::due(&rows, cluster.inner.node.clock.wall());
             let goes_on = |(id, row): (ChangeId, crate::changes::ChangeRow)| {
                 (super::driver::goes_on(&row) || to_put_away.contains(&id)).then_some(id)
             };

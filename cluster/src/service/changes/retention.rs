@@ -1,12 +1,13 @@
 //! Changes that ended long ago: of most only the counts are left, and in the end nothing.
 //!
-//! Bounded by their number and that of their twins, not by time: no clock decides about it.
+//! A change stays whole for a week, within bounds on the number of changes and of their twins. The newest stay whatever the clock says.
 
 use std::collections::BTreeSet;
 
 use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::ChangeId;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
@@ -17,11 +18,23 @@ use super::site_rows::next_change_number;
 use super::stored::{commit_in_parts, next_number};
 use super::tasks::ChangeTask;
 use crate::changes::{ChangeRow, ChangeTargets, Share};
-use crate::limits::{CHANGES_ENDED_MAX, CHANGES_WHOLE_MAX, CHANGES_WHOLE_TWINS_MAX};
+use crate::limits::{
+    CHANGE_WHOLE_FOR, CHANGES_ENDED_MAX, CHANGES_RECENT_MAX, CHANGES_WHOLE_MAX, CHANGES_WHOLE_TWINS_MAX,
+};
 use crate::rows::encode;
 
+/// Did the change end less than [`CHANGE_WHOLE_FOR`] ago?
+fn is_recent(row: &ChangeRow, now: WallTime) -> bool {
+    now.get().saturating_sub(row.ended_at.get()) < (CHANGE_WHOLE_FOR.as_millis() as u64).cast_signed()
+}
+
+/// Is nothing to be left of an ended change behind so many newer ones?
+fn is_forgotten(row: &ChangeRow, newer: usize, now: WallTime) -> bool {
+    newer >= if is_recent(row, now) { CHANGES_RECENT_MAX } else { CHANGES_ENDED_MAX }
+}
+
 /// Changes to put away or to forget.
-pub(super) fn due(rows: &[(ChangeId, ChangeRow)]) -> BTreeSet<ChangeId> {
+pub(super) fn due(rows: &[(ChangeId, ChangeRow)], now: WallTime) -> BTreeSet<ChangeId> {
     let mut ended: Vec<_> = rows.iter().filter(|(_, row)| row.is_over()).collect();
     ended.sort_by_key(|(_, row)| std::cmp::Reverse(row.number));
     // Another one may still need to know what to set back.
@@ -32,8 +45,9 @@ pub(super) fn due(rows: &[(ChangeId, ChangeRow)]) -> BTreeSet<ChangeId> {
     let (mut due, mut twins) = (BTreeSet::new(), 0);
     for (place, (id, row)) in ended.into_iter().enumerate() {
         twins += row.twins;
-        let is_whole = place < CHANGES_WHOLE_MAX && (place == 0 || twins <= CHANGES_WHOLE_TWINS_MAX);
-        if (place >= CHANGES_ENDED_MAX || !is_whole && !row.is_put_away) && !is_read(id) {
+        let is_whole =
+            (place < CHANGES_WHOLE_MAX || is_recent(row, now)) && (place == 0 || twins <= CHANGES_WHOLE_TWINS_MAX);
+        if (is_forgotten(row, place, now) || !is_whole && !row.is_put_away) && !is_read(id) {
             due.insert(id.clone());
         }
     }
@@ -51,7 +65,8 @@ impl Cluster {
         let (cluster, number) = (self.clone(), row.number);
         let rows = tokio::task::spawn_blocking(move || cluster.change_rows()).await;
         let rows = rows.unwrap_or_else(|_| Err(owner_changed()))?;
-        if !due(&rows).contains(id) {
+        let now = self.inner.node.clock.wall();
+        if !due(&rows, now).contains(id) {
             return Ok(DriverStep::Over);
         }
         if !row.is_put_away {
@@ -68,7 +83,7 @@ impl Cluster {
         }
         self.sweep_cells(lead).await?;
         let ended = rows.iter().filter(|(_, other)| other.is_over() && other.number > number).count();
-        if ended >= CHANGES_ENDED_MAX {
+        if is_forgotten(row, ended, now) {
             self.delete_change_rows(lead, cluster_family::change_sites(number).to_vec()).await?;
             // Last, as its number must not be given out before.
             lead.commit_rows(vec![RowChange::delete(Family::Cluster, cluster_family::change(id))]).await?;
@@ -113,5 +128,31 @@ impl Cluster {
             commit_in_parts(lead, scan.rows.into_iter().map(|(key, _)| RowChange::delete(Family::Cluster, key)))
                 .await?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::changes::ChangeStage;
+
+    const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+
+    /// Counts the changes that are due some days after all of them ended.
+    fn due_of(changes: usize, twins: u64, days: i64) -> usize {
+        let change = |number: u64| {
+            let row = ChangeRow { number, twins, ..ChangeRow::for_tests(ChangeStage::Completed) };
+            (ChangeId::new(&format!("c-{number}")).unwrap(), row)
+        };
+        let rows: Vec<_> = (0..changes as u64).map(change).collect();
+        due(&rows, WallTime::new(days * DAY_MS)).len()
+    }
+
+    #[test]
+    fn a_change_stays_whole_for_a_week_within_bounds() {
+        assert_eq!(due_of(CHANGES_RECENT_MAX, 1, 6), 0);
+        assert_eq!(due_of(CHANGES_RECENT_MAX + 2, 1, 6), 2);
+        assert_eq!(due_of(CHANGES_WHOLE_MAX + 3, 1, 7), 3);
+        assert_eq!(due_of(3, CHANGES_WHOLE_TWINS_MAX / 2, 0), 1);
     }
 }
