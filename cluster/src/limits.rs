@@ -245,6 +245,8 @@ pub const CHANGE_CALLS_OF_CELL_MAX: usize = METHOD_CALLS_MAX / 2;
 pub const CHANGE_CALLS_OF_GATEWAY_MAX: usize = 128;
 /// Tasks that cells are given for one page of `devices.jobs`: a page that finds little ends early, and the next one goes on.
 pub const DEVICE_JOBS_TASKS_MAX: usize = 64;
+/// Difference from the other nodes' clocks at which a leader starts no change by its own: far more than synchronised clocks drift.
+pub const CHANGE_CLOCK_OFFSET_MS_MAX: u64 = 60_000;
 /// How often it is looked how far a change is.
 pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Counting the twins of a change pauses so many times as long as it takes.

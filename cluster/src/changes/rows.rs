@@ -86,7 +86,7 @@ record! {
 pub enum PauseReason {
     /// The back office wants it so.
     Asked,
-    /// The rule of the change, and what it found.
+    /// The rule of the change or a check of the node, and what it found.
     Rule(String),
     /// The cluster was restored from a backup, or a cell recovered: what came after that is not known here.
     Restored,

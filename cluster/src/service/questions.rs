@@ -73,6 +73,8 @@ pub(super) enum MemberRequest {
     ForgetCertificate(SiteId, [u8; 32]),
     /// Asks a node for its round trips to the others.
     RoundTrips,
+    /// Asks a node for the time by its wall clock.
+    WallClock,
 }
 
 /// Outcome of each claim of a question.
@@ -146,6 +148,7 @@ impl Cluster {
             }),
             MemberRequest::Health(cell) => encoded(&self.health_of_cell(cell)),
             MemberRequest::RoundTrips => encoded(&self.round_trips_from_here()),
+            MemberRequest::WallClock => encoded(&Ok::<_, Refusal>(self.inner.node.clock.wall())),
             MemberRequest::Placement => encoded(&self.placement_here().await),
             MemberRequest::DeviceMasterKey => encoded(&self.make_device_master_key().await),
             MemberRequest::PlaceCertificate(site, sha256) => {

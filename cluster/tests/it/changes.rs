@@ -18,8 +18,10 @@ use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_storage::{Storage, StorageOptions};
+use twin_storage::{DirectoryDisk, Storage, StorageOptions};
+use twin_wires::TestNetwork;
 
+use crate::nodes::{Member, active_of};
 use crate::world::{World, document, twin};
 
 /// How long something may take on a machine that does much else.
@@ -307,4 +309,31 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
         assert_eq!(cluster.change(change).await.unwrap().state, ChangeState::Cancelled);
     }
     until_desired(r#"{"price": 1, "row": 7}"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_leader_whose_clock_is_off_holds_a_scheduled_change_and_says_so() {
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<ClockAhead>::default());
+    let first = Member::found(&wires).await;
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(DirectoryDisk::new(directory.path()));
+    let (second, _) = first.join_by(clock.clone(), disk, directory, "n2", &wires).await;
+    let nodes = [first, second];
+    // The time has come by the second node's clock only.
+    let start_at = Some(WallTime::new(clock.wall().get() + HOUR_MS));
+    clock.by_ms.store(2 * HOUR_MS, Ordering::Relaxed);
+    let plan = ChangePlan { start_at, ..plan("tags.kind = 'label'", r#"{"price": 2}"#) };
+    let (change, begun) = (id("tonight"), tokio::time::Instant::now());
+    let why = loop {
+        let leader = &nodes[active_of(&nodes, |_| true).await].cluster;
+        match leader.begin_change(&change, plan.clone(), "t").await {
+            Ok((ChangeView { hold: Some(PauseReason::Rule(why)), .. }, _)) => break why,
+            other => assert!(begun.elapsed() < PATIENCE, "{other:?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert!(why.contains("clock is"), "{why}");
+    for node in &nodes {
+        node.cluster.shutdown().await;
+    }
 }

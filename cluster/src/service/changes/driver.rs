@@ -61,10 +61,10 @@ impl Cluster {
         }
         match &row.stage {
             ChangeStage::Gathering(cursor) => {
-                let now = self.inner.node.clock.wall();
-                if let Some(start) = row.plan.start_at.filter(|start| now < *start) {
-                    let left = Duration::from_millis(start.get().abs_diff(now.get()));
-                    return Ok(DriverStep::After(left.min(CHANGE_LOOK_INTERVAL)));
+                if cursor.is_none()
+                    && let Some(step) = self.wait_for_start(lead, id, &row).await?
+                {
+                    return Ok(step);
                 }
                 self.gather_twins(lead, id, &row, cursor.clone()).await
             }

@@ -98,6 +98,8 @@ impl Cluster {
         let begun = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage && now.hold.is_none();
             (now.stage, now.twins, now.begun_at) = (ChangeStage::Changing, twins, begun_at);
+            // A pause that was overruled before the first wave was not about its devices.
+            now.is_overruled = false;
             goes
         };
         if let Some(row) = self.update_change(lead, id, shares.collect(), begun).await? {

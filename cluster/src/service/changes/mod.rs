@@ -3,6 +3,7 @@
 //!
 //! - [`control`] is what callers see: begin, look, pause, resume, cancel, revert;
 //! - [`keeper`] has each leader go on with what there is, and [`driver`] carries one change from stage to stage;
+//! - [`schedule`] has a change wait for its time;
 //! - [`tasks`] is what the driver asks of cells, and [`site_rows`] keeps a site's rows in the cell that has the site;
 //! - [`gather`] and [`find`] find the twins of a change or [`list`] takes them, [`wave`] and [`carry_out`] change them, and [`count`] says how far
 //!   they are;
@@ -26,6 +27,7 @@ mod keeper;
 mod list;
 mod outcomes;
 mod retention;
+mod schedule;
 mod site_rows;
 mod stored;
 mod tasks;
