@@ -66,13 +66,17 @@ impl PriceList {
 
     fn of_text(text: &TableText, decimal: Option<DecimalSeparator>) -> Result<Self, String> {
         let is_header =
-            |row: &StringRecord| row.iter().any(is_id) || row.iter().any(|name| name.trim().starts_with("tags."));
+            |row: &StringRecord| row.iter().any(is_id) || row.iter().any(|name| column_name(name).starts_with("tags."));
         let Some((start, header)) = TableStart::of_header(text, is_header).map_err(|error| error.to_string())? else {
             return Err(
                 "no line names its columns: `id`, or `site` and a tag such as `tags.sku`, and then the values".into()
             );
         };
-        let names: Vec<&str> = header.iter().map(str::trim).collect();
+        let names: Vec<String> = header.iter().map(column_name).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        if let Some(name) = names.iter().find(|name| name.starts_with("reported.") || name.starts_with("properties.")) {
+            return Err(format!("column {name:?} cannot be set: a list sets `desired`, as in `price`, and `tags`"));
+        }
         if let Some(twice) = names.iter().enumerate().find(|(at, name)| !name.is_empty() && names[..*at].contains(name))
         {
             return Err(format!("two columns are called {:?}", twice.1));
@@ -82,10 +86,16 @@ impl PriceList {
             Some(_) => is_id(name),
             None => name == "site" || name.starts_with("tags."),
         };
+        // Beside ids the site is only for people to read.
+        let is_used = |name: &str| !name.is_empty() && (by_id.is_none() || name != "site");
         let (keys, others): (Vec<usize>, Vec<usize>) =
-            (0..names.len()).filter(|at| !names[*at].is_empty()).partition(|at| finds_twin(names[*at]));
+            (0..names.len()).filter(|at| is_used(names[*at])).partition(|at| finds_twin(names[*at]));
         if others.is_empty() {
             return Err("it has no column of values, such as `price`".into());
+        }
+        let places: Vec<Vec<String>> = others.iter().map(|at| place_of(names[*at])).collect();
+        if let Some((_, twice)) = places.iter().enumerate().find(|(at, place)| places[..*at].contains(place)) {
+            return Err(format!("two columns set {}", twice.join(".")));
         }
         let finds = match by_id {
             Some(_) if keys.len() > 1 => return Err("two columns are named as ids are".into()),
@@ -132,7 +142,6 @@ impl PriceList {
         });
         // A twin whose cells are all empty stays as it is.
         let rows = rows.filter(|row| row.as_ref().map_or(true, |row| row.values.iter().any(Option::is_some)));
-        let places = others.iter().map(|at| place_of(names[*at])).collect();
         Ok(Self { finds, places, rows: rows.collect::<Result<_, _>>()? })
     }
 
@@ -279,6 +288,26 @@ fn is_id(name: &str) -> bool {
     matches!(name.trim().to_ascii_lowercase().as_str(), "id" | "deviceid" | "twinid")
 }
 
+/// A column's name in one spelling: `Site` is `site`, `Tags.sku` is `tags.sku`, and `properties.desired.price` is `desired.price`.
+fn column_name(written: &str) -> String {
+    let name = written.trim();
+    if name.eq_ignore_ascii_case("site") {
+        return "site".to_owned();
+    }
+    let sections = [
+        ("properties.desired.", "desired."),
+        ("properties.", "properties."),
+        ("desired.", "desired."),
+        ("reported.", "reported."),
+        ("tags.", "tags."),
+    ];
+    let in_section = sections.into_iter().find_map(|(spelt, section)| {
+        let (start, rest) = name.split_at_checked(spelt.len())?;
+        start.eq_ignore_ascii_case(spelt).then(|| format!("{section}{rest}"))
+    });
+    in_section.unwrap_or_else(|| name.to_owned())
+}
+
 /// `price` is `desired/price`, `tags.row` is `tags/row`.
 fn place_of(name: &str) -> Vec<String> {
     let keys: Vec<String> = name.split('.').map(str::to_owned).collect();
@@ -374,11 +403,31 @@ mod tests {
         for (text, why) in [
             ("id,price\na,2,79\n", "line 2 has more cells"),
             ("id,price,price\na,1,2\n", "called \"price\""),
+            ("id,price,desired.price\na,1,2\n", "two columns set desired.price"),
+            ("id,properties.reported.price\na,1\n", "cannot be set"),
+            ("id,site\na,s-1\n", "no column of values"),
             ("price\n1\n", "no line names"),
             ("id\na\n", "no column of values"),
             ("id,price\na,#REF!\n", "#REF!"),
         ] {
             assert!(read(text, None).err().unwrap().contains(why), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_site_is_no_value_and_sections_are_read_in_any_spelling() {
+        for (text, key, place) in [
+            ("id,site,price\na,s-1,2\n", "a", "desired/price"),
+            ("Site;tags.sku;price\ns-1;4711;2\n", "s-1 4711", "desired/price"),
+            ("Tags.sku;SITE;Price\n4711;s-1;2\n", "s-1 4711", "desired/Price"),
+            ("id,properties.desired.price\na,2\n", "a", "desired/price"),
+            ("id,desired.site\na,2\n", "a", "desired/site"),
+        ] {
+            let list = read(text, None).unwrap();
+            let places: Vec<String> = list.places.iter().map(|place| place.join("/")).collect();
+            assert_eq!(places, [place], "{text}");
+            assert_eq!(list.rows[0].key.join(" "), key, "{text}");
+            assert_eq!(list.rows[0].values, [Some(json!(2))], "{text}");
         }
     }
 }
