@@ -162,3 +162,17 @@ fn a_change_calls_a_method_and_says_what_failed_and_what_is_unknown() {
     assert!(ran.stdout.contains("REJECTED  FAILED  UNKNOWN  GONE"), "{ran:?}");
     assert_eq!(operator.run(&server.url(), &[&start[..], &["--desired", "{}"]].concat()).code, 2);
 }
+
+#[test]
+fn a_list_for_a_change_that_has_one_is_a_failure_that_tells_the_state() {
+    let states = ["scheduled", "running", "completed"];
+    let server = Server::start(states.map(|state| json("200 OK", &change(state, ""))));
+    let operator = Operator::new();
+    std::fs::write(operator.path("new.csv"), "id,price\nl-1,2.49\n").unwrap();
+    for state in states {
+        let ran = operator.run(&server.url(), &["change", "start", "prices", "--from", "new.csv"]);
+        assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{ran:?}");
+        assert!(ran.stderr.contains("the list was not taken") && ran.stderr.contains(state), "{ran:?}");
+        assert_eq!(server.asked().line, "POST /api/v1/changes");
+    }
+}

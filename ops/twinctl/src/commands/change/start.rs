@@ -83,13 +83,25 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
     // Sent again it is the same change.
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
     let change: ChangeView = answer.read()?;
-    if let Some(prices) = prices.filter(|_| change.state == "listing") {
-        return prices.send(client, output, &start.id);
+    let id = printable(&change.id);
+    if let Some(prices) = prices {
+        if change.state == "listing" {
+            return prices.send(client, output, &start.id);
+        }
+        if output.json {
+            output::line(&answer.body)?;
+        }
+        // The node keeps no list as it came, so a repeated command cannot be told from one with other prices.
+        let change = format!(
+            "the list was not taken, as the change exists with {} twins and waits for none ({change}). If an earlier run has sent the same \
+             list, `twinctl change watch {id}` follows it; another list needs another id",
+            change.twins
+        );
+        return Err(Failure::ChangeStopped { change });
     }
     if output.json {
         return output::line(&answer.body);
     }
-    let id = printable(&change.id);
     if answer.status == 200 && matches!(change.state.as_str(), "completed" | "cancelled") {
         return output::line(&format!("{change} since before, and nothing was done now: a new change has another id"));
     }
