@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use twin_cluster::ChangeError;
 use twin_cluster::membership::joining::JoinError;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::{DirectoryDisk, FORMAT_VERSION};
 use twin_wires::TestNetwork;
 
+use super::changes::{id, plan};
 use super::nodes::{Member, free, until};
 
 /// The system's clocks, of which the one on the wall can be put forward.
@@ -46,6 +48,9 @@ async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what
     for _ in 0..2 {
         assert!(second().await.is_ok());
     }
+    // A member of the release before would not go on with a change of many twins.
+    let change = first.cluster.begin_change(&id("prices"), plan("tags.a = 1", r#"{"price": 2}"#), "t").await;
+    assert_eq!(change, Err(ChangeError::NodesTooOld("n2".to_owned())));
     let refused = third(FORMAT_VERSION - 1).await;
     assert!(refused.contains("install the cluster's release"), "{refused}");
     clock.by_ms.store(3_601_000, Ordering::Relaxed);

@@ -48,9 +48,9 @@ fn a_file_that_an_export_left_is_gone_on_with() {
     let server = Server::start([lines(&format!("{}{{\"end\":true,\"twins\":1}}\n", twin("b")))]);
     let operator = Operator::new();
     fs::write(operator.path("twins"), format!("{}{{\"id\":\"b\"", twin("a"))).unwrap();
-    let ran = operator.run(&server.url(), &["export", "--out", "twins", "--resume"]);
+    let ran = operator.run(&server.url(), &["export", "--where", "tags.n=1", "--out", "twins", "--resume"]);
     assert_eq!(ran.code, 0, "{ran:?}");
-    assert_eq!(server.asked().line, "GET /api/v1/exports?cursor=s%2Fa");
+    assert_eq!(server.asked().line, "GET /api/v1/exports?where=tags.n%3D1&cursor=s%2Fa");
     let whole = format!("{}{}{{\"end\":true,\"twins\":2}}\n", twin("a"), twin("b"));
     assert_eq!(fs::read_to_string(operator.path("twins")).unwrap(), whole);
 }
@@ -427,4 +427,23 @@ fn twins_of_other_services_are_sent_as_they_are_and_what_is_left_out_is_said_onc
     let told: Vec<Value> = ran.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!((&told[0]["result"]["id"], &told[1]["lockedOut"]), (&json!("b"), &json!(1)), "{ran:?}");
     assert_eq!((&told[1]["ignored"], ran.stderr.as_str()), (&json!(["eTag", "reported"]), ""), "{ran:?}");
+}
+
+#[test]
+fn the_pages_of_a_query_are_one_csv_table() {
+    let page = |items: &str, next: &str| {
+        crate::server::json("200 OK", &format!(r#"{{"columns":["site","late"],"items":[{items}],"next":{next}}}"#))
+    };
+    let server = Server::start([
+        page(r#"{"site":"a,b","late":2}"#, r#""more""#),
+        page(r#"{"site":"=1+1"}"#, "null"),
+        crate::server::json("200 OK", r#"{"items":[],"next":null}"#),
+    ]);
+    let operator = Operator::new();
+    let ran = operator.run(&server.url(), &["query", "SELECT site, tags.late FROM devices", "--csv"]);
+    assert_eq!((ran.code, ran.stdout.as_str()), (0, "site,late\n\"a,b\",2\n'=1+1,\n"), "{ran:?}");
+    assert_eq!(server.asked().line, "POST /api/v1/query");
+    assert!(server.asked().body.contains(r#""cursor":"more""#));
+    let ran = operator.run(&server.url(), &["query", "SELECT * FROM devices", "--csv"]);
+    assert!(ran.code == 2 && ran.stderr.contains("--csv needs columns"), "{ran:?}");
 }
