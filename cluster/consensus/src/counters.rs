@@ -7,9 +7,9 @@ use std::sync::atomic::AtomicU64;
 pub struct CommitCounters {
     /// Entries proposed.
     pub entries: AtomicU64,
-    /// Row changes in them.
+    /// Row changes in the proposed entries.
     pub entry_changes: AtomicU64,
-    /// Bytes in them.
+    /// Bytes in the proposed entries.
     pub entry_bytes: AtomicU64,
     /// Entries proposed and not yet applied (level).
     pub entries_in_flight: AtomicU64,

@@ -14,7 +14,8 @@ pub const PROPOSALS_GATHERED_MAX: usize = 256;
 pub const ENTRIES_IN_FLIGHT_MAX: usize = 8;
 /// A write that is not applied after this long has an unknown outcome, and poisons the chain behind it.
 pub const COMMIT_DEADLINE: Duration = Duration::from_secs(10);
-/// After how long a caller that waits for a commit learns that the log waits for room on the disk, and how often that is looked at then.
+/// Delay after which a caller that waits for a commit learns that the log waits for room on the disk, and the interval of checks from
+/// then on.
 pub const DISK_FULL_ANSWER_AFTER: Duration = Duration::from_secs(1);
 /// Retry time of a caller then: room is made by people.
 pub const RETRY_DISK_FULL_MS: u64 = 2000;
@@ -30,7 +31,7 @@ pub const RETRY_UNAVAILABLE_MS: u64 = 200;
 pub const HEARTBEAT_MS: u64 = 200;
 /// A follower that hears no leader for this long, and a random while more, stands for election.
 pub const ELECTION_MIN_MS: u64 = 600;
-/// The longest of these, which is also a leader's lease: a dead leader is replaced within about twice that.
+/// The longest election timeout, which is also a leader's lease: a dead leader is replaced within about twice that.
 pub const ELECTION_MAX_MS: u64 = 800;
 /// How long the last part of a snapshot may take to be installed, in milliseconds: a checkpoint of all rows.
 pub const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
@@ -41,7 +42,7 @@ pub const LOG_SHED_PART: u64 = 2;
 /// Most log that is kept for a replica while it installs a copy of the state and catches up. A million twins take
 /// twenty seconds on two cores that do nothing else, and a minute on busy ones.
 pub const LOG_BEHIND_COPY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// But no more than one part in so many of what the disk has room for.
+/// The log kept behind a copy takes at most one part in this many of the disk's room.
 pub const LOG_BEHIND_COPY_DISK_PART: u64 = 4;
 /// A replica that has installed a copy and answers no heartbeat for this long is waited for no more.
 pub const COPY_AWAY_AFTER: Duration = Duration::from_secs(10);
@@ -55,7 +56,7 @@ pub const PEER_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const PEER_HEADER_BYTES_MAX: usize = 4096;
 /// How long a node may take to say what it wants.
 pub const PEER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// For how long it holds what a node said of its disk: three times as long as it takes to say so again.
+/// Time for which a node's report on its disk is valid: three times as long as it takes to say so again.
 pub const CONDITION_LIFE: Duration = Duration::from_secs(3);
 /// A node of another cluster counts for this long after its last sign. Members call each other once a second, and a call that nobody answers may take
 /// several.
@@ -64,7 +65,7 @@ pub const FOREIGN_NODE_LIFE: Duration = Duration::from_secs(15);
 pub const FOREIGN_CALLERS_MAX: usize = 16;
 /// First pause before a replica that was set back is sent entries again. It says by itself when it joins anew.
 pub const SET_BACK_PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The longest of these pauses, each of which is twice the one before.
+/// The longest pause before a replica that was set back is sent entries again; each pause is twice the one before.
 pub const SET_BACK_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How long connecting to another node may take.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

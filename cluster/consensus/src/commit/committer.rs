@@ -67,11 +67,11 @@ pub(crate) struct Committer<H> {
 struct InFlightEntry {
     outcome: tokio::sync::oneshot::Receiver<ProposalResult>,
     deadline: tokio::time::Instant,
-    /// When it is looked why it takes so long.
+    /// The time at which to check why the entry takes so long.
     look_at: tokio::time::Instant,
-    /// The last of its commits.
+    /// The entry's last commit.
     newest: CommitTicket,
-    /// Without `CommitCallback`: it was answered already, see [`super::stall`].
+    /// The entry's commits. One without a `CommitCallback` was answered already, see [`super::stall`].
     commits: Vec<(Vec<TwinEvent>, Option<CommitCallback>)>,
     confirms: Vec<CommitCallback>,
 }

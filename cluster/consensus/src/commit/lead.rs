@@ -49,10 +49,10 @@ pub trait GroupHost: Send + Sync + 'static {
     /// The chain is broken: throw everything computed away. Nothing of that epoch will be committed any more.
     fn end(&self, epoch: LeaderEpoch);
 
-    /// This node leads no longer, or nobody answers it: others may commit from here on.
+    /// Called when this node leads no longer, or nobody answers it: others may commit from here on.
     fn lost(&self) {}
 
-    /// These events are committed. Called in the order of the commits.
+    /// Receives committed events. Called in the order of the commits.
     fn committed(&self, events: Vec<TwinEvent>);
 }
 
@@ -113,7 +113,8 @@ impl LeaderHandle {
         self.committer.stall.is_on(CommitTicket(self.committer.applied.load(Ordering::Acquire)))
     }
 
-    /// To be called before a voter is added: from then on reads need a proof that this node leads.
+    /// Notes that other nodes may lead. Call before a voter is added: from then on reads need a proof that this node
+    /// leads.
     pub fn others_may_lead(&self) {
         self.committer.reads.no_longer_sole_voter();
     }

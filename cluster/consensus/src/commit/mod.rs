@@ -1,4 +1,4 @@
-//! From changes to committed entries, on the node that leads.
+//! Turns changes into committed entries, on the node that leads.
 
 mod chain;
 mod committer;

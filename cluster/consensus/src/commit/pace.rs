@@ -26,7 +26,7 @@ impl ProposalPacer {
         self.0.is_none()
     }
 
-    /// Resolves when it may.
+    /// Waits until the next proposal is due.
     pub(super) async fn due(&self) {
         if let Some(next) = self.0 {
             sleep_until(next).await;

@@ -63,7 +63,8 @@ impl ReadConfirmer {
         self.state.epoch.store(0, Ordering::Release);
     }
 
-    /// To be called before a voter is added: from then on another node may lead.
+    /// Notes that this node is no longer the sole voter. Call before a voter is added: from then on another node may
+    /// lead.
     pub(crate) fn no_longer_sole_voter(&self) {
         self.state.is_sole_voter.store(false, Ordering::SeqCst);
     }

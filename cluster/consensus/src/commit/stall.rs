@@ -11,17 +11,17 @@ use twin_core::grain::CommitTicket;
 pub(crate) struct StallWatermark(AtomicU64);
 
 impl StallWatermark {
-    /// All up to this commit are answered. `true`: it was not on before.
+    /// Begins a stall: all commits up to this one are answered. `true`: the watermark rose.
     pub(crate) fn begin(&self, newest: CommitTicket) -> bool {
         self.0.fetch_max(newest.0, Ordering::AcqRel) < newest.0
     }
 
-    /// Is one of them not applied?
+    /// Is a stalled commit still not applied?
     pub(crate) fn is_on(&self, applied: CommitTicket) -> bool {
         self.0.load(Ordering::Acquire) > applied.0
     }
 
-    /// None of them is under way any more.
+    /// Ends the stall: none of its commits is under way any more.
     pub(crate) fn end(&self) {
         self.0.store(0, Ordering::Release);
     }

@@ -43,7 +43,7 @@ pub struct GroupOptions<H> {
     pub host: Arc<H>,
     /// Raised by the committer.
     pub counters: Arc<CommitCounters>,
-    /// For tests of the auditor.
+    /// A bug planted for tests of the auditor.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
     pub replica: ReplicaId,

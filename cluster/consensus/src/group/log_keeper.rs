@@ -101,7 +101,7 @@ impl LogPurger {
         self.raft.trigger().purge_log(purge_upto).await
     }
 
-    /// Has it answered no heartbeat for long?
+    /// Has the replica answered no heartbeat for long?
     fn is_away(&self, replica: ReplicaId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use twin_storage::consensus::ReplicaId;
 
-/// By index. Counts for as long as this process runs, whoever leads.
+/// The log indexes that replicas acknowledged. They count for as long as this process runs, whoever leads.
 #[derive(Debug, Default)]
 pub(crate) struct AcknowledgedIndexes {
     /// Index up to which this node has called entries committed while it led.
@@ -25,7 +25,7 @@ struct ReplicaProgress {
 }
 
 impl AcknowledgedIndexes {
-    /// All up to this index is committed.
+    /// Records that the log is committed up to this index.
     pub(super) fn committed(&self, index: u64) {
         self.committed.fetch_max(index, Ordering::Relaxed);
     }

@@ -12,7 +12,7 @@ pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, SnapshotTransfer>>
 
 #[derive(Debug)]
 struct SnapshotTransfer {
-    /// The index that it goes up to.
+    /// The log index that the snapshot goes up to.
     upto: u64,
     /// `None`: it is being sent or installed, and the replica answers no heartbeat meanwhile.
     installed_at: Option<Instant>,

@@ -16,7 +16,7 @@ use crate::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIM
 /// Another node's lineage, and whether it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerPresence {
-    /// The lineage of its cluster: one more with each restore and recovery.
+    /// The lineage of the node's cluster: one more with each restore and recovery.
     pub lineage: u64,
     /// The node leads, and a quorum has just confirmed it.
     pub leads: bool,
@@ -62,7 +62,7 @@ impl PeerLinks {
         connect_peer(&self.inner.endpoint, addr).await.map_err(io::Error::other)
     }
 
-    /// This node's own.
+    /// Returns this node's own presence.
     pub(super) async fn presence(&self) -> PeerPresence {
         let registry = self.replication(self.inner.registry);
         let leads = match registry.as_ref().and_then(|registry| registry.raft.get()) {

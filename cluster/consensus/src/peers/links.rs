@@ -32,7 +32,7 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
-/// The other nodes. Cheap to clone.
+/// The links to the other nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct PeerLinks {
     pub(super) inner: Arc<PeerLinksInner>,
@@ -78,7 +78,7 @@ pub(super) enum TrafficKind {
     Nodes,
     /// REST of clients that reached a standby.
     Requests,
-    /// Backups and exports for them.
+    /// Backups and exports for clients that reached a standby.
     Downloads,
     Devices,
 }
@@ -136,7 +136,7 @@ impl PeerLinks {
         handle.spawn(task).await.map_err(io::Error::other)
     }
 
-    /// This node's own.
+    /// This node's replica id.
     pub fn replica(&self) -> ReplicaId {
         self.inner.me
     }
@@ -192,7 +192,7 @@ impl PeerLinks {
         conditions.iter().map(|(replica, (condition, _))| (*replica, *condition)).collect()
     }
 
-    /// For how long each other node has said nothing, of those that were heard since this one started.
+    /// Returns for how long each other node has said nothing, of those that were heard since this one started.
     pub fn silences(&self) -> BTreeMap<ReplicaId, Duration> {
         self.inner.heard_at.lock().iter().map(|(replica, at)| (*replica, at.elapsed())).collect()
     }

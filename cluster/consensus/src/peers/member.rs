@@ -14,7 +14,7 @@ pub struct ClusterMember {
     pub name: String,
     /// The node's replica of the group.
     pub replica: ReplicaId,
-    /// SHA-256 of its own key's public half.
+    /// SHA-256 of the public half of the node's key.
     pub key: [u8; 32],
     /// The node's address for other nodes, `host:port`.
     pub peer: String,
@@ -29,7 +29,7 @@ pub trait MemberLookup: Send + Sync + 'static {
     /// The present life of the cluster.
     fn life(&self) -> ClusterIncarnation;
 
-    /// The lineage of its data; 0: there are no rows yet.
+    /// The lineage of this node's data; 0: there are no rows yet.
     fn lineage(&self) -> u64;
 
     /// The node that has this replica.

@@ -25,7 +25,7 @@ use super::group_peers::GroupPeers;
 use super::wire::{self, PeerRequest};
 use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 
-/// Of a copy's stream, where all others have 0: QUIC sends what is of higher priority first.
+/// Priority of the stream that carries a copy; all others have 0: QUIC sends what is of higher priority first.
 const COPY_PRIORITY: i32 = -1;
 
 /// Stands for a replica's last index until its first answer on a stream.

@@ -26,7 +26,8 @@ pub struct PeerStreamHeader {
 }
 
 impl PeerStreamHeader {
-    /// To a node that may be of another cluster, or from one that is no member yet: no life and no replica is known.
+    /// Makes the header of a request to a node that may be of another cluster, or from one that is no member yet: no
+    /// life and no replica is known.
     pub fn to_stranger(from: ReplicaId, ask: PeerRequest) -> Self {
         Self { life: [0; 16], group: 0, from, to: 0, ask }
     }
@@ -39,7 +40,7 @@ pub enum PeerRequest {
     Append,
     /// A vote.
     Vote,
-    /// Whether there would be one.
+    /// Asks whether a vote would be granted.
     PreVote,
     /// The lead is given to this replica.
     TransferLeader,
@@ -87,7 +88,7 @@ record! {
 }
 
 impl Condition {
-    /// Does its disk take writes at this moment?
+    /// Does the node's disk take writes at this moment?
     pub fn takes_writes(&self) -> bool {
         self.has_room_now.unwrap_or(self.has_room) && !self.hangs
     }
