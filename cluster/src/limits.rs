@@ -120,7 +120,8 @@ pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
 /// A disk is slow if the log's usual round takes so long on it: a hundred times what flash needs, and several times what a busy hard disk does.
 pub const SLOW_ROUND_MIN: Duration = Duration::from_millis(50);
-/// And if it takes so many times what another node's does. Nodes that share a machine or a storage are slow together, and the lead stays.
+/// A disk is slow only if its round also takes this many times what another node's does. Nodes that share a machine or a storage are slow
+/// together, and the lead stays.
 pub const SLOWER_TIMES: u32 = 10;
 /// Interval at which the duration of the log's rounds is sampled.
 pub const ROUNDS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -156,8 +157,8 @@ pub const OBSERVER_BACKLOG_MAX: usize = 8192;
 pub const EVENT_RING_EVENTS_MAX: usize = 65_536;
 /// Total bytes of the events kept for observers that were cut off; a usual one has 300 to 500 bytes. None are kept while nobody observes.
 pub const EVENT_RING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// For how long events are kept after the last observer left. So long reports cost what they do under observation; browsers come
-/// back after 3 s, twinctl sooner.
+/// Time for which events are kept after the last observer left. So long reports cost what they do under observation; browsers
+/// come back after 3 s, twinctl sooner.
 pub const RESUMABLE_FOR: Duration = Duration::from_secs(30);
 /// Sites and twins whose reports observers want by name: twice the observers of a node. Past that all reports make events.
 pub const WANTED_REPORTS_NAMED_MAX: usize = 4096;
@@ -178,7 +179,7 @@ pub const KEPT_EVENTS_DELETED_MAX: usize = 8192;
 pub const KEPT_EVENTS_READ_BYTES: usize = 1024 * 1024;
 /// Kept events that an observer is sent are read in pages of about so many bytes: a chunk or two of its stream.
 pub const REPLAY_PAGE_BYTES: usize = 64 * 1024;
-/// And of so many events at most.
+/// Most kept events on a page that an observer is sent.
 pub const REPLAY_PAGE_EVENTS: usize = 256;
 /// Pages that are read at a time, for all observers: after a restart all of them come back at once, and gateways as well.
 pub const REPLAYS_READ_MAX: usize = 2;
@@ -207,7 +208,7 @@ pub const ANSWER_PAGE_BYTES: usize = 2 * 1024 * 1024;
 pub const PAGE_GATEWAYS_MAX: usize = 4096;
 /// A device that lacks a desired value for this long is late: radio labels that sleep have it within minutes.
 pub const LATE_AFTER: Duration = Duration::from_secs(15 * 60);
-/// For how long an alarm that nobody ended is counted among those of its site: the next day somebody has seen it.
+/// Time for which an alarm that nobody ended is counted among those of its site: the next day somebody has seen it.
 pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Counting all twins pauses so many times as long as it reads: it takes a tenth of a core at most.
 pub const COUNT_PAUSE_TIMES: u32 = 9;
@@ -221,7 +222,7 @@ pub const CHANGE_WHOLE_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 pub const CHANGES_RECENT_MAX: usize = 1000;
 /// The newest ended changes, of which each twin's state is kept whatever their age: a clock that jumps ahead cannot take them.
 pub const CHANGES_WHOLE_MAX: usize = 16;
-/// Twins of all ended changes whose states are kept, but for the newest change: some 100 bytes each, on all nodes.
+/// Most twins whose state ended changes keep together, the newest change aside: some 100 bytes each, on all nodes.
 pub const CHANGES_WHOLE_TWINS_MAX: u64 = 10_000_000;
 /// Most twins of a change.
 pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
@@ -247,11 +248,11 @@ pub const CHANGE_CALLS_OF_GATEWAY_MAX: usize = 128;
 pub const DEVICE_JOBS_TASKS_MAX: usize = 64;
 /// Difference from the other nodes' clocks at which a leader starts no change by its own: far more than synchronised clocks drift.
 pub const CHANGE_CLOCK_OFFSET_MS_MAX: u64 = 60_000;
-/// How often it is looked how far a change is.
+/// Interval at which a change's progress is checked.
 pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Counting the twins of a change pauses so many times as long as it takes.
 pub const CHANGE_COUNT_PAUSE_TIMES: u32 = 4;
-/// But counts are never older than this.
+/// Greatest age of a change's counts.
 pub const CHANGE_COUNTS_AGE_MAX: Duration = Duration::from_secs(10);
 /// Counts of a change that are kept for its picture over time: one for each few pixels, and some 10 KB in an answer.
 pub const CHANGE_SAMPLES_MAX: usize = 120;
@@ -287,7 +288,7 @@ pub const SITE_DEVICES_MAX: usize = 1_000_000;
 pub const SITE_DEVICES_PATIENCE: Duration = Duration::from_secs(60);
 /// Most tokens that are limited to a site, beside [`TOKENS_MAX`]: one for each store of a large chain.
 pub const SITE_TOKENS_MAX: usize = 10_000;
-/// Of them, those that one entry adds or removes.
+/// Ids that one entry adds to a site's list, or removes from it.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
 /// Interval between checks of whether a gateway's old key has expired.
 pub const KEY_END_INTERVAL: Duration = Duration::from_secs(1);

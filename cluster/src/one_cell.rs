@@ -20,7 +20,7 @@ use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
 use crate::{Cluster, FIRST_CELL};
 
-/// Rows on their way into one cell: those of further cells first.
+/// Merges the rows of all cells into one cell, those of further cells first.
 pub struct CellMerger {
     cluster: Cluster,
     floors: BTreeMap<HomeSlot, Floor>,

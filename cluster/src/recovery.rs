@@ -45,7 +45,7 @@ pub enum RecoveryError {
     Lineage {
         /// The backup's.
         from: u64,
-        /// The one wanted.
+        /// The lineage that was asked for.
         to: u64,
     },
     /// A cell of another lineage than the backup says it is of.
@@ -127,7 +127,7 @@ pub struct LineageRecovery {
 }
 
 impl LineageRecovery {
-    /// From the backup's lineage to a later one.
+    /// Creates a recovery from the backup's lineage to a later one.
     pub fn new(from: u64, to: u64) -> Result<Self, RecoveryError> {
         let refused = RecoveryError::Lineage { from, to };
         let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;

@@ -9,7 +9,7 @@ const FORMAT: u8 = 1;
 /// A row that this release cannot read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
-    /// Nothing in it.
+    /// The row is empty.
     #[error("a {what} row is empty")]
     Empty {
         /// The kind of row.
@@ -23,7 +23,7 @@ pub enum RowError {
         /// The format found.
         found: u8,
     },
-    /// Not a record of its kind.
+    /// The row is not a record of its kind.
     #[error("a {what} row is damaged: {source}; restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
         /// The kind of row.

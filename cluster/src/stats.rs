@@ -13,14 +13,14 @@ pub(crate) struct ClusterCounters {
     pub(crate) commands: AtomicU64,
     /// Commands refused for want of budget.
     pub(crate) commands_busy: AtomicU64,
-    /// Of those, calls with alarms: even the share that is kept for them was used up.
+    /// Calls with alarms that were refused for want of budget: even the share that is kept for them was used up.
     pub(crate) alarms_busy: AtomicU64,
     /// Method calls made.
     pub(crate) method_calls: AtomicU64,
 }
 
 impl ClusterCounters {
-    /// Adds one.
+    /// Increments a counter.
     pub(crate) fn count(counter: &AtomicU64) {
         counter.fetch_add(1, Ordering::Relaxed);
     }

@@ -22,7 +22,7 @@ pub(crate) struct OfflineCellCopy {
     reader: GroupReader,
     /// Rows that take the place of the reader's; `None`: deleted.
     newer: BTreeMap<Family, BTreeMap<Bytes, Option<Bytes>>>,
-    /// About the index of its last entry; 0: the node has nothing of the cell.
+    /// The approximate index of the copy's last entry; 0: the node has nothing of the cell.
     pub(crate) reach: u64,
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct VoterCandidate {
     pub(crate) replica: ReplicaId,
     /// Empty: it has none.
     pub(crate) zone: String,
-    /// Cells in which it votes already.
+    /// Cells in which the node votes already.
     pub(crate) votes: usize,
 }
 

@@ -44,7 +44,7 @@ impl AdmissionControl {
         self.admit_as(bytes, false)
     }
 
-    /// As [`Self::admit`], for alarms and what they wait for.
+    /// Admits bytes like [`Self::admit`], for alarms and what they wait for.
     pub(crate) fn admit_alarms(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         self.admit_as(bytes, true)
     }

@@ -1,4 +1,4 @@
-//! What a cell does for observers of all cells: its ids are its own, it keeps events from its beginning, and it marks where sites arrive.
+//! A cell's support for observers of all cells: its ids are its own, it keeps events from its beginning, and it marks where sites arrive.
 
 use std::sync::Arc;
 

@@ -232,7 +232,7 @@ impl Cell {
         self.submit_as(claim, twin, command, bytes, reply);
     }
 
-    /// As [`Self::submit`], for what alarms wait for: it may use the share that is kept for them.
+    /// Submits, like [`Self::submit`], a command that alarms wait for: it may use the share that is kept for them.
     pub(crate) fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit_as(BudgetClass::Alarms, twin, command, bytes, reply);
     }
@@ -254,7 +254,8 @@ impl Cell {
         self.submit_all_to(self.leadership.read().clone(), batch);
     }
 
-    /// As [`Self::submit_all`], for what rests on rows that were read under this lead: refused where it is over.
+    /// Submits, like [`Self::submit_all`], commands that rest on rows that were read under this lead: refused where it
+    /// is over.
     pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<Submission>) {
         let now = self.leadership.read().clone();
         self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);
@@ -382,11 +383,12 @@ impl Cell {
 enum BudgetClass {
     /// Only memory while they are under way.
     Read,
-    /// As [`Self::Rows`]; a share of everything is kept for them, and for the attaches that they wait for.
+    /// Needs the same as [`Self::Rows`]; a share of everything is kept for them, and for the attaches that they wait
+    /// for.
     Alarms,
     /// Memory, dirty state, log and disk.
     Rows,
-    /// As [`Self::Rows`]; a share is kept from them.
+    /// Needs the same as [`Self::Rows`]; a share is kept from them.
     Events,
 }
 

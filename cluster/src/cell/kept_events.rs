@@ -30,12 +30,12 @@ use crate::rows::encode;
 
 /// The numbers and the bytes of kept events.
 pub(super) struct EventRetention {
-    /// Of events; alarms have one part in [`KEPT_ALARMS_PART`] of it for themselves.
+    /// Most bytes of kept events; alarms have one part in [`KEPT_ALARMS_PART`] of it for themselves.
     bytes_max: u64,
     numbers: RwLock<EventCounters>,
-    /// Of rows whose deletion is under way.
+    /// Bytes of rows whose deletion is under way.
     deleting_bytes: AtomicU64,
-    /// There are too many bytes, or fewer than before, or the epoch is over.
+    /// Notified when there are too many bytes, or fewer than before, or the epoch is over.
     look: Notify,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct EventCounters {
     lead: Option<LeaderHandle>,
     /// The last that was given. It never falls while the process runs, so that none comes twice in a term.
     last: u64,
-    /// Some up to this one are deleted.
+    /// The number up to which events may have been deleted.
     gone: EventNo,
     events: EventKindState,
     alarms: EventKindState,
@@ -58,7 +58,7 @@ pub(super) struct EventCounters {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct EventKindState {
-    /// Without what is being deleted.
+    /// The kind's row, without what is being deleted.
     row: KeptKindRow,
     /// The newest when the oldest had to go and there was no observer.
     alone_since: Option<EventNo>,
@@ -139,7 +139,7 @@ impl Drop for EventNumberingGuard<'_> {
     }
 }
 
-/// Of a row's key.
+/// Length of a row's key, in bytes.
 const KEY_BYTES: u64 = 17;
 
 /// The next action of the task that deletes old events.
@@ -149,7 +149,7 @@ enum RetentionAction {
 }
 
 impl EventRetention {
-    /// None yet, and at most so many bytes of events.
+    /// Creates an empty retention of at most `bytes_max` bytes of events.
     pub(super) fn new(bytes_max: u64) -> Self {
         Self { bytes_max, numbers: RwLock::default(), deleting_bytes: AtomicU64::default(), look: Notify::new() }
     }
@@ -168,7 +168,7 @@ impl EventRetention {
         (!is_kept).then_some(numbers)
     }
 
-    /// Waits for those who number events now.
+    /// Locks the numbering of events, waiting for its current users.
     pub(super) fn numbering(&self) -> EventNumberingGuard<'_> {
         EventNumberingGuard { numbers: self.numbers.write(), kept: self }
     }
@@ -206,7 +206,7 @@ impl EventRetention {
         self.numbers.read().lead.as_ref().map(|lead| lead.epoch).unwrap_or_default()
     }
 
-    /// There is an observer: all that is committed from the end of this on in the epoch is kept. An epoch that is over is followed by one that
+    /// Begins to keep events for an observer: all that the epoch commits after this returns. An epoch that is over is followed by one that
     /// has to be asked again.
     pub(super) async fn keep(&self) -> LeaderEpoch {
         let (lead, mark) = {
@@ -359,7 +359,7 @@ fn counted(reader: &GroupReader, mut row: KeptRow) -> Result<(KeptRow, u64), Ref
 struct OldestEvents {
     events: Vec<EventNo>,
     bytes: u64,
-    /// The last of them.
+    /// The number of the last of these events.
     up_to: EventNo,
 }
 

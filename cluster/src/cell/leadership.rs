@@ -37,7 +37,7 @@ pub(crate) struct CellLeadership {
     pub(super) lead: LeaderHandle,
     /// The node's monotonic clock, as rows name it.
     pub(super) clock: OwnerClock,
-    /// When it began, by this clock: all that earlier owners committed was there before.
+    /// The time when the lead began, by this clock: all that earlier owners committed was there before.
     pub(super) begun: Duration,
     /// Rows of twins' histories that are not applied yet.
     pub(super) histories: HistoryWriteCache,

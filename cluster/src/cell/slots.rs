@@ -32,7 +32,7 @@ impl HomeSlotRow {
     }
 }
 
-/// All home slots, as far as they were raised.
+/// The version floors of all home slots.
 #[derive(Debug)]
 pub(super) struct VersionFloors {
     slots: Mutex<Vec<HomeSlotRow>>,
@@ -71,7 +71,7 @@ impl VersionFloors {
         slots.zip(rows.iter().copied()).filter(|(_, row)| *row != HomeSlotRow::default()).collect()
     }
 
-    /// As [`Self::raise`], of many slots at once.
+    /// Raises many slots at once, like [`Self::raise`].
     pub(super) fn raise_all<T>(
         &self,
         at_least: &[(HomeSlot, HomeSlotRow)],

@@ -23,10 +23,10 @@ record! {
     }
 }
 
-/// Some wills that earlier leaders left.
+/// A page of the wills that earlier leaders left.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WillPage {
-    /// By device.
+    /// The wills, ordered by device.
     pub wills: Vec<(TwinId, Will)>,
     /// The start of the next page; `None` on the last page.
     pub next: Option<TwinId>,

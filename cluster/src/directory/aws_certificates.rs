@@ -38,13 +38,13 @@ record! {
     pub struct ThingRow {
         /// The thing's twin.
         pub thing: TwinId,
-        /// The twin's incarnation when it was registered.
+        /// The twin's incarnation when the thing was registered.
         pub incarnation: Incarnation,
     }
 }
 
 impl AwsCertificateRow {
-    /// As it is in a later lineage, where all lives have higher numbers.
+    /// Returns the row for a later lineage, where all lives have higher numbers.
     pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
         for thing in &mut self.things {
             thing.incarnation = Incarnation::new(raise.number(thing.incarnation.get()));
@@ -76,7 +76,8 @@ impl Directory {
         Ok(self.aws_certificate(sha256)?.map(|row| row.site))
     }
 
-    /// In the registry: has a certificate stand for things of a site of a further cell. Refused where it has another site.
+    /// Records in the registry that a certificate stands for things of a site of a further cell. Refused where it has
+    /// another site.
     pub(crate) async fn place_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let placed = || {

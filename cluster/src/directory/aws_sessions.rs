@@ -24,7 +24,7 @@ record! {
     pub struct AwsSession {
         /// Site of the certificate's things.
         pub site: SiteId,
-        /// When it ends, if the client does not come before.
+        /// The time at which the session ends, if the client does not come before.
         pub ends_at: WallTime,
         /// Topic filters that the client has subscribed to.
         pub filters: Vec<String>,

@@ -28,7 +28,7 @@ record! {
     pub struct ClaimRow {
         /// Site that claims the id.
         pub site: SiteId,
-        /// All numbers that the id ever had in other cells are up to here.
+        /// The floor at or above all numbers that the id ever had in other cells.
         pub floor: Floor,
         /// Rises with each claim of any id.
         pub number: u64 = 0,

@@ -28,15 +28,17 @@ record! {
     /// A device's stored credentials.
     #[derive(Clone, PartialEq)]
     pub struct DeviceCertificateRow {
-        /// SHA-256 of its certificate's SubjectPublicKeyInfo; zeros: it has no certificate that is known by that.
+        /// SHA-256 of the device certificate's SubjectPublicKeyInfo; zeros: it has no certificate that is known by
+        /// that.
         pub sha256: [u8; 32],
         /// Life of the twin in which it was registered. Earlier releases take no other for the device's.
         pub incarnation: Incarnation,
-        /// Keys that it had elsewhere and keeps. Where there is a certificate they count for nothing: earlier releases left them there.
+        /// Keys that the device had elsewhere and keeps. Where there is a certificate they count for nothing: earlier releases left
+        /// them there.
         pub keys: Vec<Vec<u8>> = Vec::new(),
         /// Fingerprints of certificates that it had elsewhere and keeps.
         pub thumbprints: Vec<Vec<u8>> = Vec::new(),
-        /// Nothing lets it in.
+        /// Whether the device is locked out, whatever its credentials.
         pub is_disabled: bool = false,
     }
 }
@@ -82,7 +84,7 @@ impl From<DeviceCertificateRow> for DeviceCredentials {
 }
 
 impl DeviceCertificateRow {
-    /// As it is in a later lineage, where all lives have higher numbers.
+    /// Returns the row for a later lineage, where all lives have higher numbers.
     pub(crate) fn raised(self, raise: CounterRaise) -> Self {
         Self { incarnation: Incarnation::new(raise.number(self.incarnation.get())), ..self }
     }

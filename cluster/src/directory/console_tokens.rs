@@ -17,7 +17,7 @@ use crate::limits::{CONSOLE_TOKEN_LIFE, CONSOLE_TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::encode;
 
-/// Beginning of these tokens' names.
+/// Prefix of the names of console tokens.
 const PREFIX: &str = "console-";
 
 record! {

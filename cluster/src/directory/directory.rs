@@ -49,7 +49,7 @@ pub(crate) struct Directory {
     lead: RwLock<Option<LeaderHandle>>,
     /// The cell's life, see [`crate::recovery`]; 0: there are no rows yet. Only a restore changes it.
     lineage: AtomicU64,
-    /// When it began to lead, by the clock.
+    /// The time at which this node began to lead, by the clock.
     begun: RwLock<Duration>,
     ready: tokio::sync::watch::Sender<bool>,
     /// Read-modify-write of sites is done by one at a time.
@@ -66,7 +66,7 @@ impl Directory {
         Self::of_cell(FIRST_CELL, reader, clock, None)
     }
 
-    /// That of a further cell, where a registry is given.
+    /// Creates a cell's directory; a further cell's is given the registry.
     pub(crate) fn of_cell(
         id: CellId,
         reader: GroupReader,
@@ -93,7 +93,7 @@ impl Directory {
         })
     }
 
-    /// True while it leads.
+    /// Subscribes to a flag that is true while this node leads.
     pub(crate) fn readiness(&self) -> tokio::sync::watch::Receiver<bool> {
         self.ready.subscribe()
     }
@@ -144,7 +144,7 @@ impl Directory {
         self.get(Family::Cell, &cell_family::key(FIRST_CELL), "cell")?.ok_or_else(owner_changed)
     }
 
-    /// Was it just restored or recovered? Its first leader gives it a new life.
+    /// Was the cluster just restored or recovered? Its first leader gives it a new life.
     pub(crate) fn is_new_lineage(&self) -> bool {
         matches!((self.cluster(), self.cell()), (Ok(cluster), Ok(cell)) if cluster.life_lineage != cell.lineage)
     }
@@ -202,7 +202,7 @@ impl Directory {
         Ok(made)
     }
 
-    /// The row as it is to be; `None`: it is so already, or was so.
+    /// Computes the site's row after the change; `None`: the row is so already, or the change was made before.
     fn changed_site(
         &self,
         lead: &LeaderHandle,
@@ -337,7 +337,7 @@ impl Directory {
         &self.reader
     }
 
-    /// For people.
+    /// The wall time, for showing to people.
     pub(super) fn wall(&self) -> WallTime {
         self.clock.wall()
     }

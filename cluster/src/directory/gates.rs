@@ -30,7 +30,7 @@ struct SiteGate {
 pub(crate) struct SiteGates {
     used: Mutex<HashMap<SiteId, SiteGate>>,
     changed: Notify,
-    /// The gates of these stay closed, also under later leads.
+    /// Sites whose gates stay closed, also under later leads.
     sealed: Arc<SealedSites>,
 }
 

@@ -44,17 +44,17 @@ record! {
         pub number: u64,
         /// The cell that had the site.
         pub from: CellId,
-        /// The cell that gets it.
+        /// The cell that gets the site.
         pub to: CellId,
-        /// How far it is.
+        /// The step that the move has reached.
         pub step: MoveStep,
         /// Epoch of the site in its new cell; 0: not committed.
         pub epoch: u64,
         /// When the site came to the cell in which it is, for people.
         pub since: WallTime,
-        /// Why it is there, for people.
+        /// The reason why the site is in its cell, for people.
         pub reason: String,
-        /// Authority by which it is there.
+        /// Authority that placed the site in its cell.
         pub by: PlacedBy = PlacedBy::Pinned,
     }
 }
@@ -88,7 +88,8 @@ impl MoveRow {
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Opening, epoch, since: now, ..self.clone() })
     }
 
-    /// The site stays where it is. `None`: it belongs to the new cell already, or is about to stay anyway.
+    /// Returns the row of the cancelled move, in which the site stays where it is. `None`: it belongs to the new cell
+    /// already, or is about to stay anyway.
     pub(crate) fn cancelled(&self, why: &str) -> Option<Self> {
         let reason = format!("stayed: {why}");
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Cancelling, reason, ..self.clone() })
@@ -132,7 +133,7 @@ record! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StaleMoveRequest;
 
-/// The mark as it is to be; `None`: as it is already.
+/// The new value of a move's mark; `None`: it is unchanged.
 pub(crate) type MoveMarkUpdate = Result<Option<MarkRow>, StaleMoveRequest>;
 
 impl MarkRow {

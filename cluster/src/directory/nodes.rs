@@ -160,7 +160,7 @@ impl Directory {
         if changes.is_empty() { Ok(()) } else { writing.commit(changes).await }
     }
 
-    /// From now on a read needs a round that proves this node's lead.
+    /// Notes that other nodes may lead: from now on a read needs a round that proves this node's lead.
     pub(crate) fn others_may_lead(&self) -> Result<(), Refusal> {
         self.lead()?.others_may_lead();
         Ok(())

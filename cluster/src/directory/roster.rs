@@ -14,11 +14,11 @@ use super::directory::Directory;
 /// The cluster as a node that joined knows it before it has any rows. Kept in the node's data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedCluster {
-    /// The replica that it drew.
+    /// The replica id that this node drew.
     pub replica: ReplicaId,
     /// The cluster's life.
     pub life: ClusterIncarnation,
-    /// The nodes there were, itself among them.
+    /// The cluster's nodes at the time of joining, this one among them.
     pub members: Vec<ClusterMember>,
 }
 

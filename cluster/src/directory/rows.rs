@@ -39,7 +39,7 @@ record! {
         pub invitations: Vec<InvitationRow> = Vec::new(),
         /// The key from which the keys of MQTT devices are derived; `None` if no such device was ever registered.
         pub device_master_key: Option<[u8; 32]> = None,
-        /// The one before, whose keys still work.
+        /// The previous master key, whose derived keys still work.
         pub former_device_key: Option<FormerDeviceKey> = None,
         /// Number of the latest move of any site.
         pub last_move: u64 = 0,
@@ -60,7 +60,7 @@ record! {
     pub struct FormerDeviceKey {
         /// The key.
         pub key: [u8; 32],
-        /// From then on no key works that was derived from it. (The wall clock decides about the end of a credential, and about nothing else.)
+        /// Time from which no key derived from this one works. (The wall clock decides about the end of a credential, and about nothing else.)
         pub until: WallTime,
     }
 }
@@ -75,9 +75,10 @@ record! {
     /// An invitation of one node.
     #[derive(Clone, Debug, PartialEq)]
     pub struct InvitationRow {
-        /// SHA-256 of its secret.
+        /// SHA-256 of the invitation's secret.
         pub hash: [u8; 32],
-        /// From then on it is refused. (As with tokens, the wall clock decides about the end of a credential, and about nothing else.)
+        /// Time from which the secret is refused. (As with tokens, the wall clock decides about the end of a credential, and about
+        /// nothing else.)
         pub until: WallTime,
         /// SHA-256 of the key of the node that used it: only that one may use it again.
         pub used_by: Option<[u8; 32]> = None,
@@ -90,13 +91,13 @@ record! {
     /// A node, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct NodeRow {
-        /// For people.
+        /// The node's name, shown to people.
         pub name: String,
         /// `core` or `edge`.
         pub role: String,
         /// The node's replica of the group.
         pub replica: ReplicaId = FOUNDING_REPLICA,
-        /// SHA-256 of its own key's public half; zeros: it speaks to no other node.
+        /// SHA-256 of the public half of the node's key; zeros: it speaks to no other node.
         pub key: [u8; 32] = [0; 32],
         /// The node's address for other nodes.
         pub peer: String = String::new(),
@@ -108,7 +109,7 @@ record! {
         pub replaces: Option<u64> = None,
         /// Newest format of the state that it reads.
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
-        /// [Zone](crate::zones) in which it stands; empty: it has none.
+        /// The node's [zone](crate::zones); empty: it has none.
         pub zone: String = String::new(),
     }
 }
@@ -121,7 +122,7 @@ record! {
         pub cell: CellId,
         /// A cell's life.
         pub lineage: u64,
-        /// Does it hold the home slots?
+        /// Whether the cell holds the home slots.
         pub home: bool,
         /// Name; empty: this is the first cell, which is called `first`.
         pub name: String = String::new(),
@@ -178,9 +179,9 @@ record! {
         pub enrolment: EnrolmentPolicy,
         /// The policy for two gateways with the same credentials.
         pub conflict: ConflictPolicy = ConflictPolicy::Replace,
-        /// On its way out with all that hangs on it: nothing new comes in, and the row goes last.
+        /// Whether the site is being deleted, with all that hangs on it: nothing new comes in, and the row goes last.
         pub deleting: bool = false,
-        /// Idempotency keys of its changes.
+        /// Idempotency keys of the site's changes.
         pub keys: UsedKeys = UsedKeys::default(),
         /// The mode and holder of the site's uplink.
         pub uplink: UplinkRow = UplinkRow::default(),

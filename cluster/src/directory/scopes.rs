@@ -15,10 +15,10 @@ pub enum TokenScope {
 }
 
 impl TokenScope {
-    /// All, from the least.
+    /// All scopes, the least first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Steer, Self::Operate];
 
-    /// As it stands in bodies.
+    /// The scope's name in request and response bodies.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -27,7 +27,7 @@ impl TokenScope {
         }
     }
 
-    /// From a body.
+    /// Parses a scope's name.
     pub fn from_text(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.as_str() == text)
     }

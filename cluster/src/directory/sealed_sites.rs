@@ -24,7 +24,7 @@ impl SealedSites {
         *sites = sealed;
     }
 
-    /// Nothing begins in the site from now on.
+    /// Seals a site: nothing begins in it from now on.
     pub(crate) fn insert(&self, site: &SiteId) {
         let mut sites = self.sites.write();
         sites.insert(site.clone());

@@ -40,7 +40,7 @@ impl Directory {
         self.registry().get(Family::Cluster, &cluster_family::site_move(site), "move")
     }
 
-    /// Sites that are on their way.
+    /// Lists the sites that are being moved.
     pub(crate) fn moves_under_way(&self) -> Result<Vec<SiteId>, Refusal> {
         let mut found = Vec::new();
         self.each_in_cluster(&cluster_family::site_moves(), |about, value| {
@@ -163,7 +163,7 @@ impl Directory {
     }
 }
 
-/// Of the registry's leader.
+/// Operations on moves that the registry's leader carries out.
 impl Directory {
     /// Begins to move a site to a cell, or has it stay where it is.
     ///
@@ -291,7 +291,7 @@ impl Directory {
     }
 }
 
-/// Of the cells between which a site moves.
+/// Operations of the cells between which a site moves.
 impl Directory {
     /// Serves a site that came from another cell, with the last of its rows. `gone`: the copy that is not needed any more.
     pub(crate) async fn open_moved(

@@ -48,7 +48,7 @@ impl SiteCount {
 }
 
 impl Directory {
-    /// At most `limit` sites behind `after`, as applied here.
+    /// Returns at most `limit` sites behind `after`, as applied here.
     pub(crate) fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SiteRowPage, Refusal> {
         let after = after.map(site_family::key);
         let scan = self.reader().scan(Family::Site, &[], after.as_deref(), limit).map_err(unreadable)?;

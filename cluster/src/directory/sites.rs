@@ -21,10 +21,10 @@ pub enum EnrolmentPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConflictPolicy {
-    /// The newer one is let in and the older session is closed: a box that was exchanged goes on at once.
+    /// The newer gateway is let in and the older session is closed: a box that was exchanged goes on at once.
     #[default]
     Replace,
-    /// The newer one is refused while the older has a session: a stolen credential cannot push out its owner.
+    /// The newer gateway is refused while the older has a session: a stolen credential cannot push out its owner.
     DenyNew,
 }
 

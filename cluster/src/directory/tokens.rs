@@ -47,19 +47,19 @@ record! {
     /// A token, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct TokenRow {
-        /// When it was made.
+        /// Time at which the token was made.
         pub created_at: WallTime,
         /// The token's permissions.
         pub scope: TokenScope,
         /// SHA-256 of the token's text, behind a prefix where it has a site; of a policy's, of its key.
         pub hash: [u8; 32],
-        /// From then on it is refused; `None`: never.
+        /// Time from which the token is refused; `None`: never.
         pub expires_at: Option<WallTime>,
         /// The Azure back office's policy, if the token is one.
         pub policy: Option<PolicyRow> = None,
         /// Admin token with which this one ends; `None`: this is no token of the console.
         pub parent: Option<ParentToken> = None,
-        /// The only site that it reaches; `None`: all.
+        /// The only site that the token reaches; `None`: all.
         pub site: Option<SiteId> = None,
     }
 }
@@ -77,17 +77,17 @@ pub struct TokenView {
     pub name: TokenName,
     /// The token's permissions.
     pub scope: TokenScope,
-    /// When it was made.
+    /// Time at which the token was made.
     pub created_at: WallTime,
-    /// From then on it is refused; `None`: never.
+    /// Time from which the token is refused; `None`: never.
     pub expires_at: Option<WallTime>,
-    /// That is now.
+    /// Whether the token has expired.
     pub expired: bool,
-    /// Of the policy of an Azure back office: the site of the devices that it registers. `None`: it is no policy.
+    /// The site in which an Azure back office's policy registers devices; `None`: the token is no policy.
     pub policy_site: Option<SiteId>,
     /// Admin token with which this one ends; `None`: this is no token of the console.
     pub console_of: Option<TokenName>,
-    /// The only site that it reaches; `None`: all.
+    /// The only site that the token reaches; `None`: all.
     pub site: Option<SiteId>,
 }
 
@@ -122,7 +122,7 @@ pub struct AuthenticatedAdmin {
     pub name: TokenName,
     /// The permissions of the caller's token.
     pub scope: TokenScope,
-    /// The only site that it reaches; `None`: all.
+    /// The only site that the token reaches; `None`: all.
     pub site: Option<SiteId>,
     pub(super) hash: [u8; 32],
 }
@@ -150,7 +150,7 @@ pub enum TokenError {
         /// The name.
         name: TokenName,
     },
-    /// There is none of that name.
+    /// There is no token of that name.
     #[error("there is no token {name}")]
     NotFound {
         /// The name.
@@ -164,10 +164,10 @@ pub enum TokenError {
         /// The name.
         name: TokenName,
     },
-    /// As many as there may be.
+    /// The limit of tokens is reached.
     #[error("a cluster has at most {TOKENS_MAX} tokens: revoke those that are not used")]
     TooMany,
-    /// As many tokens of sites as there may be.
+    /// The limit of sites' tokens is reached.
     #[error("a cluster has at most {SITE_TOKENS_MAX} tokens of sites: revoke those that are not used")]
     TooManyOfSites,
     /// The directory says no.
@@ -261,8 +261,8 @@ impl Directory {
         Ok(!has_parent || self.has_lost_site(row)?)
     }
 
-    /// What `find` gives. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is cut off has
-    /// not heard of those that were made since.
+    /// Returns the result of `find`. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is
+    /// cut off has not heard of those that were made since.
     pub(crate) async fn proven_unknown<T>(
         &self,
         find: impl Fn() -> Result<T, TokenRejection>,
@@ -275,7 +275,7 @@ impl Directory {
         found
     }
 
-    /// Does it still hold?
+    /// Is the admin's token still valid?
     pub(crate) fn still_admits(&self, admin: &AuthenticatedAdmin, now: WallTime) -> bool {
         match self.token(&admin.name) {
             Ok(Some(row)) => row.hash == admin.hash && !row.has_ended(now) && self.is_orphan(&row, now) != Ok(true),

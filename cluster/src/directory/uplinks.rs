@@ -24,7 +24,7 @@ record! {
         pub holder: Option<GatewayName> = None,
         /// Rises with each change of the holder.
         pub epoch: u64 = 0,
-        /// When it changed last, for people.
+        /// Time of the uplink's last change, for people.
         pub since: WallTime = WallTime::default(),
         /// Why, for people.
         pub why: String = String::new(),
@@ -32,7 +32,7 @@ record! {
 }
 
 impl UplinkRow {
-    /// As gateways hear it, without neighbours.
+    /// Converts the row to the frame that gateways get, without neighbours.
     pub(crate) fn to_frame(&self) -> Uplink {
         let UplinkRow { one, pinned, holder, epoch, .. } = self.clone();
         Uplink { one, epoch, holder, pinned, takes_release: true, ..Uplink::default() }
@@ -46,7 +46,7 @@ impl UplinkRow {
         }
     }
 
-    /// Another gateway holds it, or none.
+    /// Passes the uplink to another gateway, or to none.
     pub(crate) fn pass(&mut self, holder: Option<GatewayName>, why: &str, now: WallTime) {
         (self.holder, self.epoch, self.since, self.why) = (holder, self.epoch + 1, now, why.to_owned());
     }

@@ -34,7 +34,7 @@ record! {
 }
 
 impl SiteArrival {
-    /// The row that keeps it. Its number is in the key.
+    /// Encodes the arrival as a row. Its number is in the key.
     pub(crate) fn row(&self) -> Bytes {
         encode(&ArrivalRow { twin: None, site: self.site.clone(), from: self.from, after: self.after.to_string() })
     }

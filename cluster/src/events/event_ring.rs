@@ -32,7 +32,7 @@ pub struct EventId {
 /// An observer that heard all kept events up to one, from whichever node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoredEventCursor {
-    /// In which life of the cluster: the first half of its random name.
+    /// The life of the cluster: the first half of its random name.
     pub life: u64,
     /// The event.
     pub no: EventNo,
@@ -82,7 +82,7 @@ fn count(text: Option<&str>) -> Result<u64, StreamResetReason> {
 /// Why an observer must read anew what it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamResetReason {
-    /// No id of this node.
+    /// The id is not one of this node's.
     #[error("the id is none of this node's")]
     Unknown,
     /// The id is of another start of the node.
@@ -111,7 +111,7 @@ pub struct GatewayChange {
     pub gateway: GatewayId,
     /// When, by this node's clock.
     pub at: WallTime,
-    /// The way of its session; `None`: it has none any more.
+    /// The route of the gateway's session; `None`: it has none any more.
     pub way: Option<LinkRoute>,
 }
 
@@ -139,7 +139,7 @@ impl ObserverEvent {
     }
 }
 
-/// An event under its id.
+/// An event with its id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventWithId {
     /// The event's id.
@@ -148,13 +148,13 @@ pub struct EventWithId {
     pub event: ObserverEvent,
 }
 
-/// The ring. Plain data: locks and time are its owner's.
+/// A ring of the latest events. Plain data: locks and time are its owner's.
 #[derive(Debug)]
 pub(crate) struct EventRing {
     start: u64,
     /// The last of the events that rows keep, whether it is in the ring or not.
     kept_up_to: StoredEventCursor,
-    /// Each with what it weighs.
+    /// The kept events, each with its weight.
     kept: VecDeque<(Arc<EventWithId>, usize)>,
     bytes: usize,
     /// The last number that was given or left out.
@@ -174,7 +174,7 @@ impl EventRing {
         Self { start, kept_up_to, kept: VecDeque::new(), bytes: 0, last: 0, events_max, bytes_max }
     }
 
-    /// Nothing that comes follows any id that there was, as if the node had been started again.
+    /// Empties the ring as if the node had been restarted: no later event follows any earlier id.
     pub(crate) fn restart(&mut self) {
         let (start, kept_up_to) = (self.start.wrapping_add(1), self.kept_up_to);
         *self = Self { kept_up_to, ..Self::bounded(start, self.events_max, self.bytes_max) };
@@ -186,7 +186,7 @@ impl EventRing {
         self.kept_up_to.life = life;
     }
 
-    /// Everything up to this kept event was before what comes.
+    /// Notes that all kept events up to this number precede those to come.
     pub(crate) fn pass(&mut self, no: EventNo) {
         self.kept_up_to.no = no;
     }
@@ -203,7 +203,7 @@ impl EventRing {
         self.bytes = 0;
     }
 
-    /// Keeps one more, in place of as many of the oldest as it needs.
+    /// Adds an event, and evicts as many of the oldest as needed.
     pub(crate) fn push(&mut self, event: ObserverEvent) -> Arc<EventWithId> {
         self.last += 1;
         if let Some(no) = event.kept_no() {
@@ -225,7 +225,7 @@ impl EventRing {
         EventId { start: self.start, number: self.last, kept: Some(self.kept_up_to) }
     }
 
-    /// All that came after an event.
+    /// Returns all events after the given one.
     pub(crate) fn after(&self, id: EventId) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         self.first_after(id, usize::MAX)
     }

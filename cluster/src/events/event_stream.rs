@@ -11,7 +11,7 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use super::event_ring::EventWithId;
 use super::wanted_reports::ReportInterestGuard;
 
-/// Everything from the beginning of an observation on.
+/// An observer's stream of all events since its observation began.
 #[derive(Debug)]
 pub struct EventStream {
     events: Receiver<Weak<EventWithId>>,
@@ -38,7 +38,7 @@ impl EventStream {
         event.upgrade().ok_or_else(|| RecvError::Lagged(self.pass_missed()))
     }
 
-    /// The next event, if it is there.
+    /// Returns the next event without waiting.
     ///
     /// # Errors
     /// As of [`Self::recv`], or that there is none just now.

@@ -13,7 +13,7 @@ use crate::limits::FOLLOWERS_MAX;
 /// The followers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Debug, Default)]
 pub(crate) struct TwinFollowers {
-    /// Of all twins; changed under the table's lock only.
+    /// Number of followers of all twins; changed under the table's lock only.
     count: AtomicUsize,
     twins: Mutex<HashMap<TwinId, watch::Sender<()>>>,
 }
@@ -35,7 +35,7 @@ impl TwinFollowers {
         self.count() > 0 && self.twins.lock().contains_key(twin)
     }
 
-    /// Something happened to the twin, and is committed.
+    /// Wakes the twin's followers after a committed change.
     pub(crate) fn wake(&self, twin: &TwinId) {
         if self.count() > 0
             && let Some(sender) = self.twins.lock().get(twin)
@@ -57,7 +57,7 @@ impl TwinFollowers {
     }
 }
 
-/// Follows one twin until it is dropped.
+/// Follows one twin until this value is dropped.
 #[derive(Debug)]
 pub struct TwinFollower {
     followers: Arc<TwinFollowers>,

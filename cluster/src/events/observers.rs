@@ -56,15 +56,15 @@ pub(crate) struct EventBroadcaster {
     clock: Arc<dyn Clock>,
     /// Changes under the lock of `kept` alone.
     reports: WantedReports,
-    /// There is an observer, or there was one a moment ago. Asked for every event, hence not the channel's own count, which is behind a
-    /// lock.
+    /// Whether there is an observer, or there was one a moment ago. Asked for every event, hence not the channel's own count, which is
+    /// behind a lock.
     watched: AtomicBool,
 }
 
 struct BroadcasterState {
     events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
-    /// Since when no event found an observer.
+    /// The time since which no event found an observer.
     alone_since: Option<Duration>,
     /// The position that [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
     beginning: Option<EventId>,
@@ -77,7 +77,7 @@ pub struct EventSubscription {
     pub reset: Option<StreamResetReason>,
     /// The last kept event that a resuming observer has. `None` if its id does not say, or names one that this cluster does not have.
     pub heard: Option<EventNo>,
-    /// The newest event when it began: with `missed` it has everything up to there.
+    /// The newest event when the subscription began: with `missed` the observer has everything up to there.
     pub begun_at: EventId,
     /// The events that the observer missed, oldest first.
     pub missed: VecDeque<Arc<EventWithId>>,
@@ -196,14 +196,14 @@ impl EventBroadcaster {
         self.kept.lock().ring.newest()
     }
 
-    /// Another node may have led meanwhile, and what it committed is not known here: open observations end, and an observer that resumes
-    /// one has to read anew.
+    /// Restarts the events. Another node may have led meanwhile, and what it committed is not known here: open observations end, and an
+    /// observer that resumes one has to read anew.
     pub(crate) fn begin_anew(&self) {
         self.restart(None);
     }
 
-    /// This node leads, and all kept events up to this number were committed before. Of changes that were in flight when a chain broke
-    /// nobody heard, even where they were committed, so observations end here as well.
+    /// Begins this node's lead; all kept events up to this number were committed before. Of changes that were in flight when a chain
+    /// broke nobody heard, even where they were committed, so observations end here as well.
     pub(crate) fn begin(&self, before: EventNo) {
         self.restart(Some(before));
     }

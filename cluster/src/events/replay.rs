@@ -70,15 +70,15 @@ record! {
     /// The bookkeeping of the kept events of one kind.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct KeptKindRow {
-        /// There is an observer, or there was one: what happens is kept.
+        /// Whether there is an observer, or there was one: what happens is kept.
         pub(crate) is_kept: bool,
-        /// Of the rows.
+        /// Bytes of the kept rows.
         pub(crate) bytes: u64,
     }
 }
 
 impl KeptRow {
-    /// The present one.
+    /// Reads the current row.
     pub(crate) fn read(reader: &GroupReader) -> Result<Self, Refusal> {
         let row = reader.get(Family::Cluster, &cluster::events_gone());
         let row = row.map_err(|error| unreadable("the events", error))?;
@@ -86,7 +86,7 @@ impl KeptRow {
         Ok(row.map_err(|error| unreadable("the events", error))?.unwrap_or_default())
     }
 
-    /// Some up to this number are deleted.
+    /// The number up to which events may have been deleted.
     pub(crate) fn gone(&self) -> EventNo {
         EventNo { term: self.gone_term, n: self.gone_n }
     }
@@ -176,13 +176,13 @@ pub struct EventReplay {
 /// A page of kept events.
 #[derive(Debug, Default)]
 pub struct ReplayPage {
-    /// In the order of their commits.
+    /// The events, in the order of their commits.
     pub events: Vec<TwinEvent>,
     /// The mark behind the events, at which the page ends.
     pub arrival: Option<SiteArrival>,
     /// Others are gone that would have been here, before these, or on a later page. At most one page of a replay says so.
     pub lacks_some: bool,
-    /// There may be more behind them. Otherwise that was all that was committed when the page was asked for.
+    /// Whether more events may follow. Otherwise that was all that was committed when the page was asked for.
     pub more: bool,
 }
 

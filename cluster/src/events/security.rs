@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use twin_core::ids::{ChangeId, GatewayId, TwinId};
 
-/// Something that should not happen where all is well.
+/// A security event, such as refused credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityEvent {
     /// A hello's proof did not hold, or there is no such gateway.
@@ -31,12 +31,12 @@ pub enum SecurityEvent {
         peer: String,
         /// The address of the connection that has a session.
         standing: String,
-        /// The newer one was refused; otherwise the older session was closed.
+        /// Whether the newer connection was refused; otherwise the older session was closed.
         denied: bool,
     },
     /// A device was to be attached that nobody registered and that its site's enrolment does not let in, or that another site has.
     DeviceRefused {
-        /// Through which gateway.
+        /// The gateway that asked to attach the device.
         gateway: GatewayId,
         /// The device.
         twin: TwinId,
@@ -65,7 +65,7 @@ pub enum SecurityEvent {
     Change {
         /// Id of the change.
         change: ChangeId,
-        /// Admin token that asked for it.
+        /// Admin token that asked for the change.
         by: String,
         /// Outcome, for people.
         how: String,
@@ -79,7 +79,7 @@ pub enum SecurityEvent {
     },
     /// A node asked to become a member, and may not.
     NodeRefused {
-        /// The name that it gave; empty: it was refused before it could.
+        /// The name that the node gave; empty: it was refused before it could.
         name: String,
         /// The address that the node connected from.
         peer: String,
@@ -88,5 +88,5 @@ pub enum SecurityEvent {
     },
 }
 
-/// Is called with each event, on whichever thread saw it: it must not wait.
+/// Callback for each security event, on whichever thread saw it: it must not wait.
 pub type OnSecurityEvent = Arc<dyn Fn(SecurityEvent) + Send + Sync>;

@@ -18,7 +18,7 @@ use crate::limits::{RESUMABLE_FOR, WANTED_REPORTS_NAMED_MAX};
 pub enum ReportSelection {
     /// No twin.
     None,
-    /// One twin.
+    /// The reports of one twin.
     Twin(TwinId),
     /// The twins of one site.
     Site(SiteId),
@@ -35,7 +35,7 @@ struct ReportInterest {
     hold: ReportInterestGuard,
     /// Number in the ring behind which no report is missing.
     since: u64,
-    /// When it was first seen that no observer holds it.
+    /// The time at which it was first seen that no observer holds this interest.
     left_at: Option<Duration>,
 }
 

@@ -13,7 +13,7 @@ use crate::limits::WATCHERS_MAX;
 /// The watchers of each twin. While there are none, a notification costs one read of a counter.
 #[derive(Default)]
 pub(crate) struct TwinWatchers {
-    /// Of all twins; changed under the table's lock only.
+    /// Number of watchers of all twins; changed under the table's lock only.
     count: AtomicUsize,
     table: Mutex<WatcherTable>,
 }
@@ -46,7 +46,7 @@ impl TwinWatchers {
         self.count.load(Ordering::Relaxed) > 0 && self.table.lock().twins.contains_key(twin)
     }
 
-    /// Something happened to the twin, and is committed.
+    /// Notifies the twin's watchers of a committed change.
     pub(crate) fn tell(&self, twin: &TwinId) {
         if self.count.load(Ordering::Relaxed) > 0 {
             // Under the lock: a watcher only takes a note.
@@ -55,7 +55,7 @@ impl TwinWatchers {
     }
 }
 
-/// Watches one twin until it is dropped.
+/// Guard that keeps a twin watched until the guard is dropped.
 pub(crate) struct TwinWatchGuard {
     watchers: Arc<TwinWatchers>,
     twin: TwinId,

@@ -37,7 +37,7 @@ pub(crate) struct CellGateways {
 }
 
 impl CellGateways {
-    /// Of this cell.
+    /// Creates the gateways' registry of a cell.
     pub(crate) fn new(cell: Arc<Cell>) -> Self {
         Self {
             cell,
@@ -333,7 +333,7 @@ pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &Gat
 
 /// A hello that is committed. To be kept until its session is in the table.
 pub(crate) struct CommittedHello<'a> {
-    /// From where a session of another outbox is open, which is about to be closed.
+    /// The origin of an open session of another outbox, which is about to be closed.
     pub standing: Option<String>,
     _writing: WriteGuard<'a>,
 }

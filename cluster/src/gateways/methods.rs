@@ -55,7 +55,7 @@ type IdempotentCallTable = Arc<Mutex<HashMap<(TwinId, IdempotencyKey), InFlightI
 #[derive(Default)]
 pub(crate) struct MethodCalls {
     waiting: Mutex<HashMap<(TwinId, CallNo), PendingCall>>,
-    /// From before they are opened until their end is committed.
+    /// Calls with an idempotency key, from before they are opened until their end is committed.
     keyed: IdempotentCallTable,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct MethodCalls {
 pub(crate) enum CallerRole {
     /// The caller is the first, and must make the call.
     First(IdempotentCallGuard),
-    /// Another caller makes it.
+    /// Another caller makes the call.
     UnderWay(watch::Receiver<Option<IdempotentCallResult>>),
 }
 
@@ -80,7 +80,7 @@ impl IdempotentCallGuard {
         self.sender.subscribe()
     }
 
-    /// Gives it to all callers that wait.
+    /// Sends the outcome to all callers that wait.
     pub(crate) fn complete(self, outcome: IdempotentCallResult) {
         self.sender.send_replace(Some(outcome));
     }
@@ -145,7 +145,7 @@ impl MethodCalls {
         self.waiting.lock().remove(&(twin.clone(), call));
     }
 
-    /// This node no longer leads, or leads anew: the outcome of every call under way is unknown.
+    /// Drops all calls when this node no longer leads, or leads anew: the outcome of every call under way is unknown.
     pub(crate) fn all_lost(&self) {
         self.waiting.lock().clear();
     }

@@ -47,12 +47,12 @@ impl CellGateways {
         writing.commit(vec![RowChange::delete(Family::Gateway, gateway_family::key(gateway))]).await
     }
 
-    /// Was it removed, and are its twins being deleted?
+    /// Was the gateway removed, and are its twins being deleted?
     pub(crate) fn loses_twins(&self, gateway: &GatewayId) -> Result<bool, Refusal> {
         Ok(self.row(gateway)?.is_some_and(|row| row.loses_twins))
     }
 
-    /// All of which that is so. Reads the rows of all gateways.
+    /// Lists the removed gateways whose twins are being deleted. Reads the rows of all gateways.
     pub(crate) fn all_that_lose_twins(&self) -> Result<Vec<GatewayId>, Refusal> {
         let mut found = Vec::new();
         let mut after: Option<Bytes> = None;

@@ -10,7 +10,7 @@ record! {
     /// A gateway, in its site's cell: what its store's box needs to let it in when the WAN is gone.
     #[derive(Clone, Debug, PartialEq)]
     pub struct GatewayRow {
-        /// When its credentials were made.
+        /// Time at which the gateway's credentials were made.
         pub created_at: WallTime,
         /// Product key of the credentials.
         pub product_key: String,
@@ -24,14 +24,14 @@ record! {
         pub boot_nonce: [u8; 16],
         /// Outboxes used before, newest last: a disk from the drawer is not taken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
-        /// The key before, while it still works.
+        /// The previous key, while it still works.
         pub ending: Option<EndingKey> = None,
         /// The gateway's credentials were removed. The row stays while there is room, for a gateway that gets the same name: its outboxes
         /// may be the same as well.
         pub removed: bool = false,
         /// The key is that of a certificate.
         pub by_certificate: bool = false,
-        /// Idempotency keys that made credentials for it.
+        /// Idempotency keys that made credentials for the gateway.
         pub keys: UsedKeys = UsedKeys::default(),
         /// The gateway was removed, and the twins that it served last are being deleted.
         pub loses_twins: bool = false,
@@ -44,9 +44,10 @@ record! {
     /// A key of a gateway that was replaced, and works a while longer.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct EndingKey {
-        /// As in [`GatewayRow`].
+        /// The public key, as in [`GatewayRow`].
         pub public_key: [u8; 32],
-        /// From then on it is refused. (As with admin tokens: the wall clock decides about credentials, and about nothing else.)
+        /// Time from which the key is refused. (As with admin tokens: the wall clock decides about credentials, and about
+        /// nothing else.)
         pub until: WallTime,
         /// The key is that of a certificate.
         pub by_certificate: bool = false,
@@ -84,12 +85,12 @@ impl GatewayRow {
         key(self.public_key, self.by_certificate)
     }
 
-    /// Gives it another key.
+    /// Replaces the gateway's key.
     pub(crate) fn set_key(&mut self, key: GatewayKey) {
         (self.public_key, self.by_certificate) = parts(key);
     }
 
-    /// The key before, if it works now.
+    /// The previous key, if it is still valid.
     pub(crate) fn ending_now(&self, now: WallTime) -> Option<EndingKey> {
         self.ending.filter(|ending| now < ending.until)
     }

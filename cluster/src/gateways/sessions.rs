@@ -27,9 +27,9 @@ use crate::events::event_ring::GatewayChange;
 pub(crate) struct GatewaySession {
     /// Unique for the node's run.
     pub number: u64,
-    /// How it introduced itself.
+    /// The hello with which the gateway introduced itself.
     pub hello: VerifiedHello,
-    /// When it was opened.
+    /// Time at which the session was opened.
     pub opened_at: WallTime,
     downlink: Arc<dyn Downlink>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct GatewaySession {
 pub(crate) struct LastGatewayState {
     /// When.
     pub at: WallTime,
-    /// When its last session ended, by the node's monotonic clock.
+    /// The end of the gateway's last session, by the node's monotonic clock.
     ended: Duration,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
@@ -80,7 +80,7 @@ pub(crate) struct GatewaySessions {
 }
 
 impl GatewaySessions {
-    /// None yet.
+    /// Creates an empty table of sessions.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { table: RwLock::default(), on_change: OnceLock::new(), clock }
     }
@@ -104,7 +104,7 @@ impl GatewaySessions {
         table.last_number
     }
 
-    /// To be asked before the lead is proven under which a session is opened.
+    /// The table's generation. Read it before the lead is proven under which a session is opened.
     pub(crate) fn generation(&self) -> u64 {
         self.table.read().generation
     }
@@ -192,7 +192,7 @@ impl GatewaySessions {
         current
     }
 
-    /// From where a gateway has a session with another outbox than this one, and through which gateway.
+    /// Describes from where a gateway has a session with another outbox than this one, and through which gateway.
     pub(crate) fn other_outbox(&self, gateway: &GatewayId, outbox: OutboxId) -> Option<String> {
         let table = self.table.read();
         table.open.get(gateway).filter(|session| session.hello.outbox != outbox).map(|session| {

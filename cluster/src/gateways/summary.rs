@@ -6,19 +6,19 @@ use twin_transports::frames::health::Health;
 /// The status that a gateway reports in its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayStatus {
-    /// Since its boot.
+    /// Time since the gateway's boot, in milliseconds.
     pub uptime_ms: u64,
-    /// Messages in its outbox.
+    /// Messages in the gateway's outbox.
     pub backlog_messages: u64,
-    /// Bytes in its outbox.
+    /// Bytes in the gateway's outbox.
     pub backlog_bytes: u64,
-    /// Cap of its outbox.
+    /// Cap of the gateway's outbox, in bytes.
     pub backlog_bytes_max: u64,
     /// Messages that were refused for good.
     pub dead_letters: u64,
     /// Devices attached.
     pub devices: u64,
-    /// How its box and its link are.
+    /// Health of the gateway's box and link.
     pub health: Health,
 }
 
@@ -30,11 +30,11 @@ pub const RSSI_STEPS_DBM: [i16; 5] = [-60, -70, -80, -90, -100];
 pub struct GatewaysSummary {
     /// How many.
     pub connected: u64,
-    /// Of them, those that proved themselves by a certificate.
+    /// Connected gateways that proved themselves by a certificate.
     pub by_certificate: u64,
-    /// Messages in their outboxes.
+    /// Messages in the outboxes of connected gateways.
     pub backlog_messages: u64,
-    /// Bytes in their outboxes.
+    /// Bytes in the outboxes of connected gateways.
     pub backlog_bytes: u64,
     /// Age of the oldest message in any of them.
     pub oldest_message_ms: u64,
@@ -51,7 +51,7 @@ pub struct GatewaysSummary {
 }
 
 impl GatewaysSummary {
-    /// Together with those of another cell.
+    /// Adds the summary of another cell.
     pub(crate) fn and(self, other: Self) -> Self {
         let lowest = self.battery_percent_min.into_iter().chain(other.battery_percent_min).min();
         Self {

@@ -9,7 +9,7 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_transports::frames::uplink::HolderAnswer;
 use twin_transports::uplink::granting::HolderChanges;
 
-/// Of this node.
+/// Arbitrates the claims to sites' uplinks on this node.
 #[derive(Default)]
 pub(crate) struct UplinkArbiter(Mutex<UplinkArbiterState>);
 
@@ -18,7 +18,7 @@ struct UplinkArbiterState {
     /// Sites with a claim under way. Each has one at a time, so that its holder is asked one question.
     claiming: HashSet<SiteId>,
     asked: HashMap<GatewayId, oneshot::Sender<HolderAnswer>>,
-    /// Of sites whose uplink one gateway holds.
+    /// The changes of holder, for each site whose uplink one gateway holds.
     changes: HashMap<SiteId, HolderChanges>,
     /// Sites whose gateways will soon be told the uplink's state.
     telling: HashSet<SiteId>,
@@ -69,7 +69,7 @@ impl UplinkArbiter {
         }
     }
 
-    /// Was the last claim of this pinned gateway refused for that?
+    /// Was this pinned gateway's last claim refused because fewer neighbours reach it?
     pub(crate) fn is_reached_by_fewer(&self, site: &SiteId, pinned: &GatewayName) -> bool {
         self.0.lock().reached_by_fewer.get(site) == Some(pinned)
     }

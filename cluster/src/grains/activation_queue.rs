@@ -25,7 +25,7 @@ struct ActivationQueueState<O> {
     is_woken: bool,
     /// Grains for which commands wait, in the batches in which they came.
     pending: VecDeque<(Arc<O>, Vec<PendingGrain>)>,
-    /// Of them, grains whose twins must be loaded, in the order in which they came.
+    /// Grains whose twins must be loaded, in the order in which they came.
     cold: VecDeque<(Arc<O>, PendingGrain)>,
     /// Whether a load is under way. Only one runs at a time: more would compete for one disk and few cores, and each would be small.
     is_loading: bool,
@@ -102,12 +102,12 @@ impl<O: GrainOwner> ActivationQueue<O> {
         state.wake();
     }
 
-    /// Is it this activator's queue?
+    /// Does the queue belong to this activator?
     pub(super) fn is_of(&self, activator: ractor::ActorId) -> bool {
         self.0.lock().activator.as_ref().is_some_and(|current| current.get_id() == activator)
     }
 
-    /// There will be no activator any more: refuses what waits, and all that comes.
+    /// Closes the queue for good: refuses what waits, and all that comes.
     pub(super) fn close(self: &Arc<Self>) {
         let (pending, cold) = {
             let mut state = self.0.lock();

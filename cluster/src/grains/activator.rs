@@ -29,10 +29,10 @@ pub(super) struct PendingGrain {
     pub(super) grain: Grain,
 }
 
-/// There is something in the activator's queue.
+/// Message to the activator that its queue has work.
 pub(super) struct WakeUp;
 
-/// The actor's behaviour. Its state is the queue, which outlives it.
+/// The actor that activates grains. Its state is the queue, which outlives it.
 pub(super) struct GrainActivator<O>(PhantomData<fn(O)>);
 
 impl<O> Default for GrainActivator<O> {

@@ -38,7 +38,7 @@ use crate::twin_hash::twin_hash;
 
 /// The admission permit and span that the commands of a batch share.
 pub(crate) struct BatchContext {
-    /// Held until they are answered.
+    /// The permit, held until the commands are answered.
     pub admission: CommitPermit,
     /// The span that they are part of, if they are traced.
     pub span: Span,
@@ -83,7 +83,7 @@ pub(crate) struct GrainTable<O: GrainOwner> {
     shards: Vec<Mutex<GrainShard>>,
     active: AtomicUsize,
     shard_grains_max: usize,
-    /// Of the activators, each with its share of the twins.
+    /// The activators' queues, each with its share of the twins.
     queues: [Arc<ActivationQueue<O>>; ACTIVATORS],
     supervisor: ActorRef<()>,
     clock: Arc<dyn Clock>,
@@ -386,7 +386,7 @@ pub(crate) fn sampled_span() -> Span {
     if sampled { current } else { Span::none() }
 }
 
-/// No command waits or is being carried out, and all that the grain did is applied.
+/// Is the grain idle, with no command waiting or under way and all its commits applied?
 fn is_quiet(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
     active.waiting.is_none() && active.grain.is_applied(|ticket| owner.is_applied(ticket))
 }

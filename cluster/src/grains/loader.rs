@@ -43,7 +43,7 @@ pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Re
     Ok(twins.iter().zip(places).map(load).collect())
 }
 
-/// Reads one.
+/// Loads a single twin.
 pub(crate) async fn load(reader: &GroupReader, twin: &TwinId) -> Result<Twin, Refusal> {
     let (reader, twins) = (reader.clone(), [twin.clone()]);
     // A cold read may wait for the disk: not on a thread that runs tasks.

@@ -23,7 +23,7 @@ use crate::limits::{COPY_LOOK_INTERVAL, LEADER_SILENT_MAX};
 /// The age of this node's copy as the leader last confirmed it, by the monotonic clock. The fields are `None` until it has.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaStaleness {
-    /// Since when the copy may lack something.
+    /// The time since which the copy may lack something.
     whole_at: Mutex<Option<Duration>>,
     /// When a question was asked that a leader answered.
     answered_at: Mutex<Option<Duration>>,

@@ -31,7 +31,7 @@ impl LeaderRoute {
         self.drain.is_on(self.clock.monotonic())
     }
 
-    /// From now on it does, or no longer.
+    /// Begins or ends the draining of this node.
     pub(crate) fn set_drained(&self, is_drained: bool) {
         if is_drained {
             self.drain.begin(self.clock.monotonic());

@@ -26,7 +26,7 @@ pub(crate) struct LeaderRoute {
 }
 
 impl LeaderRoute {
-    /// No node is known to be active yet. `peers` is `None` for a node by itself.
+    /// Creates a route with no active node known yet. `peers` is `None` for a node by itself.
     pub(crate) fn new(peers: Option<GroupPeers>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::with_drain(peers, clock, Arc::default())
     }
@@ -62,7 +62,7 @@ impl LeaderRoute {
         look(&self.role.borrow())
     }
 
-    /// The role, and each change of it.
+    /// Subscribes to this node's role.
     pub(crate) fn roles(&self) -> watch::Receiver<NodeRole> {
         self.role.subscribe()
     }

@@ -1,4 +1,4 @@
-//! All cells together: which there are, and how they are.
+//! The list of all cells, and their health.
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub(super) struct CellHealth {
     leader: String,
     /// Nodes without which the cell would take no writes.
     needed: Vec<String>,
-    /// How many of its voters may be lost before it takes none.
+    /// The number of voters that may be lost before the cell takes no writes.
     losses_survived: usize,
     /// The cell's gateways that have sessions.
     gateways: GatewaysSummary,
@@ -67,7 +67,8 @@ impl Cluster {
         self.inner.node.registry.placement()
     }
 
-    /// Like `placement`, but reflects all commits made before the call, by asking whichever node leads the registry.
+    /// Returns `placement` so that it reflects all commits made before the call, by asking whichever node leads the
+    /// registry.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: none is known to.
@@ -78,7 +79,7 @@ impl Cluster {
         self.ask_leader(FIRST_CELL, &MemberRequest::Placement).await
     }
 
-    /// Like `proven_placement`, on the node that leads the registry.
+    /// Answers `proven_placement` on the node that leads the registry.
     pub(super) async fn placement_here(&self) -> Result<Option<u64>, Refusal> {
         self.part_of(FIRST_CELL).ok_or_else(owner_changed)?.committed_before().await?;
         self.placement()
@@ -142,7 +143,7 @@ impl Cluster {
         Ok(view)
     }
 
-    /// On the node that leads the cell.
+    /// Returns a cell's health, on the node that leads the cell.
     pub(super) fn health_of_cell(&self, cell: CellId) -> Result<CellHealth, Refusal> {
         let part = self.part_of(cell).filter(Self::is_ready).ok_or_else(owner_changed)?;
         let view = part.overview()?;

@@ -22,7 +22,7 @@ use crate::stats::ClusterCounters;
 pub struct MethodCall {
     /// The method's name.
     pub method: String,
-    /// Given to its handler.
+    /// The payload for the method's handler.
     pub payload: Payload,
     /// How long the device has to answer.
     pub timeout: Duration,
@@ -188,7 +188,7 @@ struct OpenCallGuard {
 }
 
 impl OpenCallGuard {
-    /// Closes it now, and waits until that is committed.
+    /// Closes the call now, and waits until that is committed.
     async fn closed(&mut self) {
         let Some(end) = self.end.take() else { return };
         self.cluster.inner.methods.forget(&self.twin, self.call);

@@ -19,7 +19,8 @@ use crate::membership::overview::answers;
 use crate::routing::NodeRole;
 use crate::zones::{VoterCandidate, Zone};
 
-/// Of each cell that this node leads from outside its zone: the voter in the zone that could lead, and since when by the monotonic clock.
+/// For each cell that this node leads from outside its zone: the voter in the zone that could lead, and since when by the monotonic
+/// clock.
 pub(super) type OutOfZoneLeads = BTreeMap<CellId, (ReplicaId, Duration)>;
 
 impl Cluster {

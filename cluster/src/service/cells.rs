@@ -37,7 +37,7 @@ pub struct CellView {
     pub recovering_from: Option<String>,
     /// The zone that it is to be led from, if there is one.
     pub zone: Option<String>,
-    /// How many sites it has.
+    /// The number of the cell's sites.
     pub sites: usize,
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
 struct ClaimQueueState {
     given: HashMap<TwinId, VecDeque<SubmittedCommand>>,
     count: usize,
-    /// Not asked for yet.
+    /// The claims that were not asked for yet.
     wanted: Vec<(TwinId, SiteId)>,
     is_asking: bool,
 }
@@ -186,7 +186,7 @@ impl Cluster {
         }
     }
 
-    /// In a further cell: behind others of the twin that wait for its claim.
+    /// Submits a command in a further cell, behind the twin's others that wait for its claim.
     fn give_claimed(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(given) = self.inner.waiting_for_claims.behind_others(twin, given) else { return };
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
@@ -274,7 +274,8 @@ impl Cluster {
         }
     }
 
-    /// On the leader of the first cell: lets sites of a cell have twins of these ids. Refused one by one where another site has one.
+    /// Lets sites of a cell have twins of these ids; runs on the leader of the first cell. Refused one by one where another site has
+    /// one.
     ///
     /// An id that another site has claimed passes on if there is no twin of it. The holder's cell says so, and makes none by that claim any more.
     pub(super) async fn grant_claims(
@@ -387,7 +388,7 @@ impl Cluster {
     }
 }
 
-/// Of each id what later numbers start above, or why it is not free.
+/// For each id, the floor that later numbers start above, or the reason why the id is not free.
 pub(super) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 fn is_being_granted(twin: &TwinId) -> Refusal {
@@ -440,7 +441,7 @@ impl ClaimQueue {
         None
     }
 
-    /// Has it wait for the claim of this site. `true`: nobody asks for claims at the moment.
+    /// Makes a command wait for the claim of this site. `true`: nobody asks for claims at the moment.
     fn wait(&self, twin: &TwinId, site: SiteId, given: SubmittedCommand) -> bool {
         let mut state = self.0.lock();
         if state.count >= CLAIMS_WAITING_MAX {

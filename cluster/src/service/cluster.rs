@@ -38,7 +38,7 @@ pub(crate) struct ClusterInner {
     pub(crate) gates: Arc<SiteGates>,
     pub(crate) removals: Removals,
     pub(super) changes: FleetChanges,
-    /// Of the first cell nothing waits.
+    /// Commands that wait for a claim; empty in the first cell.
     pub(super) waiting_for_claims: ClaimQueue,
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
@@ -48,7 +48,7 @@ pub(crate) struct ClusterInner {
     pub(super) nearness: super::nearness::DistanceMeasurements,
     pub(super) observers: Arc<EventBroadcaster>,
     pub(crate) counters: Arc<ClusterCounters>,
-    /// Of its group.
+    /// Commit counters of the cell's group.
     pub(crate) commits: Arc<twin_consensus::CommitCounters>,
     pub(super) group: Mutex<Option<RaftGroup>>,
     pub(crate) route: Arc<LeaderRoute>,

@@ -37,7 +37,7 @@ pub struct DeviceCells {
 }
 
 impl DeviceCells {
-    /// All cells, by this node's part of the first one.
+    /// Covers all cells, given this node's part of the first one.
     pub fn new(cluster: Cluster) -> Self {
         Self { cluster, is_of_one: false }
     }

@@ -20,11 +20,11 @@ use crate::refusals::unreadable;
 /// The result of changing a site's device list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DevicesChanged {
-    /// Ids that were not on it before.
+    /// Ids that were not on the list before.
     pub added: usize,
-    /// Ids that were on it before.
+    /// Ids that were taken off the list.
     pub removed: usize,
-    /// Ids that are on it now.
+    /// Ids that are on the list now.
     pub total: usize,
 }
 
@@ -34,7 +34,7 @@ struct DeviceListDiff {
     total: usize,
     /// Ids to add that are not on the list.
     new: Vec<TwinId>,
-    /// Ids to remove that are on it.
+    /// Ids to remove that are on the list.
     old: Vec<TwinId>,
 }
 

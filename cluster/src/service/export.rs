@@ -19,13 +19,13 @@ use crate::refusals::unreadable;
 /// Selects the twins to export.
 #[derive(Clone, Debug, Default)]
 pub struct ExportQuery {
-    /// Only of this site; `None`: of all.
+    /// Selects the twins of this site; `None`: of all sites.
     pub site: Option<SiteId>,
-    /// Only those whose ids begin so.
+    /// Selects the twins whose ids begin with this.
     pub prefix: String,
-    /// Only those for which its condition holds.
+    /// Selects the twins that meet this query's condition.
     pub condition: Option<Arc<ParsedQuery>>,
-    /// Only those behind this place.
+    /// Selects the twins behind this cursor.
     pub after: Option<ExportCursor>,
     /// Most twins of the page.
     pub limit: usize,
@@ -40,7 +40,7 @@ pub struct ExportPage {
     pub twins: Vec<(TwinId, TwinView)>,
     /// With [`ExportQuery::with_history`], the history of each of the twins. It is read after the twin, and may have later entries.
     pub histories: Vec<History>,
-    /// Where the next page begins; `None`: this was the last.
+    /// Start of the next page; `None` on the last page.
     pub next: Option<ExportCursor>,
     /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
     pub unreadable: Option<Refusal>,
@@ -51,7 +51,7 @@ pub struct ExportPage {
 pub struct ExportCursor(Bytes);
 
 impl ExportCursor {
-    /// At a twin of a site, whether it exists or not.
+    /// Creates a cursor at a twin of a site, whether the twin exists or not.
     pub fn at(site: &SiteId, twin: &TwinId) -> Self {
         Self(site_twin::key(site, twin))
     }

@@ -42,7 +42,7 @@ impl Cluster {
         entries(twin, found)
     }
 
-    /// As [`Cluster::history`], from the rows that are applied on this node, whichever leads.
+    /// Reads a history like [`Cluster::history`], but from the rows that are applied on this node, whichever leads.
     pub async fn history_of_copy(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
         entries(twin, self.stored_history(twin).await?)
     }

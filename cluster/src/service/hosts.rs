@@ -53,7 +53,7 @@ impl GroupHosts {
 }
 
 impl GroupHosts {
-    /// Is this node the active one?
+    /// Subscribes to whether this node is the active one.
     pub(crate) fn serves(&self) -> watch::Receiver<bool> {
         self.serves.subscribe()
     }

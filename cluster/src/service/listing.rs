@@ -12,7 +12,7 @@ use crate::limits::PAGE_TWINS_MAX;
 /// Selects the twins to list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinQuery {
-    /// Only of this site; `None`: of all.
+    /// Selects the twins of this site; `None`: of all sites.
     pub site: Option<SiteId>,
     /// Cursor of the page before.
     pub after: Option<String>,

@@ -226,7 +226,7 @@ impl Cluster {
         self.ask_leader(FIRST_CELL, &MemberRequest::DeviceMasterKey).await
     }
 
-    /// On the leader of the first cell.
+    /// Returns the devices' master key, made if there is none; runs on the leader of the first cell.
     pub(super) async fn make_device_master_key(&self) -> Result<[u8; 32], Refusal> {
         let writing = self.inner.node.registry.writing().await?;
         let cluster = self.inner.node.registry.cluster()?;

@@ -26,7 +26,7 @@ impl Cluster {
         self.overview_as(self.is_ready())
     }
 
-    /// Like `overview`, for callers that act on it: refused unless this node is proven to be the active one.
+    /// Returns the `overview` for callers that act on it: refused unless this node is proven to be the active one.
     pub async fn proven_overview(&self) -> Result<ClusterView, Refusal> {
         self.committed_before().await?;
         self.overview_as(true)
@@ -128,7 +128,7 @@ impl Cluster {
         self.inner.route.with_role(look)
     }
 
-    /// The role, and each change of it.
+    /// Subscribes to this node's role.
     pub fn roles(&self) -> watch::Receiver<NodeRole> {
         self.inner.route.roles()
     }

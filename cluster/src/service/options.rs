@@ -51,9 +51,9 @@ impl StartError {
 pub struct ClusterOptions {
     /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::membership::NODE_NAME_DEFAULT).
     pub node_name: Option<String>,
-    /// The [zone](crate::zones) in which it stands.
+    /// The node's [zone](crate::zones).
     pub zone: Option<Zone>,
-    /// Where its REST listens, for people.
+    /// Address of the node's REST, shown to people.
     pub http: Option<String>,
     /// The address that the QUIC endpoint listens on, for display.
     pub quic: Option<String>,
@@ -71,7 +71,7 @@ pub struct ClusterOptions {
     pub mqtt_gateway: Option<(GatewayName, &'static str)>,
     /// Hears of what should not happen where all is well.
     pub on_security_event: Option<OnSecurityEvent>,
-    /// How it speaks to other nodes; `None`: it is a node by itself.
+    /// Options for links to other nodes; `None`: the node runs by itself.
     pub peers: Option<PeersOptions>,
     /// A deliberate bug, to show that the auditor finds it. Never set by the node's binary.
     #[doc(hidden)]

@@ -24,7 +24,7 @@ use crate::gateways::GatewayRow;
 use crate::limits::QUESTION_TIMEOUT;
 use crate::routing::NodeRole;
 
-/// A question. Asked again after an answer was lost, it changes nothing more.
+/// A request from one member to another. Asked again after an answer was lost, it changes nothing more.
 #[derive(Serialize, Deserialize)]
 pub(super) enum MemberRequest {
     /// Have earlier releases refuse this node's files.
@@ -41,7 +41,8 @@ pub(super) enum MemberRequest {
     Recovered(CellId, CellId, u64),
     /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
     Claims(CellId, Vec<(TwinId, SiteId)>),
-    /// Of which ids has this cell no twin? It makes none by their claims up to these numbers any more. To its leader.
+    /// Asks a cell's leader which of these ids have no twin there. The cell then makes none by their claims up to these
+    /// numbers.
     Free(CellId, Vec<(TwinId, Option<u64>)>),
     /// Begin the site in this cell. To the leader of the first cell.
     Place(SiteId, CellId),
@@ -53,9 +54,9 @@ pub(super) enum MemberRequest {
     Reach(CellId),
     /// Asks the leader of the first cell for a move that the rule of nearness wants.
     MoveNearer(AutoMoveRequest),
-    /// Something that the leader of this cell does for the move of a site with this number.
+    /// A task for the leader of this cell in the move of a site with this number.
     MoveTask(CellId, SiteId, u64, MoveTask),
-    /// Something that the leader of this cell does for a change of many twins.
+    /// A task for the leader of this cell in a change of many twins.
     ChangeTask(CellId, ChangeTask),
     /// Asks the leader of the site's cell for the credential that a gateway must prove.
     Credential(GatewayId),

@@ -40,7 +40,7 @@ pub(crate) struct Removals {
 
 #[derive(Debug)]
 struct RemovalTask {
-    /// The lead under which it deletes.
+    /// The lead under which the task deletes.
     epoch: LeaderEpoch,
     is_done: watch::Receiver<bool>,
 }
@@ -60,12 +60,12 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Of what is gone already.
+    /// Creates a removal that is done already.
     pub(super) fn of_nothing() -> Self {
         Self { is_done: None }
     }
 
-    /// Resolves when all of it is gone.
+    /// Waits until the removal is complete.
     ///
     /// # Errors
     /// This node no longer leads, or stops: the next leader goes on with the deletion.
@@ -134,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// Each time that this node begins to lead, it goes on with deletions that the leader before it began.
+    /// Resumes the deletions of the previous leader each time that this node begins to lead.
     pub(crate) async fn finish_what_was_begun(self) {
         let mut leads = self.inner.directory.readiness();
         loop {
@@ -178,8 +178,8 @@ impl Cluster {
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// To be called where a mark may have been committed or not. Keeps the site's gate closed, if one is given, until that is known, and then
-    /// goes on with what is marked. The caller does not wait for it: that may take until this node leads again.
+    /// Settles a mark of which it is unknown whether it was committed. Keeps the site's gate closed, if one is given, until that is known,
+    /// and then goes on with what is marked. The caller does not wait for it: that may take until this node leads again.
     pub(super) fn settle_mark(&self, closed: Option<ClosedGateGuard>) {
         let cluster = self.clone();
         self.inner.node.tasks.spawn(async move {

@@ -37,7 +37,7 @@ pub(super) struct OpenedCell {
     counters: Arc<ClusterCounters>,
 }
 
-/// This node's replica of the cell's group.
+/// Options of this node's replica of the cell's group.
 pub(super) struct ReplicaOptions {
     /// Number of the replica.
     pub(super) number: ReplicaId,
@@ -57,7 +57,7 @@ pub(super) struct RunningCell {
 }
 
 impl OpenedCell {
-    /// The cell as the storage has it. `registry`: of a further one.
+    /// Opens the cell from the storage. `registry` is given for a further cell.
     pub(super) fn new(
         id: CellId,
         storage: &Storage,

@@ -13,7 +13,7 @@ use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
 /// The round trip from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoundTrip {
-    /// Name of the node that measured it.
+    /// Name of the node that measured the round trip.
     pub from: String,
     /// Name of the other node.
     pub to: String,

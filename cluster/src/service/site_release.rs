@@ -37,7 +37,7 @@ pub(super) struct SiteRelease {
 /// State that outlives the twins of a site.
 #[derive(Clone, Serialize, Deserialize)]
 enum SiteLeftovers {
-    /// Credentials of some of its devices.
+    /// Credentials of some of the site's devices.
     Credentials(CredentialRows),
     /// The cell's home slots, by number. Sent last: the site is gone with them.
     Slots(Vec<(u16, HomeSlotRow)>),

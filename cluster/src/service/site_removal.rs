@@ -121,7 +121,7 @@ impl Cluster {
         self.inner.directory.erase_site(lead, site).await
     }
 
-    /// Some twins of the site, the first by id.
+    /// Returns the site's first `limit` twins by id.
     async fn twins_of(&self, site: &SiteId, limit: usize) -> Result<Vec<TwinId>, Refusal> {
         let (cell, prefix) = (self.inner.cell.clone(), site_twin::prefix(site));
         let listed = tokio::task::spawn_blocking(move || {

@@ -15,7 +15,7 @@ use crate::gateways::{CredentialKind, GatewayRow, GatewayStatus};
 use crate::limits::PAGE_GATEWAYS_MAX;
 use crate::routing::NodeRole;
 
-/// A site.
+/// A site, as operators see it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SiteView {
     /// The site's id.
@@ -24,7 +24,7 @@ pub struct SiteView {
     pub title: String,
     /// The rule for which devices may have a twin in the site.
     pub enrolment: EnrolmentPolicy,
-    /// The cell that stores its twins.
+    /// The cell that stores the site's twins.
     pub cell: CellId,
     /// The site's placement, if there are several cells.
     pub place: Option<PlacementView>,
@@ -34,7 +34,7 @@ pub struct SiteView {
     pub conflict: ConflictPolicy,
     /// The site is being deleted, with all that belongs to it.
     pub deleting: bool,
-    /// How its gateways reach the nodes.
+    /// The way in which the site's gateways reach the nodes.
     pub uplink: UplinkView,
     /// The site's gateways, ordered by name.
     pub gateways: Vec<GatewayView>,
@@ -43,17 +43,17 @@ pub struct SiteView {
 /// A site's placement: its cell, the node that serves it, and any move under way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PlacementView {
-    /// Name of its cell.
+    /// Name of the site's cell.
     pub cell: String,
     /// The node that leads that cell, if one does.
     pub node: Option<String>,
-    /// When it came there; `None`: it was made there.
+    /// Time at which the site came to the cell; `None`: it was made there.
     pub since: Option<WallTime>,
     /// Name of the cell to which it is on its way, or that it is leaving no more.
     pub moving: Option<String>,
-    /// Why it is there, or why its latest move was cancelled.
+    /// The reason why the site is in its cell, or why its latest move was cancelled.
     pub reason: Option<String>,
-    /// Authority by which it is there.
+    /// Authority that placed the site in the cell.
     pub by: crate::PlacedBy,
 }
 
@@ -66,30 +66,30 @@ pub struct SitePage {
     pub next: Option<SiteId>,
 }
 
-/// A gateway.
+/// A gateway, as operators see it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayView {
     /// The gateway's name.
     pub name: GatewayName,
     /// Title for people; empty: they call it by its name.
     pub title: String,
-    /// When its credentials were made.
+    /// Time at which the gateway's credentials were made.
     pub created_at: WallTime,
-    /// Has it a session now?
+    /// Whether the gateway has a session now.
     pub connected: bool,
-    /// Address it connects from.
+    /// Address that the gateway connects from.
     pub peer: Option<String>,
-    /// The way that its session takes.
+    /// The route of the gateway's session.
     pub way: Option<LinkRoute>,
     /// The node knows where others of its LAN reach it.
     pub is_on_lan: bool,
     /// The software that the gateway runs.
     pub agent: Option<String>,
-    /// When its session was opened.
+    /// Time at which the gateway's session was opened.
     pub connected_at: Option<WallTime>,
-    /// Until when its key before works, if it does.
+    /// Time until which the gateway's previous key works, if it does.
     pub old_key_until: Option<WallTime>,
-    /// When it was last heard, in this run of the node.
+    /// Time at which the gateway was last heard, in this run of the node.
     pub last_seen: Option<WallTime>,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
@@ -154,7 +154,7 @@ impl Cluster {
         self.site_of_copy(site)
     }
 
-    /// At most `limit` sites behind `after`.
+    /// Returns at most `limit` sites behind `after`.
     pub async fn sites(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         self.inner.directory.confirm_committed().await?;
         self.inner.cell.confirm_committed().await?;

@@ -304,7 +304,7 @@ where
     }
 }
 
-/// For names, not secrets: one can live with zeros in them.
+/// Draws random bytes for names, not for secrets: they may be zeros.
 pub(super) fn random_bytes(random: &dyn SecureRandom) -> [u8; 24] {
     let mut bytes = [0; 24];
     if random.fill(&mut bytes).is_err() {

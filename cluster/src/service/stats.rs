@@ -17,13 +17,13 @@ pub struct ClusterStats {
     pub commands: u64,
     /// Commands refused for want of budget.
     pub commands_busy: u64,
-    /// Of those, with alarms.
+    /// Commands with alarms that were refused for want of budget.
     pub alarms_busy: u64,
     /// Entries committed.
     pub entries: u64,
-    /// Row changes in them.
+    /// Row changes in the committed entries.
     pub entry_changes: u64,
-    /// Bytes in them.
+    /// Bytes in the committed entries.
     pub entry_bytes: u64,
     /// Entries proposed and not yet applied.
     pub entries_in_flight: u64,

@@ -44,7 +44,7 @@ impl Cluster {
         directory.proven_unknown(find).await
     }
 
-    /// Does it still hold? For answers that take long: they end with the token.
+    /// Is the admin's token still valid? For answers that take long: they end with the token.
     pub fn still_admits(&self, admin: &AuthenticatedAdmin) -> bool {
         self.inner.node.registry.still_admits(admin, self.inner.node.clock.wall())
     }

@@ -1,4 +1,4 @@
-//! Commands for twins, and pages of them.
+//! Commands for twins, and pages of twins.
 
 use twin_consensus::CommitCallback;
 use twin_consensus::refusals::owner_changed;
@@ -27,8 +27,9 @@ impl Cluster {
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// As [`Cluster::call`], for callers with many commands under way: `reply` is called once with the answer, maybe before this
-    /// returns, on whichever thread has it. Commands for one twin are carried out in the order of the calls.
+    /// Submits a command like [`Cluster::call`], for callers with many commands under way: `reply` is called once with the
+    /// answer, maybe before this returns, on whichever thread has it. Commands for one twin are carried out in the order of the
+    /// calls.
     ///
     /// [`Refusal::Busy`] comes before this returns, and then nothing was done.
     pub fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {

@@ -36,7 +36,7 @@ pub struct UplinkView {
     pub holder: Option<GatewayName>,
     /// Rises with each change of the holder.
     pub epoch: u64,
-    /// When it changed last; `None`: never.
+    /// Time of the uplink's last change; `None`: never.
     pub since: Option<WallTime>,
     /// Why.
     pub why: Option<String>,
@@ -53,7 +53,7 @@ pub enum UnmetUplinkRequirement {
     Session,
     /// An address in the LAN, where others reach it.
     LanAddress,
-    /// As many neighbours that reach it as reach the holder.
+    /// At least as many neighbours that reach the gateway as reach the holder.
     Neighbours,
 }
 

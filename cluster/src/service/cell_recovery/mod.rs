@@ -32,13 +32,13 @@ use crate::zones::fill_voters;
 /// A node's relation to the group of a further cell.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum ReplicaStanding {
-    /// The node has no rows of it.
+    /// The node has no rows of the group.
     NoCopy,
     /// The node has rows, and no vote.
     Copy,
     /// The node has rows and a vote.
     Votes,
-    /// The node leads it, with a majority.
+    /// The node leads the group, with a majority.
     Leads,
 }
 

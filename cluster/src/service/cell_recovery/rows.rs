@@ -114,7 +114,7 @@ impl SurvivingCopy {
         (0..HOME_SLOTS).filter_map(HomeSlot::new).map(slot).collect()
     }
 
-    /// By how many spans twins are raised, and the span of the new floors.
+    /// Returns by how many spans twins are raised, and the span of the new floors.
     fn spans(&self) -> Result<(u64, u64), RowRecoveryError> {
         // A restore raises all floors of the first cell, and the registry notes each recovery of another one.
         let mut top = self.registry.cluster()?.highest_span;

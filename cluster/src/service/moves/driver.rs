@@ -58,7 +58,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// As the leader of the first cell.
+    /// Begins to move a site; runs on the leader of the first cell.
     pub(in crate::service) async fn begin_move(
         &self,
         site: &SiteId,
@@ -74,7 +74,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Each time that this node begins to lead the registry, it goes on with moves that the leader before it drove.
+    /// Resumes the moves of the previous leader each time that this node begins to lead the registry.
     pub(in crate::service) async fn keep_moves(self) {
         let mut leads = self.inner.directory.readiness();
         loop {
@@ -256,7 +256,7 @@ impl Cluster {
         self.inner.node.moves.hold.send_replace(at);
     }
 
-    /// Is a move held at that point?
+    /// Is a move stopped at the point given to `hold_moves`?
     #[doc(hidden)]
     pub fn holds_move(&self) -> bool {
         self.inner.node.moves.held.borrow().is_some()

@@ -72,7 +72,7 @@ impl Cluster {
         }
     }
 
-    /// Some twins of a site, and the key behind which the next ones come.
+    /// Returns a page of a site's twins, and the key behind which the next ones come.
     pub(super) async fn twins_behind(
         &self,
         site: &SiteId,

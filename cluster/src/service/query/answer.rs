@@ -1,4 +1,4 @@
-//! From twins to the rows of an answer.
+//! Turns twins into the rows of a query's answer.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::limits::ANSWER_PAGE_BYTES;
 pub struct QueryRequest {
     /// The question.
     pub question: Arc<ParsedQuery>,
-    /// Only of this site; `None`: of all.
+    /// Selects the twins of this site; `None`: of all sites.
     pub site: Option<SiteId>,
     /// Cursor of the page before.
     pub after: Option<String>,
@@ -46,7 +46,7 @@ pub enum QueryRow {
     Twin {
         /// Id of the twin.
         id: TwinId,
-        /// As the back office is shown it.
+        /// The twin as the back office sees it.
         view: TwinView,
         /// When the device was last heard; zero: never.
         last_activity: WallTime,
@@ -98,7 +98,7 @@ fn cancelled() -> Refusal {
     Refusal::Unavailable { message: "the question was cancelled".to_owned(), retry_after_ms: 1000 }
 }
 
-/// The answer, or a page of it. Blocks.
+/// Computes a query's answer, or a page of it. Blocks.
 pub(super) fn answer(
     reader: &GroupReader,
     ask: &QueryRequest,
@@ -175,7 +175,7 @@ pub(super) struct QueryAccumulator<'q> {
 }
 
 pub(super) enum AccumulatedRows<'q> {
-    /// In pages.
+    /// Rows that are answered in pages.
     Plain(Vec<(TwinId, QueryRow)>),
     Ordered(TopRows<(TwinId, QueryRow)>),
     Groups(GroupAggregator<'q>),
@@ -210,7 +210,7 @@ impl<'q> QueryAccumulator<'q> {
         }
     }
 
-    /// Has it all that `TOP` lets it have?
+    /// Does the answer have all the rows that `TOP` allows?
     fn is_all(&self) -> bool {
         matches!(self.rows, AccumulatedRows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
     }

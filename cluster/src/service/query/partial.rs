@@ -19,7 +19,7 @@ use crate::limits::ANSWER_PAGE_BYTES;
 /// A cell's part of an answer.
 #[derive(Clone, Debug, Default)]
 pub struct PartialAnswer {
-    /// With the twin's id, and the values by which the row has its place in an order.
+    /// The rows, each with its twin's id and the values by which the row has its place in an order.
     rows: Vec<(TwinId, Vec<OptionalValue>, QueryRow)>,
     groups: Vec<PartialGroup>,
     next: Option<String>,
@@ -71,9 +71,9 @@ pub(super) fn partial_answer(
 /// A row of a merged answer.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergedRow {
-    /// Of one twin, as its cell has rendered it.
+    /// A twin's row, as its cell has rendered it.
     Json(String),
-    /// Of a group of twins.
+    /// The fields of a group of twins.
     Fields(Members),
 }
 
@@ -81,7 +81,7 @@ pub enum MergedRow {
 pub struct MergedAnswer<'q> {
     ask: &'q QueryRequest,
     groups: Option<GroupAggregator<'q>>,
-    /// By id: a site that moved meanwhile may have been seen in two cells.
+    /// The rows by twin id: a site that moved meanwhile may have been seen in two cells.
     rows: BTreeMap<TwinId, (Vec<OptionalValue>, String)>,
     /// Id of the first twin behind which a cell may have more.
     looked_up_to: Option<String>,

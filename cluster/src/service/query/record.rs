@@ -22,7 +22,7 @@ use crate::refusals::unreadable;
 struct DeviceRegistration {
     status: &'static str,
     authentication_type: &'static str,
-    /// Of the certificates that let it in.
+    /// Thumbprints of the certificates that let the device in.
     thumbprints: [Option<String>; 2],
 }
 

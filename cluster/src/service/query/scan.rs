@@ -56,7 +56,7 @@ impl NeededRows {
         std::iter::once(Family::TwinHead).chain(hot).chain(desired).collect()
     }
 
-    /// A twin in its rows.
+    /// Picks a twin's stored rows out of the joined ones.
     pub(super) fn stored(self, rows: &JoinedRows) -> StoredTwin<'_> {
         let hot = if self.hot { rows.value(1) } else { None };
         let desired = if self.desired { rows.value(1 + usize::from(self.hot)) } else { None };
@@ -75,11 +75,11 @@ pub(super) struct TwinScan<'a> {
 }
 
 enum ScanStrategy {
-    /// Through the file, those whose ids begin so.
+    /// Scans the file for the ids with this prefix.
     Ids(String),
-    /// Through the listing of a site.
+    /// Scans the listing of a site.
     Site(SiteId),
-    /// By looking up each of these ids.
+    /// Looks up each of these ids.
     Twins(BTreeSet<String>),
 }
 
@@ -102,7 +102,7 @@ pub(super) fn is_wide(reach: &ScanScope, site: Option<&SiteId>) -> bool {
 }
 
 impl<'a> TwinScan<'a> {
-    /// Of the twins behind `after`, those that the question reaches, and of this site if one is named.
+    /// Creates a scan of the twins behind `after` that the question reaches, within `site` if one is named.
     pub(super) fn new(
         reader: &'a GroupReader,
         question: &ParsedQuery,
@@ -116,7 +116,7 @@ impl<'a> TwinScan<'a> {
         Self { reader, families: NeededRows::of(question).families(), way, after, is_over }
     }
 
-    /// Was that all?
+    /// Has the scan reached its end?
     pub(super) fn is_over(&self) -> bool {
         self.is_over
     }
