@@ -38,7 +38,7 @@ pub enum BackupFrame {
     File {
         /// The file's name, without a directory.
         name: String,
-        /// All of it.
+        /// The file's whole content.
         content: Vec<u8>,
     },
     /// Rows of this group follow.
@@ -47,19 +47,19 @@ pub enum BackupFrame {
     Rows {
         /// How many.
         count: u32,
-        /// As the storage lays them.
+        /// The rows, as the storage encodes them.
         bytes: Vec<u8>,
     },
     /// The end of a group, with the log position that its rows cover.
     GroupEnd {
         /// The group's number.
         group: u32,
-        /// As the storage says it.
+        /// The log position that the rows cover, as the storage encodes it.
         covered: Vec<u8>,
     },
-    /// Any of them, sealed: the reader has no key.
+    /// A sealed frame of any kind: the reader has no key.
     Sealed {
-        /// Bytes of it.
+        /// Size of the frame, in bytes.
         bytes: usize,
     },
 }

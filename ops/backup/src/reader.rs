@@ -14,10 +14,10 @@ pub enum BackupReadError {
     /// The backup cannot be read.
     #[error("it cannot be read: {0}")]
     Io(io::Error),
-    /// Something else.
+    /// The file is not a backup.
     #[error("it is not a backup of a Twinmesh node")]
     Foreign,
-    /// Of a newer release.
+    /// The backup was written by a newer release.
     #[error(
         "it has format {0}, this release reads up to {FORMAT_VERSION}: use the release that wrote it, or a newer one"
     )]
@@ -25,7 +25,7 @@ pub enum BackupReadError {
     /// The backup ends prematurely.
     #[error("it is cut short, after {frames} frames: take another backup, or copy it again")]
     Truncated {
-        /// Whole frames in it.
+        /// The number of whole frames before the end.
         frames: u64,
     },
     /// The backup differs from what was written.
