@@ -71,13 +71,14 @@ impl Client {
         self.retry(request, |base, request| self.transport.exchange(base, request))
     }
 
-    /// As [`Self::send`], for a long answer of this media type, such as an export or a backup. Retries end when the answer begins.
+    /// Sends a request like [`Self::send`], for a long answer of this media type, such as an export or a backup. Retries end when
+    /// the answer begins.
     pub fn open(&self, request: Request, media_type: &str) -> Result<Response<Stream>, Error> {
         let request = request.header("accept", media_type);
         self.retry(&request, |base, request| self.transport.open(base, request, media_type))
     }
 
-    /// As [`Self::exchange`], with a body that is read as it comes.
+    /// Sends a request like [`Self::exchange`], with a body that is read as it comes.
     pub fn exchange_stream(&self, request: &Request) -> Result<Response<Stream>, Error> {
         self.retry(request, |base, request| self.transport.begin(base, request))
     }

@@ -10,7 +10,7 @@ use crate::urls::Urls;
 #[derive(Debug)]
 pub(crate) struct Nodes {
     pub(crate) urls: Urls,
-    /// The one that answered last.
+    /// Index of the node that answered last.
     current: AtomicUsize,
 }
 
@@ -30,8 +30,8 @@ impl Nodes {
         self.current.store(next, Ordering::Relaxed);
     }
 
-    /// One round: sends a request to the current node, and then to the others in turn while the one before cannot be reached or knows of no
-    /// active node. Where the request went out and the answer was lost, only if it may be repeated: the change may have been made.
+    /// Sends a request in one round: to the current node, and then to the others in turn while the one before cannot be reached or knows of
+    /// no active node. Where the request went out and the answer was lost, only if it may be repeated: the change may have been made.
     pub(crate) fn ask<T>(
         &self,
         reads: bool,

@@ -23,7 +23,7 @@ pub(crate) enum Next {
     GiveUp,
     /// Send it again after a pause of at least this.
     Pause(Duration),
-    /// Send it again at once: it has lost its key.
+    /// Send the request again at once: it has lost its key.
     WithoutKey,
 }
 

@@ -1,4 +1,4 @@
-//! One try of a request at one node.
+//! A single attempt of a request at one node.
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
@@ -127,7 +127,7 @@ fn unknown_outcome(request: &Request) -> &'static str {
     if request.safety == Safety::Reads { "" } else { "; whether the change was made is unknown" }
 }
 
-/// Did it fail before the request went out?
+/// Did the error occur before the request went out?
 fn never_sent(error: &ureq::Error) -> bool {
     match error {
         ureq::Error::Io(error) => error.kind() == io::ErrorKind::ConnectionRefused,

@@ -14,7 +14,8 @@ use crate::response::Stream;
 /// Bytes read at once.
 const READ_BYTES: usize = 16 * 1024;
 
-/// One connection's events, for a caller that chooses by itself where and when to go on. Others take [`Client::events`].
+/// The events of a single connection, for a caller that chooses by itself where and when to go on. Others take
+/// [`Client::events`].
 #[derive(Debug)]
 pub struct EventConnection {
     stream: Stream,

@@ -11,7 +11,7 @@ use crate::problem::Problem;
 /// The choice of events. The default is all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Only of this site.
+    /// Selects the events of this site.
     pub site: Option<String>,
     /// Only of twins whose id begins so.
     pub prefix: Option<String>,

@@ -16,7 +16,7 @@ use crate::retry::may_pass;
 /// An error is its last item: a refusal that will not pass, such as of a token that was revoked, or no node at the very first try.
 #[derive(Debug)]
 pub struct Events {
-    /// Has no retries of its own: each failure is a [`Notice::Reconnecting`].
+    /// The client, which has no retries of its own: each failure is a [`Notice::Reconnecting`].
     client: Client,
     route: ApiPath,
     state: State,

@@ -159,7 +159,7 @@ impl<'a, T> Batch<'a, T> {
         outcomes.into_iter().map(|(_, id, outcome)| (id, outcome)).collect()
     }
 
-    /// One try: a result for each item. Those behind a break get the break's error.
+    /// Sends the items once and returns a result for each. Those behind a break get the break's error.
     fn send(&self, items: &[(usize, Item)]) -> Vec<Result<T, Error>> {
         let mut body = String::new();
         for (_, item) in items {

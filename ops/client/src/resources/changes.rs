@@ -16,13 +16,13 @@ pub struct Change {
     pub id: String,
     /// The present state.
     pub state: ChangeState,
-    /// The reason why it is paused.
+    /// The reason why the change is paused.
     pub why: Option<String>,
     /// The name of the token that began it.
     pub by: String,
     /// The number of the present wave.
     pub wave: u32,
-    /// The number of its twins.
+    /// The number of the change's twins.
     pub twins: u64,
     /// The counts over all sites. Only [`Client::change`] gives them, and the next two.
     pub counts: Option<Counts>,
@@ -38,17 +38,17 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeState {
-    /// Waits for its list.
+    /// The change waits for its list.
     Listing,
-    /// Waits for its time.
+    /// The change waits for its time.
     Scheduled,
-    /// Finds its twins.
+    /// The change is finding its twins.
     Preparing,
-    /// Changes twins, or waits for their devices.
+    /// The change is changing twins, or waits for their devices.
     Running,
-    /// Stopped by its rule or by somebody.
+    /// The change was stopped by its rule or by an operator.
     Paused,
-    /// Through all waves.
+    /// The change is through all waves.
     Completed,
     /// Ended by somebody.
     Cancelled,
@@ -62,21 +62,21 @@ pub enum ChangeState {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Not changed yet.
+    /// Twins that are not changed yet.
     pub waiting: u64,
     /// Changed; the device's gateway lacks it.
     pub pending: u64,
-    /// The gateway has it.
+    /// Twins whose gateway has the change.
     pub delivered: u64,
-    /// The device has it.
+    /// Twins whose device has the change.
     pub applied: u64,
-    /// The device refuses it.
+    /// Twins whose device refuses the change.
     pub rejected: u64,
-    /// Others have changed all of it since.
+    /// Twins in which others have since replaced all of the change.
     pub superseded: u64,
     /// Deleted, or at another site.
     pub gone: u64,
-    /// Of the pending and the delivered: no connected gateway serves the device.
+    /// Pending and delivered twins whose device no connected gateway serves.
     pub away: u64,
     /// Calls that reached no handler.
     pub failed: u64,
@@ -84,13 +84,13 @@ pub struct Counts {
     pub unknown: u64,
 }
 
-/// One site's part of a change.
+/// A site's part of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct SiteCounts {
     /// The site's id.
     pub site: String,
-    /// The number of its wave.
+    /// The number of the site's wave.
     pub wave: u32,
     /// The number of its twins in the change.
     pub twins: u64,
@@ -109,7 +109,7 @@ pub struct LateDevice {
     pub site: String,
     /// The gateway that serves the device.
     pub gateway: Option<String>,
-    /// The name of its member of [`Counts`].
+    /// The device's state, named as a member of [`Counts`].
     pub state: String,
     /// The reason for a rejection.
     pub reason: Option<String>,
@@ -134,7 +134,7 @@ pub struct Listed {
 pub struct ListFault {
     /// The line's number, from 1.
     pub line: u64,
-    /// The twin that it names.
+    /// The twin that the line names.
     pub device_id: Option<String>,
     /// The kind of fault, for programs.
     pub code: String,

@@ -13,7 +13,7 @@ use crate::{ApiPath, Client, Error, Request};
 /// The choice of twins of a list. The default is all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TwinFilter {
-    /// Only of this site.
+    /// Selects the twins of this site.
     pub site: Option<String>,
     /// Only those for which this condition holds: `tags.kind = 'label'`.
     pub condition: Option<String>,

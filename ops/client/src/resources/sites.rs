@@ -27,9 +27,9 @@ pub struct Site {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Enrolment {
-    /// None is admitted.
+    /// No unregistered device is admitted.
     Registered,
-    /// Any is admitted, and gets a twin.
+    /// Any device is admitted, and gets a twin.
     Open,
     /// A device on the site's list is admitted.
     List,
@@ -47,7 +47,7 @@ pub struct SiteGateway {
     pub name: String,
     /// The name for people.
     pub title: Option<String>,
-    /// Whether it has a session; `None` where the node cannot know.
+    /// Whether the gateway has a session; `None` where the node cannot know.
     pub connected: Option<bool>,
     /// The way to the cluster: `direct`, `tcp` or `via NAME`.
     pub link: Option<String>,

@@ -51,9 +51,9 @@ pub struct Properties {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Convergence {
-    /// The step that it has reached.
+    /// The step that the property has reached.
     pub state: ConvergenceState,
-    /// The version of `desired` that set it.
+    /// The version of `desired` that set the property.
     pub version: u64,
     /// The device's reason for a rejection.
     pub reason: Option<String>,
@@ -63,15 +63,15 @@ pub struct Convergence {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ConvergenceState {
-    /// The device's gateway lacks it.
+    /// The device's gateway lacks the value.
     Pending,
-    /// The gateway has it.
+    /// The gateway has the value.
     Delivered,
-    /// The device has taken it over.
+    /// The device has taken the value over.
     Applied,
-    /// The device refuses it.
+    /// The device refuses the value.
     Rejected,
-    /// Another change has replaced it.
+    /// Another change has replaced the value.
     Superseded,
     /// A state that this version does not know.
     #[serde(other)]
@@ -116,9 +116,9 @@ impl Update {
 /// The step of a change that [`Client::patch_twin_and_wait`] waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitFor {
-    /// The device's gateway has it.
+    /// The device's gateway has the change.
     Delivered,
-    /// The device has taken it over.
+    /// The device has taken the change over.
     Applied,
 }
 
@@ -152,7 +152,8 @@ impl Client {
         self.write(&update.request(Method::PATCH, path(id)?, update.sections()))
     }
 
-    /// As [`Self::patch_twin`], and waits 1 to 120 whole seconds for the device. The change is made also where it does not get that far.
+    /// Patches a twin like [`Self::patch_twin`], and waits 1 to 120 whole seconds for the device. The change is made also where it does
+    /// not get that far.
     pub fn patch_twin_and_wait(
         &self,
         id: &str,
