@@ -48,7 +48,7 @@ pub enum NodeError {
         path: PathBuf,
         /// Free disk space, in bytes.
         free_bytes: u64,
-        /// With so much it takes writes.
+        /// Free bytes with which the node takes writes.
         needed_bytes: u64,
     },
     /// An error about the node's membership in a cluster.

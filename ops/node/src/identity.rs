@@ -26,7 +26,7 @@ use twin_transports::tls::{CA_KEY_FILE, OwnCaRecord, TlsError};
 /// File name in the data directory.
 pub const IDENTITY_FILE: &str = "node.json";
 
-/// In a directory into which a backup is being restored, or whose restore was cut short.
+/// Name of the file that marks a directory into which a backup is being restored, or whose restore was cut short.
 pub const RESTORE_MARK: &str = "restore.unfinished";
 /// Format of the file.
 const VERSION: u32 = 1;
@@ -78,7 +78,7 @@ pub enum IdentityError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// Not an identity.
+    /// The file holds no identity.
     #[error(
         "the node's identity {path} {why}: put back the file that was there, or remove it: the data files know the id, and a backup does not"
     )]
@@ -97,12 +97,12 @@ pub enum IdentityError {
 struct IdentityFile {
     version: u32,
     node: String,
-    /// SHA-256 of its CA's public key; `None`: whichever comes next, as earlier releases noted none.
+    /// SHA-256 of the node's CA's public key; `None`: whichever comes next, as earlier releases noted none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca: Option<String>,
 }
 
-/// Before the data files are opened: are they missing where they must not be?
+/// Checks, before the data files are opened, that they are not missing where they must exist.
 pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Result<(), IdentityError> {
     let mark = data_dir.join(RESTORE_MARK);
     if mark.exists() {

@@ -39,7 +39,7 @@ pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + ACQUAINTED_MAX + 64;
 /// Connections that may wait to be accepted: what arrives in a tenth of a second of a siege.
 pub const BACKLOG: i32 = 1_024;
-/// Of these, connections that have shown no token, or are not through TLS yet: past it the oldest of the source that has most is
+/// Most connections that have shown no token, or are not through TLS yet: past it the oldest of the source that has most is
 /// closed. So many that with round trips of 100 ms a token is shown in
 /// time against three thousand new connections a second from behind the same address over TLS, which takes two of them first, and ten
 /// thousand without.
@@ -99,8 +99,8 @@ pub const SITE_TOKENS_SHARE: usize = 2;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
 pub const EVENTS_KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// By then the place of an observer that closed its connection is free: the first comment is answered with a reset, and the
-/// second one finds the connection reset.
+/// Time after which the place of an observer that closed its connection is free: the first comment is answered with a
+/// reset, and the second one finds the connection reset.
 pub const EVENTS_GONE_AFTER: Duration = EVENTS_KEEP_ALIVE.saturating_mul(2);
 /// Interval at which an observer of all cells asks for a cell whose stream has ended: a new leader takes about two seconds, and thousands may ask.
 pub const EVENTS_REJOIN_INTERVAL: Duration = Duration::from_millis(250);
@@ -111,7 +111,7 @@ pub const WAIT_DEFAULT: Duration = Duration::from_secs(30);
 pub const WAIT_SECONDS_MAX: u64 = 120;
 /// When a client that found no place among those that wait should ask again.
 pub const WAIT_RETRY_AFTER: Duration = Duration::from_secs(1);
-/// After this long a reading that the node had no room for is tried again by one that waits.
+/// Pause before a waiting request retries a read that the node had no room for.
 pub const WAIT_READ_RETRY: Duration = Duration::from_millis(100);
 
 /// Twins of a page unless asked otherwise.
@@ -169,7 +169,7 @@ pub const BATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const BATCH_LINE_BYTES_MAX: usize = 256 * 1024;
 /// Items of a batch that are read and whose results are not sent: what a client may send before it reads.
 pub const BATCH_WINDOW_ITEMS_MAX: usize = 4_096;
-/// Bytes of their lines, each with [`BATCH_ITEM_BYTES`].
+/// Most bytes of the lines in a batch's window, each with [`BATCH_ITEM_BYTES`].
 pub const BATCH_WINDOW_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An item's weight in its batch's window besides its line: its slot, its id and its result.
 pub const BATCH_ITEM_BYTES: usize = 512;
@@ -225,9 +225,10 @@ pub const AUDIT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 pub const AUDIT_LOSSES_TOLD_EVERY: Duration = Duration::from_secs(1);
 /// How long security events of one source are one line.
 pub const AUDIT_WINDOW: Duration = Duration::from_secs(60);
-/// Sources that are counted each by itself within it.
+/// Sources that are counted each by itself within an audit window.
 pub const AUDIT_SOURCES_MAX: usize = 32;
-/// Of them, gateways and devices whose messages were refused: a fleet with one fault leaves room for others.
+/// Most sources within an audit window that are gateways and devices whose messages were refused: a fleet with one
+/// fault leaves room for others.
 pub const AUDIT_SENDERS_MAX: usize = 16;
 /// Most distinct targets that one line of security events names beside its count.
 pub const AUDIT_TARGETS_MAX: usize = 8;
@@ -244,11 +245,11 @@ pub const TOKEN_LIFE_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 
 /// How long a gateway's old credentials work beside new ones, unless asked otherwise.
 pub const KEY_OVERLAP_DEFAULT: Duration = Duration::from_secs(86_400);
-/// At most: a year.
+/// Longest time that a gateway's old credentials work beside new ones: a year.
 pub const KEY_OVERLAP_MAX: Duration = Duration::from_secs(366 * 86_400);
 /// Ids of a site's list on a page, unless asked otherwise.
 pub const DEVICES_PAGE_DEFAULT: u64 = 1_000;
-/// At most.
+/// Most ids of a site's list on a page.
 pub const DEVICES_PAGE_MAX: u64 = 4_096;
 
 /// Least time between two looks for progress while a chain breaks and mends.

@@ -30,7 +30,7 @@ pub enum MemberError {
     /// The text given is no join token.
     #[error(transparent)]
     Token(#[from] InvalidJoinToken),
-    /// The cluster did not let it in.
+    /// The cluster did not let the node in.
     #[error(transparent)]
     Join(#[from] JoinError),
     /// A directory that has twins already.
@@ -63,7 +63,7 @@ pub enum MemberError {
     Unspecified {
         /// The address that the node listens on.
         addr: SocketAddr,
-        /// The flag that says it.
+        /// The flag that sets a reachable address.
         flag: &'static str,
     },
     /// The node cannot listen for other nodes.
@@ -185,8 +185,8 @@ pub(crate) async fn joined(
     Ok(Some(joined))
 }
 
-/// As random as the node's key, which was in the data directory before any other node heard of this one, and as durable: a wiped disk is a
-/// new replica.
+/// Derives the replica id from the node's key. It is as random as the node's key, which was in the data directory before any other node
+/// heard of this one, and as durable: a wiped disk is a new replica.
 pub(crate) fn replica_of(key: &NodeKey) -> u64 {
     let drawn = key.sha256().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
     // Zero and one are taken: nobody, and the founder.

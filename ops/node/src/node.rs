@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// Is all sealed that it stores?
+    /// Is all that the node stores encrypted?
     pub fn is_sealed(&self) -> bool {
         self.is_sealed
     }
@@ -126,8 +126,8 @@ impl Node {
         }
     }
 
-    /// For a watchdog: resolves once all that is under way now is committed, at once if nothing is. It needs the threads of the runtime and
-    /// of the REST, both groups and the disk to move, and writes nothing itself: an idle node's flash is left alone.
+    /// Resolves, for a watchdog, once all that is under way now is committed, at once if nothing is. It needs the threads of the runtime
+    /// and of the REST, both groups and the disk to move, and writes nothing itself: an idle node's flash is left alone.
     pub async fn progress(&self) {
         self.rest.workers().progress().await;
         let mut again = tokio::time::interval(PROGRESS_RETRY);

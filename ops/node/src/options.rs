@@ -35,7 +35,7 @@ pub struct NodeOptions {
     pub observers_max: usize,
     /// Most bytes of the audit log's files; the oldest go first. Less than 12 MiB counts as that.
     pub audit_bytes_max: u64,
-    /// Where the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
+    /// Address on which the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
     pub http: SocketAddr,
     /// The address that gateways connect to by QUIC. Port 0 lets the system choose.
     pub quic: SocketAddr,
@@ -49,7 +49,7 @@ pub struct NodeOptions {
     pub tls_names: Vec<String>,
     /// The certificate presented to REST clients beyond loopback instead of that of the node's own CA. Read again by a reload.
     pub rest_certificate: Option<CertificateFiles>,
-    /// How it speaks to other nodes; `None`: it is a node by itself.
+    /// Options for links to other nodes; `None`: the node runs by itself.
     pub peer: Option<PeerOptions>,
     /// The host at which REST clients and gateways reach it, as the other nodes know it; `None`: the one where it listens.
     pub advertise: Option<String>,

@@ -20,7 +20,7 @@ use crate::options::{NodeOptions, PeerOptions};
 
 /// The folder, in the data directory.
 const REJOIN_DIR: &str = "rejoin";
-/// Says in it that all data of the node are sealed, as those of its new life have to be.
+/// Name of the file in the rejoin folder that says that all the node's data are sealed, as its new life's must be.
 const SEALED_FILE: &str = "sealed";
 /// Longest CA that is read.
 const CA_BYTES_MAX: u64 = 64 * 1024;

@@ -13,7 +13,7 @@ pub enum ReloadError {
     /// The content of the files is unusable.
     #[error(transparent)]
     Bad(#[from] TlsError),
-    /// No change is unseen.
+    /// The reload could not be written to the audit log, so it was not made.
     #[error("nothing was changed, because it could not be logged before: {0}; make room on the disk, and ask again")]
     Unlogged(String),
 }

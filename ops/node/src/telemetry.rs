@@ -50,7 +50,7 @@ pub enum TelemetryError {
     /// The filter.
     #[error("{filter:?} is not a log filter ({cause}); it looks like `info` or `warn,twin_cluster=debug`")]
     Filter {
-        /// As given.
+        /// The filter as given.
         filter: String,
         /// The reason why the filter is invalid.
         cause: String,
@@ -58,7 +58,7 @@ pub enum TelemetryError {
     /// The exporter of traces.
     #[error(transparent)]
     Exporter(#[from] OtlpError),
-    /// Something else logs in this process.
+    /// Another logger is installed in this process.
     #[error("logging was set up before in this process")]
     Twice,
 }

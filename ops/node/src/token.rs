@@ -41,7 +41,7 @@ pub enum TokenError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// Others may read it.
+    /// Others may read the token's file.
     #[error(
         "the admin token {path} has mode {mode:03o}, so others on this machine can read it: run `chmod 600 {path}`, or remove the file to get a new token"
     )]
@@ -51,7 +51,7 @@ pub enum TokenError {
         /// The file's permission bits.
         mode: u32,
     },
-    /// Not a token.
+    /// The file holds no token.
     #[error(
         "the admin token {path} {why}; a token is one line of {TOKEN_CHARACTERS_MIN} to {TOKEN_CHARACTERS_MAX} characters A-Z a-z 0-9 - _: mend the file, or remove it to get a new token"
     )]

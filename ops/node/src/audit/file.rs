@@ -23,7 +23,7 @@ pub(super) struct AuditSeriesFile {
     numbers: VecDeque<u64>,
     /// Most files; the oldest go when a new one is begun.
     files_max: usize,
-    /// Something is not synced.
+    /// Whether the file has writes that are not synced.
     dirty: bool,
 }
 
@@ -129,7 +129,7 @@ fn last_line(path: &Path) -> io::Result<Option<Line>> {
         .and_then(|content| content.rsplit(|byte| *byte == b'\n').find_map(|line| serde_json::from_slice(line).ok())))
 }
 
-/// All of a file; `None`: it is not there.
+/// Reads a whole file; `None`: it does not exist.
 pub(super) fn content_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match read_small_bytes(path, AUDIT_FILE_READ_BYTES_MAX).map_err(io::Error::from) {
         Ok(content) => Ok(Some(content)),

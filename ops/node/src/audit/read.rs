@@ -13,7 +13,7 @@ use super::file::{content_of, newest_first};
 use super::line::{Kind, Line};
 use crate::limits::AUDIT_PAGE_BYTES_MAX;
 
-/// Some lines, newest first.
+/// A page of audit lines, newest first.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AuditPage {
     pub(crate) lines: Vec<Line>,

@@ -76,7 +76,7 @@ struct EventLabels {
 /// The source name under which all sources beyond the limit are counted.
 const OTHERS: &str = "others";
 
-/// Cheap to clone.
+/// Counts security events and writes them to the audit log. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SecurityMonitor(Arc<SecurityMonitorInner>);
 
@@ -150,7 +150,7 @@ impl SecurityMonitor {
         );
     }
 
-    /// Something happened. Of one `source` only the first in a while is written by itself.
+    /// Counts and logs a security event. Of one `source` only the first in a while is written by itself.
     pub(crate) fn seen(&self, event: SecurityEventKind, source: String, details: impl FnOnce(&mut Record)) {
         self.0.counted.get_or_create(&EventLabels { event: event.as_str() }).inc();
         let mut record = Record::new(Kind::Security, event.as_str());

@@ -61,7 +61,7 @@ struct AuditLogInner {
     jobs: SyncSender<AuditWriterCommand>,
     thread: Mutex<Option<JoinHandle<()>>>,
     counts: Arc<AuditLineCounts>,
-    /// One reads at a time: a reader holds a file's bytes.
+    /// Locked by one reader at a time, since a reader holds a file's bytes.
     reading: Arc<tokio::sync::Mutex<AuditReader>>,
 }
 

@@ -18,7 +18,7 @@ const OK: &str = "ok";
 #[derive(Clone, Debug)]
 pub(crate) struct ItemCounts {
     items: Family<OutcomeLabels, Counter>,
-    /// Of `items`; so that the usual item looks nothing up.
+    /// The counter of successes in `items`, so that the usual item looks nothing up.
     ok: Counter,
 }
 
@@ -40,7 +40,7 @@ impl ItemCounts {
     }
 }
 
-/// Cheap to clone.
+/// Metrics of batches and exports. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct BatchMetrics {
     pub(crate) updates: ItemCounts,

@@ -11,11 +11,11 @@ use twin_cluster::{Cluster, ClusterStats, FIRST_CELL, GatewaysSummary, RSSI_STEP
 
 use super::collected::MetricWriter;
 
-/// A cell's numbers.
+/// A cell's metrics.
 struct CellMetrics {
     /// `None`: there is one cell.
     name: Option<String>,
-    /// All nodes have copies of it.
+    /// Whether this is the first cell, of which all nodes have copies.
     is_first: bool,
     is_active: bool,
     stats: ClusterStats,
@@ -130,7 +130,7 @@ impl CellMetricsWriter<'_, '_> {
         self.gauge("twinmesh_copy_lag_entries_max", "Log entries that the furthest copy lacks", lag)
     }
 
-    /// In sum: with a label for each gateway there would be ten thousand series.
+    /// Writes the gateways' metrics as sums: with a label for each gateway there would be ten thousand series.
     fn gateways(&mut self) -> fmt::Result {
         let help = "Messages in the outboxes of connected gateways";
         self.gauge("twinmesh_gateway_backlog_messages", help, |cell| Some(cell.gateways.backlog_messages))?;

@@ -19,7 +19,7 @@ pub(crate) use batches::{BatchMetrics, ItemCounts};
 pub(crate) use collected::{MetricSources, NodeCollector};
 pub(crate) use requests::{ForwardingMetrics, RequestMetrics, RouteMetrics};
 
-/// The node's registry.
+/// The node's registry of metrics.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     registry: Registry,
@@ -41,7 +41,7 @@ impl Metrics {
         Self { registry, requests, forwarding, batches, strangers }
     }
 
-    /// All metrics as they are now.
+    /// Renders the current values of all metrics.
     pub(crate) fn text(&self, format: MetricsFormat) -> Result<String, std::fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;

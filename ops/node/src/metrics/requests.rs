@@ -54,7 +54,7 @@ impl RequestMetrics {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingMetrics {
     pub(crate) sent: Counter,
-    /// Of these, those that were lost before an answer came.
+    /// Forwarded requests that were lost before an answer came.
     pub(crate) lost: Counter,
 }
 
@@ -87,7 +87,7 @@ struct CachedRouteSeries {
 }
 
 impl RouteMetrics {
-    /// Of the route of this template. Nothing is shown of it before there is a request.
+    /// Creates the metrics of a route's template. Nothing is shown of it before there is a request.
     pub(crate) fn new(all: &RequestMetrics, route: &str) -> Self {
         Self { all: all.clone(), route: route.into(), found: RefCell::default() }
     }

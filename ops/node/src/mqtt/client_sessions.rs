@@ -4,7 +4,7 @@ use twin_cluster::{AwsSession, Cluster};
 use twin_core::refusal::Refusal;
 use twin_mqtt::{BoxedFuture, ClientSession, ClientSessions, SessionKey};
 
-/// Keeps them beside what is registered about certificates.
+/// Stores MQTT clients' sessions beside what is registered about certificates.
 pub(super) struct StoredClientSessions(pub(super) Cluster);
 
 impl ClientSessions for StoredClientSessions {

@@ -36,7 +36,7 @@ use client_sessions::StoredClientSessions;
 /// The addresses to listen on.
 pub(crate) struct MqttPorts {
     pub(crate) addr: SocketAddr,
-    /// Of MQTT and of Azure's back offices, whose connections go to the REST.
+    /// The address shared by MQTT and Azure's back offices, whose connections go to the REST.
     pub(crate) https: Option<(SocketAddr, ForwardedStreams)>,
 }
 
@@ -145,7 +145,7 @@ fn master_key(cluster: &Cluster) -> Result<Option<MasterKey>, Refusal> {
     Ok(cluster.device_master_key()?.map(|key| MasterKey::new(&key).beside(former.as_ref())))
 }
 
-/// As the cluster has it. What cannot be read lets nobody in.
+/// Devices' credentials as the cluster stores them. Credentials that cannot be read let nobody in.
 struct RegisteredCredentials(DeviceCells);
 
 impl CredentialLookup for RegisteredCredentials {

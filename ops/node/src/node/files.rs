@@ -19,9 +19,9 @@ pub(super) struct FileFacts {
     pub(super) id: String,
     /// Time and bytes that opening took.
     pub(super) openings: StorageOpenStats,
-    /// A group has run on them before.
+    /// Whether a group has run on the files before.
     pub(super) is_used: bool,
-    /// They are encrypted.
+    /// Whether the data files are encrypted.
     pub(super) is_sealed: bool,
 }
 

@@ -81,7 +81,7 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Binds and starts them all. `nodes`: how the REST reaches other nodes; `None`: as the cluster does.
+    /// Binds and starts all listeners. `nodes`: how the REST reaches other nodes; `None`: as the cluster does.
     pub(super) async fn start(
         options: &NodeOptions,
         parts: &NodeParts,

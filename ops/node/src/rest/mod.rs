@@ -41,7 +41,7 @@ pub(crate) use routing::forward::{ClusterRouting, ForwardedStreams, NodeRouting,
 /// The state that the handlers work on.
 #[derive(Clone)]
 pub(crate) struct RestState {
-    /// Of a request for a further cell, this node's part of that.
+    /// The cluster; in a request for a further cell, this node's part of that cell.
     pub(crate) cluster: Cluster,
     /// The cell that the request is for, if there are several.
     pub(crate) cell: Option<CellId>,
@@ -49,7 +49,7 @@ pub(crate) struct RestState {
     pub(crate) is_for_all_cells: bool,
     /// The way to this node's own REST, by which it asks the cells that it leads.
     pub(crate) own: Arc<OnceLock<ForwardedStreams>>,
-    /// By which clients reach this node.
+    /// The names by which clients reach this node.
     pub(crate) names: Vec<String>,
     /// Says which node answers, and provides the way to the others.
     pub(crate) nodes: Arc<dyn NodeRouting>,

@@ -67,7 +67,7 @@ impl RestoreDirectory {
         synced.map_err(|cause| RestoreError::Io { path: self.path.clone(), cause })
     }
 
-    /// All is written: the mark goes, for good.
+    /// Keeps the directory once all is written: removes the mark, durably.
     pub(super) fn keep(mut self) -> Result<(), RestoreError> {
         self.sync()?;
         let mark = self.path.join(RESTORE_MARK);

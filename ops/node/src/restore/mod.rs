@@ -99,10 +99,10 @@ pub enum RestoreError {
     CaKey {
         /// The backup's path.
         path: PathBuf,
-        /// Why it does not.
+        /// The reason why the key does not open.
         why: UnsealError,
     },
-    /// There is something already.
+    /// The directory is not empty.
     #[error(
         "{path} is not empty ({present} is there): a backup is restored into an empty directory, so that nothing is lost by mistake; give \
          another one, or move away what is there"
@@ -110,7 +110,7 @@ pub enum RestoreError {
     NotEmpty {
         /// The directory.
         path: PathBuf,
-        /// Something in it.
+        /// An entry found in the directory.
         present: String,
     },
     /// A file.
@@ -127,7 +127,7 @@ pub enum RestoreError {
     /// The admin token.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// Rows that are none.
+    /// The backup's rows cannot be decoded.
     #[error(transparent)]
     Rows(#[from] BackupError),
     /// Rows that cannot be raised, or a lineage that cannot follow.

@@ -16,7 +16,7 @@ use super::RestoreError;
 use super::directory::RestoreDirectory;
 use crate::node::ca_seal;
 
-/// From this format of the state on the directory's rows are in the cell's group.
+/// First format of the state in which the directory's rows are in the cell's group.
 const ONE_GROUP_SINCE: u32 = 4;
 
 /// The node's files, frame by frame.
@@ -25,10 +25,10 @@ pub(super) struct NodeRestorer<'a> {
     /// The backup, or the directory.
     from: &'a Path,
     restorer: Restorer,
-    /// For the CA's key.
+    /// The cipher for the CA's key.
     seal: Option<CaKeyCipher>,
     recovery: LineageRecovery,
-    /// Of the backup's rows.
+    /// Storage format of the backup's rows.
     storage_format: u32,
     /// Under way.
     group: Option<CellId>,
@@ -56,7 +56,7 @@ impl<'a> NodeRestorer<'a> {
         Ok(Self { from, restorer, seal, directory, recovery, storage_format, group: None, ended: Vec::new() })
     }
 
-    /// How many rows there were in it.
+    /// Restores one frame, and returns the number of its rows.
     pub(super) fn take(&mut self, frame: BackupFrame) -> Result<u64, RestoreError> {
         let incomplete = |what: &str| Err(RestoreError::Incomplete(what.to_owned()));
         match frame {
@@ -115,12 +115,13 @@ impl<'a> NodeRestorer<'a> {
         self.directory.write(name, 0o600, sealed.as_bytes())
     }
 
-    /// The one with the directory's rows, which is read last.
+    /// The group with the directory's rows, which is read last.
     fn last_group(&self) -> CellId {
         if self.storage_format < ONE_GROUP_SINCE { OLD_DIRECTORY } else { FIRST_CELL }
     }
 
-    /// Of the same row, the last counts. Rows that belong to the old cluster's life alone stay behind, as a recovery finds them.
+    /// Writes rows; of two with the same key, the last counts. Rows that belong to the old cluster's life alone stay behind, as
+    /// a recovery finds them.
     pub(super) fn put(&mut self, group: CellId, rows: Vec<BackupRow>) -> Result<(), RestoreError> {
         let rows = rows.into_iter().filter(|row| row.family.is_backed_up(&row.key));
         let raised: Result<Vec<_>, RestoreError> = rows.map(|row| self.raise(row)).collect();

@@ -35,7 +35,7 @@ const CA_BYTES_MAX: u64 = 64 * 1024;
 /// Rows of several cells that are written at a time.
 const ROWS_AT_ONCE: usize = 1000;
 
-/// Whose disk, and where to.
+/// Options of a recovery: the data directories to read, and the one to write.
 #[derive(Clone, Debug)]
 pub struct RecoverOptions {
     /// The data directory of a node that does not run.
@@ -68,7 +68,7 @@ pub struct RecoverOutcome {
 /// Why there is no new cluster. What was written is removed again, and the old directory is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// No node's directory.
+    /// The directory is not a node's.
     #[error("there is no {missing}: give the data directory of a node of the cluster")]
     NoNode {
         /// A data file.
@@ -215,7 +215,7 @@ fn put_cells(
     Ok(count)
 }
 
-/// What no checkpoint has yet.
+/// Copies the log's rows that no checkpoint has yet, and returns their number.
 async fn put_log(storage: &Storage, node: &mut NodeRestorer<'_>) -> Result<u64, RecoverError> {
     let mut tail = storage.log_tail(FIRST_CELL).await?;
     let mut count = 0;

@@ -35,7 +35,7 @@ pub(super) async fn three(folder: &Path) -> (Vec<Node>, Vec<Client>) {
     three_with(folder, |_| {}).await
 }
 
-/// The same, each with options that `change` has seen.
+/// Starts three nodes, each with options adjusted by `change`.
 pub(super) async fn three_with(folder: &Path, change: impl Fn(&mut NodeOptions)) -> (Vec<Node>, Vec<Client>) {
     let first = start(folder, "n1", None, &change).await;
     first.ready().await;

@@ -1,4 +1,4 @@
-//! Who changed a twin, whichever way the change came.
+//! The history names the author of a twin's change, whichever way the change came.
 
 use serde_json::{Value, json};
 use twin_node::restore::{RestoreOptions, restore};

@@ -26,15 +26,15 @@ use crate::restore::{SEAL_PURPOSE, unhex};
 
 /// A cell's part, in the order in which they are written.
 enum CellBackupPart {
-    /// Of another cell, as its leader sends it.
+    /// Another cell's part, as its leader sends it.
     Sent(CellId, Receiver<Bytes>),
-    /// Of the first one.
+    /// The first cell's part.
     Own(Box<Backup>),
-    /// There is none, and so no backup.
+    /// A cell's part is missing, so there is no backup.
     Missing(String),
 }
 
-/// A backup's bytes as they come. Blocks.
+/// Blocking reader of a backup's chunks as they arrive.
 struct BackupChunkReader {
     chunks: Receiver<Bytes>,
     rest: Bytes,
@@ -143,7 +143,7 @@ struct BackupAssembler {
     to_client: Sender<Bytes>,
 }
 
-/// Why there is no more of it.
+/// The reason why a backup ended early.
 enum BackupAbortReason {
     ClientLeft,
     Failed(String),

@@ -68,7 +68,7 @@ struct CellExportLines {
     breaks: usize,
 }
 
-/// All cells of an export.
+/// An export that merges the lines of all cells.
 struct MergedExport {
     rest: Data<RestState>,
     request: HttpRequest,

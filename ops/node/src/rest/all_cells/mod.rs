@@ -46,7 +46,7 @@ impl Staleness {
         self.0 = self.0.max(staleness_ms);
     }
 
-    /// Says it in an answer that was read from copies.
+    /// Adds the staleness header to an answer that was read from copies.
     pub(crate) fn tell(self, mut response: HttpResponse) -> HttpResponse {
         if let Some(age_ms) = self.0 {
             response.headers_mut().insert(STALENESS, HeaderValue::from(age_ms));

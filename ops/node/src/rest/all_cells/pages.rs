@@ -9,7 +9,8 @@ pub(super) struct CellPage<K, T> {
     pub(super) next: Option<K>,
 }
 
-/// At most `limit` items of all pages in the order of their keys, with the key behind which the next page begins.
+/// Merges the pages into at most `limit` items in the order of their keys, with the key behind which the next page
+/// begins.
 ///
 /// **Invariant:** no item is passed over. The page ends where the first cell has not looked yet; and of an item that moved from one cell to another
 /// meanwhile it has one.

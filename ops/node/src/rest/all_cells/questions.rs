@@ -35,17 +35,17 @@ pub(crate) struct CellQueryRequest<'a> {
 }
 
 impl<'a> CellQueryRequest<'a> {
-    /// For a question.
+    /// Creates the request for a question.
     pub(crate) fn question(text: &'a str, is_stale: bool) -> Self {
         Self { path: format!("{API}/query"), text, form: QUESTION, is_stale, has_azures_headers: false }
     }
 
-    /// For the twins of which a condition holds.
+    /// Creates the request for the twins that meet a condition.
     pub(crate) fn condition(text: &'a str, is_stale: bool) -> Self {
         Self { form: CONDITION, ..Self::question(text, is_stale) }
     }
 
-    /// For a question to Azure's REST, whose tokens the admin REST does not know.
+    /// Creates the request for a question to Azure's REST, whose tokens the admin REST does not know.
     pub(crate) fn azure(text: &'a str) -> Self {
         Self { path: "/devices/query".to_owned(), has_azures_headers: true, ..Self::question(text, false) }
     }

@@ -36,7 +36,8 @@ pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
     GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
-/// Of the device, not of its twin: it is the same as long as the device is registered and has the same credentials.
+/// Computes the etag of the device, not of its twin: it stays the same as long as the device is registered and has the
+/// same credentials.
 fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem> {
     let (life, DeviceCredentials { proof, is_disabled }) =
         (document.incarnation.get(), rest.cluster.device_credentials(&document.id)?);
@@ -214,7 +215,7 @@ fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem>
 }
 
 impl DevicePutFields {
-    /// Reads it, and refuses what would not be kept.
+    /// Reads a device's fields, and refuses what would not be kept.
     fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
             let detail = format!("the document is of another device than {device}: send it to its own address");
@@ -249,7 +250,7 @@ impl DevicePutFields {
         identity(rest, &document, true)
     }
 
-    /// For the audit log.
+    /// Describes the request for the audit log.
     fn said(&self) -> String {
         let by = match &self.authentication {
             Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with keys that it has",

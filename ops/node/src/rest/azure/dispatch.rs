@@ -1,4 +1,4 @@
-//! From a request of Azure's SDKs to what answers it.
+//! Routes requests of Azure's SDKs to their handlers.
 //!
 //! A standby sends a request on as it came, and the active node does the rest, the token's signature included. Only whether the token was
 //! made for this service is looked at by the node that the client chose: it alone knows by which names it is reached.
@@ -179,8 +179,8 @@ fn in_our_form(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
         .map_err(|error| HttpProblem::bad_request("bad-address", format!("the address cannot be read: {error}")))
 }
 
-/// Another of Azure's services, by the addresses that it has. Programs that begin with it hear its name before their token is looked at, which
-/// was made for that service.
+/// Names the other Azure service to which a path belongs, if any. Programs that begin with it hear its name before their token is looked at,
+/// which was made for that service.
 fn other_service(path: &str) -> Option<&'static str> {
     let names = path.split('/').skip(1).collect::<Vec<_>>();
     let is_provisioning = match &names[..] {

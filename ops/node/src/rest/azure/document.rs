@@ -103,7 +103,7 @@ fn shorten(version: &mut Value) {
     }
 }
 
-/// No property of a device has a name with a `$`.
+/// Shortens all versions in a document. No property of a device has a name with a `$`.
 fn shorten_all(value: &mut Value) {
     for (name, member) in value.as_object_mut().into_iter().flatten() {
         match name.as_str() {

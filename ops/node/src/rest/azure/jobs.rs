@@ -126,7 +126,8 @@ fn shown(job: &ChangeView) -> Value {
     body
 }
 
-/// Devices by how far they are. One has succeeded once its twin has the patch, or it has answered the call with whatever status.
+/// Counts a job's devices by their progress. One has succeeded once its twin has the patch, or it has answered the call with
+/// whatever status.
 fn statistics(job: &ChangeView, tally: &Tally) -> Value {
     let running = if job.plan.method.is_some() { tally.pending } else { 0 };
     let failed = tally.failed + tally.unknown + tally.unfit + tally.gone;

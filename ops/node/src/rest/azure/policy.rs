@@ -61,7 +61,7 @@ pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Resul
     Err(unauthorized(why))
 }
 
-/// Is it this name, with or without a port?
+/// Is the given host this name, with or without a port?
 fn is_host(given: &str, name: &str) -> bool {
     let port = given.len().checked_sub(name.len()).and_then(|_| given.get(name.len()..));
     given.get(..name.len()).is_some_and(|host| host.eq_ignore_ascii_case(name))

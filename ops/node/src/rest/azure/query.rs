@@ -24,7 +24,7 @@ pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-contin
 const ITEMS_MAX: HeaderName = HeaderName::from_static("x-ms-max-item-count");
 pub(super) const ITEM_TYPE: HeaderName = HeaderName::from_static("x-ms-item-type");
 
-/// An answer, or a page of it.
+/// Answers a query, or a page of it.
 pub(super) async fn query(
     request: HttpRequest,
     payload: Payload,

@@ -12,7 +12,7 @@ pub(crate) const SECTION_INPUT: &str = "SectionInput";
 /// Name of [`ValueInput`]'s schema.
 pub(crate) const VALUE_INPUT: &str = "ValueInput";
 
-/// A section as it may be sent.
+/// Schema of a section in a request's body.
 pub(crate) struct SectionInput;
 
 /// A value in a section as it may be sent.

@@ -37,7 +37,7 @@ pub(crate) struct BackupContext {
     pub(crate) node: String,
     /// Seals backups where the state is sealed.
     pub(crate) key: Option<StateKey>,
-    /// For their salts.
+    /// Randomness for the backups' salts.
     pub(crate) random: Arc<dyn SecureRandom + Send + Sync>,
 }
 
@@ -213,7 +213,7 @@ pub(crate) struct BackupRowFilter {
 }
 
 impl BackupRowFilter {
-    /// For rows of a lineage.
+    /// Creates the filter for rows of a lineage.
     pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, HttpProblem> {
         let recovery = LineageRecovery::new(lineage, LineageRecovery::next_lineage(lineage));
         Ok(Self { recovery: recovery.map_err(|error| HttpProblem::internal(error.to_string()))?, keys })

@@ -44,7 +44,7 @@ pub(crate) struct ConsoleCodes {
 /// A code that was given out.
 struct IssuedConsoleCode {
     admin: AuthenticatedAdmin,
-    /// By the monotonic clock.
+    /// The code's expiry, by the monotonic clock.
     until: Duration,
 }
 

@@ -84,7 +84,7 @@ pub(crate) struct GatewayBody<'a> {
 #[serde(untagged)]
 enum PayloadBody<'a> {
     Value(&'a Value),
-    /// As the device wrote it.
+    /// JSON text as the device wrote it.
     Text(&'a RawValue),
 }
 
@@ -237,7 +237,7 @@ fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSem
     place_among(&rest.observers, rest.observers_max).map(Some)
 }
 
-/// Takes one of these places of observers.
+/// Takes one of the places for observers.
 ///
 /// # Errors
 /// 429: none is free.

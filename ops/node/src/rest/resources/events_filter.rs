@@ -56,7 +56,7 @@ enum FilterSection {
 }
 
 impl EventFilter {
-    /// From the query of all twins' events.
+    /// Parses the query of a request for all twins' events.
     pub(crate) fn of_all(query: &QueryParameters) -> Result<Self, HttpProblem> {
         let prefix = query.get("prefix").map(str::to_owned);
         if prefix.as_ref().is_some_and(|prefix| prefix.len() > TWIN_ID_BYTES_MAX) {
@@ -89,7 +89,7 @@ impl EventFilter {
         Ok(Self { condition, ..Self::of_all(query)? })
     }
 
-    /// From the query of one twin's events.
+    /// Parses the query of a request for one twin's events.
     pub(crate) fn of_twin(twin: Option<TwinId>, query: &QueryParameters) -> Result<Self, HttpProblem> {
         let place = query.get("path").map(DocumentPath::read).transpose()?;
         Ok(Self { twin, place, ..Self::default() })

@@ -77,7 +77,7 @@ pub(crate) fn stream(
 
 struct EventObserver {
     greeting: String,
-    /// There are kept events that it lacks; before anything else.
+    /// The replay of kept events that the observer lacks, which comes before anything else.
     catching_up: Option<ReplayState>,
     /// The observer was sent the kept events up to this number; some of them arrive again live.
     replayed_up_to: EventNo,
@@ -85,7 +85,7 @@ struct EventObserver {
     missed: VecDeque<Arc<EventWithId>>,
     /// Number in the ring of the last event that it missed; 0: it has them all.
     missed_up_to: u64,
-    /// Since before the kept events were read, so that nothing lies between the two.
+    /// Live events, since before the kept events were read, so that nothing lies between the two.
     events: EventStream,
     /// The last event that it passed, sent or filtered out.
     at: EventId,

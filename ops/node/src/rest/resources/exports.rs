@@ -232,7 +232,8 @@ struct RunningExport {
 /// The client is gone, or reads nothing.
 struct ClientGone;
 
-/// No 503, which says to try again: a node that starts anew would meet the same, and stop again.
+/// Answers a failed storage with 500, not 503, which says to try again: a node that starts anew would meet the same,
+/// and stop again.
 fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<HttpProblem> {
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }

@@ -152,8 +152,9 @@ pub(crate) async fn patch(
     json(StatusCode::OK, &GatewayBody::from(rest.cluster.set_gateway_title(&site, &name, title).await?))
 }
 
-/// By a certificate, if one is given. One that has ended is refused, as no session would ever be opened with it. One that has not begun
-/// is taken: that is not looked at later either, because the clocks of stores are wrong.
+/// Chooses a gateway's kind of credential: a certificate if one is given, else a secret. An ended certificate is refused, as no session
+/// would ever be opened with it. One that has not begun is taken: that is not looked at later either, because the clocks of stores are
+/// wrong.
 pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
     match given {
         None | Some(Value::Null) => Ok(CredentialKind::Secret),
@@ -176,7 +177,7 @@ pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<Credential
     }
 }
 
-/// For the audit log.
+/// Describes a credential for the audit log.
 pub(crate) fn said(key: CredentialKind) -> String {
     match key {
         CredentialKind::Secret => String::new(),

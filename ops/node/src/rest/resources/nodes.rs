@@ -267,7 +267,7 @@ pub(crate) async fn remove(
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// This node is asked about itself: requests about others were sent on to them.
+/// Checks that this node is asked about itself: requests about others were sent on to them.
 fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), NodeChangeError> {
     let name = node_name(request).unwrap_or_default();
     if name == rest.cluster.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }) }

@@ -373,7 +373,7 @@ impl From<SiteView> for SiteBody {
 }
 
 impl SiteBody {
-    /// As a node shows it that has no gateways' sessions.
+    /// Builds the body as a standby shows it, which has no gateways' sessions.
     pub(crate) fn of_standby(site: SiteView) -> Self {
         let mut body = Self::from(site);
         (body.uplink.connections, body.uplink.proxy_lacks) = (None, None);

@@ -71,7 +71,7 @@ fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item
 enum NextSitePage {
     /// The beginning, with these sites.
     First(SitePage),
-    /// The sites behind this one.
+    /// The sites behind this site.
     Behind(SiteId),
     Nothing,
 }

@@ -53,14 +53,14 @@ pub(crate) struct WaitRequest {
     timeout: Duration,
 }
 
-/// How far it came.
+/// The progress that a change had made when the wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitOutcome {
     /// Not as far as was asked for.
     Pending,
     Delivered,
     Applied,
-    /// The device refused some of it.
+    /// The device refused some of the change.
     Rejected,
     /// Other values were desired before it came that far.
     Superseded,
@@ -77,12 +77,12 @@ impl WaitOutcome {
         }
     }
 
-    /// Of the answer to a change that has `done` where nothing is waited for.
+    /// The status of the answer to a change; `done` is its status without a wait.
     fn status(self, done: StatusCode) -> StatusCode {
         if self == Self::Pending { StatusCode::ACCEPTED } else { done }
     }
 
-    /// Says it on an answer.
+    /// Adds the outcome to an answer as a header.
     fn on(self, mut answer: HttpResponse) -> HttpResponse {
         answer.headers_mut().insert(WAIT_OUTCOME, HeaderValue::from_static(self.name()));
         answer
@@ -90,7 +90,7 @@ impl WaitOutcome {
 }
 
 impl WaitRequest {
-    /// From a request's query.
+    /// Reads the wait from a request's query.
     pub(crate) fn read(query: &QueryParameters) -> Result<Option<Self>, HttpProblem> {
         let seconds = query.number("timeout", 1..=WAIT_SECONDS_MAX)?;
         let timeout = seconds.map_or(WAIT_DEFAULT, Duration::from_secs);
@@ -131,7 +131,7 @@ pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, Ht
     })
 }
 
-/// A place among those that wait.
+/// A request that waits for a twin to converge.
 pub(crate) struct ConvergenceWaiter {
     wait: WaitRequest,
     request: HttpRequest,
@@ -271,7 +271,7 @@ fn shown(
 
 /// The change that is waited for.
 struct AwaitedChange {
-    /// Of desired.
+    /// The version of `desired` that the change made.
     version: Version,
     /// The twin's life.
     incarnation: Incarnation,
@@ -308,7 +308,8 @@ fn reached(document: &TwinDocument, made: &AwaitedChange, goal: WaitGoal) -> Wai
     of_states(&states_at(&document.convergence, made.version), made, goal, whole)
 }
 
-/// By the states of its own properties where some stand, or by whether its version as a whole is delivered and acknowledged.
+/// Judges a change by the states of its own properties where some stand, or by whether its version as a whole is delivered
+/// and acknowledged.
 fn of_states(
     states: &[&str],
     made: &AwaitedChange,

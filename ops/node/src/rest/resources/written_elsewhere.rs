@@ -71,7 +71,7 @@ impl IdentityMembers {
 
 /// A twin in the form that the route reads.
 pub(crate) struct NormalizedTwin {
-    /// With `id` if it named its twin, `site`, `tags` and `desired`.
+    /// The twin, with `id` if it named its twin, `site`, `tags` and `desired`.
     pub(crate) value: Value,
     /// The state that it was read in, if it was read here.
     pub(crate) etag: Option<String>,
@@ -155,7 +155,7 @@ const IGNORED: HeaderName = HeaderName::from_static("twinmesh-ignored");
 
 /// The body of a request for one twin.
 pub(crate) struct TwinRequestBody {
-    /// As it would be written by hand.
+    /// The body as it would be written by hand.
     pub(crate) value: Value,
     /// The request's, or that which the body brings if the request has none.
     pub(crate) precondition: Precondition,

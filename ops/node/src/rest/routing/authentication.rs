@@ -58,7 +58,7 @@ impl DeviceAuthentication {
         given.map(read).collect::<Result<_, _>>().map(|thumbprints| Some(Self::SelfSigned(thumbprints)))
     }
 
-    /// Does it let nobody in, as it holds placeholders only?
+    /// Do the credentials hold only placeholders, which let nobody in?
     pub(crate) fn is_placeholder(&self) -> bool {
         match self {
             Self::SelfSigned(thumbprints) => {
@@ -94,7 +94,7 @@ pub(crate) fn is_disabled(given: &Members) -> Result<Option<bool>, HttpProblem> 
     }
 }
 
-/// That status.
+/// Returns Azure's status text for a disabled or enabled device.
 pub(crate) fn status(is_disabled: bool) -> &'static str {
     if is_disabled { DISABLED } else { ENABLED }
 }

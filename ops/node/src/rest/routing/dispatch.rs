@@ -1,4 +1,4 @@
-//! From a request to what answers it.
+//! Routes requests to their handlers.
 //!
 //! In place of actix-web's own routing, which runs a regular expression for each path that has a name in it, boxes every layer around
 //! a handler, and was a third of what reading a twin took beyond answering from memory.
@@ -84,9 +84,9 @@ impl MethodRoute {
 
 #[derive(Debug, PartialEq, Eq)]
 enum PathSegment {
-    /// This text.
+    /// Matches this text.
     Is(&'static str),
-    /// Any text but none.
+    /// Matches any text that is not empty.
     Name,
     /// The rest of the path, including slashes.
     Rest,
@@ -150,7 +150,7 @@ pub(crate) async fn places(
 }
 
 impl RoutedPath {
-    /// As it is in the table of routes.
+    /// The path as the table of routes has it.
     pub(crate) fn path(&self) -> &'static str {
         self.path
     }

@@ -39,7 +39,7 @@ pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>
 #[derive(Clone, Copy)]
 pub(crate) struct ScopedRoute<'a> {
     pub(crate) scope: TokenScope,
-    /// As its path is in the table.
+    /// The route's path as the table has it.
     pub(crate) route: &'static str,
     pub(crate) service: &'a RouteService,
 }

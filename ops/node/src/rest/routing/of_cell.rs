@@ -28,7 +28,7 @@ use crate::rest::request::segments::{percent_decode, site_id, twin_id};
 /// The query parameter that says it, of requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";
 
-/// Only these members matter here. Whoever answers reads the body again, and refuses what is wrong in it.
+/// The members of a body that decide its cell. Whoever answers reads the body again, and refuses what is wrong in it.
 #[derive(Default, Deserialize)]
 struct RoutingFields {
     site: Option<String>,
@@ -90,7 +90,7 @@ const LISTS: [&str; 5] = ["/twins", "/query", "/exports", "/sites", "/sites:summ
 /// Paths that stream to or from all cells, unless the query names one.
 const STREAMS: [&str; 5] = ["/twins:batchUpdate", "/twins:batchGet", "/imports", "/events", "/twins/{id}/events"];
 
-/// Is it for all cells together?
+/// Is the request for all cells together?
 fn is_for_all(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) -> Result<bool, HttpProblem> {
     if STREAMS.contains(&place.path()) {
         return Ok(rest.cluster.has_further_cells() && parameter(request, CELL)?.is_none());

@@ -1,4 +1,4 @@
-//! What the token of a site may ask: a list of routes, and how each is limited to the site.
+//! The routes open to a site's token, and how each is limited to the site.
 //!
 //! **Invariant:** a route that is not in the list refuses such a token, and so does whatever needs scope `operate`. The node that answers
 //! decides this, whichever node was asked.

@@ -1,4 +1,5 @@
-//! One cell's events for an observer of all cells. A stream that ends, as it does with its node's lead, is resumed at the cell's next leader.
+//! The events of a single cell, for an observer of all cells. A stream that ends, as it does with its node's lead, is resumed at the cell's
+//! next leader.
 
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};

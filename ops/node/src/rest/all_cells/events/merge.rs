@@ -1,4 +1,4 @@
-//! One stream of the streams of all cells.
+//! Merges the event streams of all cells into one.
 //!
 //! **Invariant:** the events of a site that has moved keep their order. The new cell's stream stands at the site's [arrival](twin_cluster::arrival)
 //! until the old cell's has passed the id that the mark names. That id is older than the mark, so no two streams wait for each other.

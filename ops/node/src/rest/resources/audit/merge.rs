@@ -16,7 +16,7 @@ use crate::limits::CURSOR_BYTES_MAX;
 pub(super) struct AuditCursors(BTreeMap<u64, u64>);
 
 impl AuditCursors {
-    /// From the cursor that a client sent.
+    /// Parses the cursor that a client sent.
     pub(super) fn read(text: &str) -> Option<Self> {
         let position = |pair: &str| {
             let (node, before) = pair.split_once('-')?;
@@ -27,7 +27,7 @@ impl AuditCursors {
         positions.collect::<Option<BTreeMap<_, _>>>().filter(|positions| positions.len() <= NODES_MAX).map(Self)
     }
 
-    /// Only entries before this number; `None`: from the newest on.
+    /// The number before which a node's entries are read; `None`: from the newest on.
     pub(super) fn before(&self, node: u64) -> Option<u64> {
         self.0.get(&node).copied()
     }
@@ -66,12 +66,12 @@ pub(super) struct NodeAuditPage {
 }
 
 impl NodeAuditPage {
-    /// Time of its newest entry.
+    /// Time of the page's newest entry.
     fn newest(&self) -> Option<&str> {
         self.entries.front().map(|line| &*line.at)
     }
 
-    /// Has it entries that were not sent, and none before them?
+    /// Does the node have entries that were not sent, and none before them on this page?
     fn is_cut_off(&self) -> bool {
         self.entries.is_empty() && self.next.is_some()
     }

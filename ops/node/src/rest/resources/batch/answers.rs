@@ -10,7 +10,7 @@ use twin_core::refusal::Refusal;
 
 use super::pace::ChunkPermit;
 
-/// An answer and whose it is.
+/// An answer with the index of its item.
 pub(super) type IndexedAnswer = (u64, Result<CommandAnswer, Refusal>);
 
 /// The answers that the batch has not looked at yet: at most as many as its window has items.
@@ -63,7 +63,7 @@ pub(super) struct ItemChunk {
 }
 
 impl ItemChunk {
-    /// Each of these items is answered once, under its place.
+    /// Creates a chunk of items, each of which is answered once, under its place.
     pub(super) fn new(items: Vec<u64>, turn: ChunkPermit, answers: &Arc<BatchAnswerQueue>) -> Arc<Self> {
         Arc::new(Self {
             open: AtomicUsize::new(items.len()),

@@ -70,7 +70,7 @@ pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinI
     }
 }
 
-/// By which member is this a module of a device, as Azure IoT Hub exports them beside their devices?
+/// Returns the member that marks a value as a module of a device, which Azure IoT Hub exports beside the devices.
 fn module_member(value: &Value) -> Option<&'static str> {
     let members = value.as_object()?;
     ["moduleId", "managedBy"].into_iter().find(|name| matches!(members.get(*name), Some(Value::String(_))))

@@ -24,7 +24,7 @@ impl ParsedItem {
     }
 }
 
-/// What the result of an item that was carried out says beside it.
+/// Remarks added to the result of an item that was carried out.
 #[derive(Debug, Default)]
 pub(super) struct ItemRemarks {
     /// Members that are not taken over. Each is named once in an answer.

@@ -8,7 +8,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// A line of the body, without its end.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BodyLine {
-    /// As it was sent.
+    /// The line as it was sent.
     Whole(Bytes),
     /// Longer than the bound; only its length in bytes was kept.
     TooLong(u64),

@@ -66,7 +66,7 @@ pub(super) fn open(
     Ok(streamed(results))
 }
 
-/// An answer of lines, as they come.
+/// Builds a response that streams lines as they come.
 pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
     let lines = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
         let chunk = chunks.recv().await?;

@@ -59,7 +59,7 @@ impl BatchPacer {
         OpenBatchGuard(Arc::clone(self))
     }
 
-    /// While a batch is open, asks the node how long others wait.
+    /// Measures, while a batch is open, how long other requests wait for the node.
     async fn probe(self: Arc<Self>, cluster: Cluster) {
         loop {
             let asked = Instant::now();
@@ -108,7 +108,7 @@ impl BatchPacer {
 }
 
 impl PacerWindow {
-    /// By how many permits the window grew.
+    /// Adjusts the window after a probe, and returns by how many permits it grew.
     fn saw(&mut self, is_quick: bool) -> usize {
         if is_quick {
             let grown = BATCH_SHARE_STEP.min(BATCH_SHARE_ITEMS_MAX - self.items);

@@ -47,7 +47,7 @@ struct ReadyItem {
 /// The body's format, as its first non-blank line shows it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchFraming {
-    /// None came yet.
+    /// No such line has come yet.
     Unknown,
     /// An item a line.
     Lines,
@@ -76,7 +76,7 @@ impl BatchFraming {
     }
 }
 
-/// One batch.
+/// The state of a running batch.
 pub(super) struct BatchRun<J: BatchOperation> {
     job: J,
     cluster: Cluster,
@@ -100,7 +100,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     pace: Arc<BatchPacer>,
     /// This batch's place among those that wait for room.
     room: PollSemaphore,
-    /// For how many items it waits there.
+    /// The number of items for which the batch waits for room.
     wanted: Option<u32>,
     /// Room for a chunk.
     granted: Option<OwnedSemaphorePermit>,
@@ -109,10 +109,10 @@ pub(super) struct BatchRun<J: BatchOperation> {
     hold_until: Option<Instant>,
     /// The body may have more.
     is_open: bool,
-    /// Until when the next part of the body must come, while it is waited for.
+    /// Deadline for the next part of the body, while it is waited for.
     idle_at: Option<Instant>,
     out: Vec<u8>,
-    /// Until when `out` must have been taken, while it is not.
+    /// Deadline by which `out` must be taken, while it is not.
     unread_at: Option<Instant>,
     /// The client no longer reads results. The items that it sent are still carried out.
     is_unread: bool,
@@ -159,7 +159,7 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Until everything is answered, or nobody reads the answer.
+    /// Runs the batch until everything is answered, or nobody reads the answer.
     pub(super) async fn run(mut self) {
         let are_all_counted = self.answer().await;
         self.job.end(self.tally.registered, are_all_counted).await;
@@ -267,7 +267,7 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Items that lack what they need are refused.
+    /// Prepares the ready items, and refuses those that lack what they need.
     async fn prepare(&mut self) {
         let mut at = 0;
         while let Some(ready) = self.ready.get(at) {
@@ -440,8 +440,8 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Nothing more is read. What is not yet a whole line is the last item if the body is complete, and otherwise refused: nobody
-    /// knows what would have stood there.
+    /// Stops reading the body. What is not yet a whole line is the last item if the body is complete, and otherwise refused:
+    /// nobody knows what would have stood there.
     fn close(&mut self, broken: Option<HttpProblem>) {
         self.is_open = false;
         self.chunks.close();

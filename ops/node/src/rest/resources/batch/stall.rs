@@ -19,7 +19,7 @@ impl BusyRetry {
         self.give_up_at = None;
     }
 
-    /// Is there patience left for waiting? It begins with the first such question.
+    /// May the batch still wait for a busy core? The time begins with the first call.
     pub(super) fn has_patience(&mut self, now: Instant, patience: Duration) -> bool {
         now < *self.give_up_at.get_or_insert(now + patience)
     }

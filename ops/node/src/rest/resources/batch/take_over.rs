@@ -12,7 +12,7 @@ use crate::limits::AUDIT_RETRY_AFTER;
 /// The audit record of one import that takes over device credentials.
 pub(super) struct CredentialImportAudit {
     audit: AuditLog,
-    /// Of what is written next.
+    /// The record that is written next.
     record: Record,
 }
 
@@ -26,7 +26,7 @@ impl CredentialImportAudit {
         Self { audit, record }
     }
 
-    /// Writes that it begins, the first time.
+    /// Writes to the audit log that the import of credentials begins, on the first call.
     ///
     /// # Errors
     /// That cannot be written: no credentials may be taken over.

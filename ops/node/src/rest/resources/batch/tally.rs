@@ -13,7 +13,7 @@ pub(super) struct BatchTally {
 }
 
 impl BatchTally {
-    /// And who hears of its end.
+    /// Creates a tally, and the receiver that hears of its end.
     pub(super) fn new() -> (Self, oneshot::Receiver<String>) {
         let (tell, ended) = oneshot::channel();
         (Self { done: 0, refused: 0, registered: 0, tell: Some(tell) }, ended)

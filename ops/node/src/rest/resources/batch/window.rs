@@ -50,7 +50,7 @@ struct PendingLine<T> {
     state: LineState<T>,
 }
 
-/// A line and what became of it.
+/// A line of a batch with its outcome.
 #[derive(Debug)]
 pub(super) struct FinishedLine<T> {
     pub(super) line: u64,
@@ -106,7 +106,7 @@ impl<T> BatchWindow<T> {
         }
     }
 
-    /// The core was too busy for it: it waits again.
+    /// Puts an item back to waiting, since the core was too busy for it.
     pub(super) fn not_taken(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
             && let LineState::UnderWay(text) = &mut slot.state

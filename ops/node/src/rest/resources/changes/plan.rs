@@ -254,7 +254,7 @@ fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProblem> {
     Ok(read)
 }
 
-/// In hundredths.
+/// Takes a percentage out of the members, in hundredths.
 fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, HttpProblem> {
     let Some(value) = given.remove(member) else { return Ok(None) };
     let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;

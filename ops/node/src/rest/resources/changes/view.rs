@@ -229,7 +229,7 @@ impl TallyBody {
 }
 
 impl ChangeBody {
-    /// Without counts.
+    /// Builds the body of a change, without counts.
     pub(super) fn new(change: ChangeView) -> Self {
         let (condition, reverts) = match change.plan.targets {
             ChangeTargets::Where(condition) => (Some(condition), None),
@@ -274,7 +274,7 @@ impl ChangeBody {
         }
     }
 
-    /// As the list of all changes has it.
+    /// Builds the short form that the list of all changes shows.
     pub(super) fn brief(change: ChangeView) -> Self {
         let mut brief = Self { desired: None, tags: None, ..Self::new(change) };
         if let Some(method) = &mut brief.method {
@@ -283,7 +283,7 @@ impl ChangeBody {
         brief
     }
 
-    /// With counts.
+    /// Adds the counts to the body.
     pub(super) fn counted(self, counts: &ChangeCounts, timeline: Vec<ChangeSample>, by_site: bool) -> Self {
         let late = counts.late.iter().map(|late| LateBody {
             device_id: late.twin.to_string(),

@@ -32,7 +32,7 @@ pub(crate) struct CellRequest {
     pub(crate) body: Option<Bytes>,
     /// Headers besides those that every such request has. A body is JSON unless they say otherwise.
     pub(crate) headers: Vec<(&'static str, String)>,
-    /// By this node's own copy, where it has one.
+    /// Whether this node's own copy answers, where it has one.
     pub(crate) is_stale: bool,
     /// An export, of which more is under way at a time.
     pub(crate) is_download: bool,

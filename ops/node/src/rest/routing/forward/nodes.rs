@@ -19,9 +19,9 @@ use crate::limits::ELECTION_RETRY_AFTER;
 pub(crate) enum ActiveNode {
     /// This node is the active one.
     Here,
-    /// Another one.
+    /// Another node is the active one.
     There(ClusterMember),
-    /// None at the moment.
+    /// No node is active at the moment.
     Nowhere {
         /// When there may be one again.
         retry_after: Duration,

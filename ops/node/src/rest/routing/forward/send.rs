@@ -36,7 +36,7 @@ enum ForwardFailure {
 
 /// The part of a request that can be forwarded more than once.
 enum ResendableBody {
-    /// Nothing, as it reads: what a GET may carry is looked at by nobody, here or there.
+    /// No body, since the request only reads: what a GET may carry is looked at by nobody, here or there.
     Nothing,
     /// The body of a change with an idempotency key, by which the active node knows it again.
     Kept(Bytes),
@@ -142,7 +142,7 @@ async fn repeat(rest: &RestState, request: &mut ServiceRequest, content: &Resend
     Some(HttpResponse::from_error(lost(reads)))
 }
 
-/// Is it the answer of a node that has no room, or does not lead yet?
+/// Is this the status of a node that has no room, or does not lead yet?
 fn is_for_now(status: StatusCode) -> bool {
     matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
 }
@@ -189,7 +189,7 @@ fn lost(reads: bool) -> HttpProblem {
     HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// Does it ask for a backup or an export, by the path that clients write?
+/// Does the request ask for a backup or an export, by the path that clients write?
 fn is_download(request: &ServiceRequest) -> bool {
     matches!(request.path().strip_prefix(API), Some("/backup" | "/exports"))
 }

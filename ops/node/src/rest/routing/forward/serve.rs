@@ -29,7 +29,7 @@ pub(crate) struct ForwardedClientStream {
     client: Option<SocketAddr>,
 }
 
-/// On a connection's data: its requests were sent on by a standby.
+/// Marks a connection whose requests were forwarded by a standby.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FromStandbyMarker;
 
