@@ -170,7 +170,7 @@ pub(super) fn client(urls: &[String], first: &Path) -> anyhow::Result<Client> {
     rest_client(urls, &read("admin.token")?, Some(&read("ca.pem")?))
 }
 
-/// Where to join, and the file of a new token.
+/// Invites a node: returns the address to join and the file of a new token.
 pub(super) fn invitation(rest: &Client, folder: &Path, name: &str) -> anyhow::Result<(String, PathBuf)> {
     let invite = Request::new(Method::POST, ApiPath::new("nodes:invite")).json(json!({})).repeatable();
     let made: Value = rest.send(&invite).context("inviting a node")?.json()?;

@@ -11,7 +11,7 @@ use super::three::{Three, answer, twinctl, until};
 
 /// Address of this machine that the nodes advertise to gateways, and at which the store's lines end.
 const FRONT: [u8; 4] = [127, 0, 0, 2];
-/// One way of a long line: more than a busy machine adds to the shortest of several probes.
+/// Latency of a long line, one way: more than a busy machine adds to the shortest of several probes.
 const FAR: Duration = Duration::from_millis(150);
 
 /// Leaders of the cells `east` and `west`, once they are different nodes.

@@ -7,7 +7,7 @@ use super::sign_in_by_link;
 use crate::cluster::three::until;
 use crate::process::Twind;
 
-/// What the page reads of a list: its rows, or what is wrong with it.
+/// Reads a price list as the page does: returns its rows, or the error message.
 fn read(browser: &Browser, list: &str) -> Value {
     browser.run(&format!(
         "return import('/console/price-table.js').then(table => table.readPriceTable(new TextEncoder().encode({}), '').rows)
