@@ -14,12 +14,12 @@ pub struct AsciiChart {
 }
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// With one more.
+    /// Adds a histogram to the chart.
     pub fn add(mut self, name: impl Into<String>, histogram: Histogram) -> Self {
         self.series.push((name.into(), histogram));
         self

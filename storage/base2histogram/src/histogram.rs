@@ -47,7 +47,7 @@ impl fmt::Display for PercentileStats {
 }
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self { counts: Box::new([0; BUCKETS]), of: PhantomData }
     }
