@@ -31,7 +31,7 @@ struct FaultyDiskState {
     held: bool,
 }
 
-/// The disk. Clones are the same.
+/// A disk in memory that can be made to fail. Clones share it. Clones are the same.
 #[derive(Clone, Default)]
 pub struct FaultyDisk(Arc<Mutex<FaultyDiskState>>);
 

@@ -3,18 +3,18 @@
 /// The effect of a power cut on writes that were not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerCutEffect {
-    /// None is there.
+    /// All these writes are lost.
     AllLost,
-    /// All are there.
+    /// All these writes are kept.
     AllKept,
     /// Each by itself is lost, kept or torn.
     Mixed,
-    /// All are kept but the last, of which some sectors are.
+    /// All writes are kept but the last, of which only some sectors are.
     LastTorn,
 }
 
 impl PowerCutEffect {
-    /// All of them.
+    /// All effects.
     pub const ALL: [Self; 4] = [Self::AllLost, Self::AllKept, Self::Mixed, Self::LastTorn];
 }
 
