@@ -9,10 +9,10 @@ use crate::mark::unmarked;
 /// Why a file was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum SmallFileError {
-    /// The system says so.
+    /// The system gave an error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// Something else has its name.
+    /// The path names something other than a file.
     #[error("it is a {kind}, and must be a regular file (or a link to one)")]
     NotAFile {
         /// The kind of object at the path.
@@ -36,7 +36,7 @@ pub enum SmallFileError {
         /// The limit.
         bytes_max: u64,
     },
-    /// Not text.
+    /// The file is not text.
     #[error("it is not UTF-8 text: is it the right file?")]
     NotText,
 }
@@ -56,12 +56,12 @@ pub fn read_small_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFile
     unmarked(read_small_bytes(path, bytes_max)?)
 }
 
-/// As [`read_small_file`], with every byte at its place: for a file that is written on from an offset.
+/// Reads like [`read_small_file`], with every byte at its place: for a file that is written on from an offset.
 pub fn read_small_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFileError> {
     bounded(open_regular(path)?, bytes_max)
 }
 
-/// As [`read_small_file`], for text.
+/// Reads text like [`read_small_file`].
 pub fn read_small_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileError> {
     text(read_small_file(path, bytes_max)?)
 }
@@ -79,7 +79,7 @@ pub fn read_given_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, SmallFile
     unmarked(bounded(File::open(path)?, bytes_max)?)
 }
 
-/// As [`read_given_file`], for text.
+/// Reads text like [`read_given_file`].
 pub fn read_given_text(path: &Path, bytes_max: u64) -> Result<String, SmallFileError> {
     text(read_given_file(path, bytes_max)?)
 }
