@@ -66,7 +66,7 @@ pub struct StorageBudgets {
     checkpointed_bytes: AtomicU64,
     dirty_bytes_max: u64,
     log_bytes_max: u64,
-    /// On top of that, what groups keep for replicas that were sent a copy.
+    /// Extra bytes of log that groups keep for replicas that were sent a copy.
     log_behind_copies_max: AtomicU64,
     /// Groups that share the budget for the log.
     logs: AtomicU64,
@@ -145,7 +145,7 @@ impl StorageBudgets {
         self.admit_within(more_bytes, self.space.pressure(), self.dirty_bytes_max, self.log_bytes_max())
     }
 
-    /// As [`Self::admit`], for alarms: what they may use lies above what all others may.
+    /// Admits alarms, like [`Self::admit`]: what they may use lies above what all others may.
     pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Backpressure> {
         let with_reserve = |max_bytes: u64| max_bytes.saturating_add(max_bytes / ALARM_HEADROOM_PART);
         let (dirty_bytes_max, log_bytes_max) = (with_reserve(self.dirty_bytes_max), with_reserve(self.log_bytes_max()));

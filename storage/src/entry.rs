@@ -179,7 +179,7 @@ pub enum ApplyOutcome {
     ChainRefused {
         /// The link that a batch would have needed (for a barrier: the lowest).
         expected: ChainLink,
-        /// The link it had.
+        /// The link that the entry had.
         got: ChainLink,
     },
 }

@@ -23,7 +23,7 @@ pub enum DataFile {
 }
 
 impl DataFile {
-    /// All of them.
+    /// All data files.
     pub const ALL: [Self; 3] = [Self::Log, Self::Journal, Self::State];
 
     /// The file's name within the data directory.
@@ -83,7 +83,7 @@ pub(crate) fn is_no_room(error: &io::Error) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct FailureFlag {
     sender: Arc<watch::Sender<Option<StorageFailure>>>,
-    /// Of the state file.
+    /// The first checksum mismatch of the state file.
     damage: FirstChecksumMismatch,
 }
 
@@ -92,7 +92,7 @@ impl FailureFlag {
         Self { sender: Arc::new(watch::Sender::new(None)), damage }
     }
 
-    /// As [`Self::set`], with what redb said of the file.
+    /// Records a failure like [`Self::set`], from redb's error.
     pub(crate) fn set_error(&self, file: DataFile, error: &redb::Error) -> StorageFailure {
         // redb gives the error itself to the first caller only, and `PreviousIo` to later ones, one of which may be the first here.
         if let (DataFile::State, redb::Error::PreviousIo, Some(damage)) = (file, error, self.damage.get()) {
@@ -108,7 +108,7 @@ impl FailureFlag {
         self.fail(StorageFailure { file, cause: error.to_string(), damaged, no_room })
     }
 
-    /// As [`Self::set`], with what the system said of the file.
+    /// Records a failure like [`Self::set`], from an I/O error.
     pub(crate) fn set_io(&self, file: DataFile, error: &io::Error) -> StorageFailure {
         let damaged = error.kind() == io::ErrorKind::InvalidData;
         self.fail(StorageFailure { file, cause: error.to_string(), damaged, no_room: is_no_room(error) })

@@ -59,13 +59,13 @@ pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
 #[derive(Debug)]
 pub(crate) struct OpenDatabase {
     file: DataFile,
-    /// Gone once it is closed.
+    /// The database; `None` once it is closed.
     database: Option<Database>,
-    /// Ends all reading and writing of it.
+    /// Ends all reading and writing of the file.
     over: Arc<AtomicBool>,
     /// The first damage found in the file.
     damage: FirstChecksumMismatch,
-    /// Of its writes.
+    /// Paces the file's writes.
     pace: Arc<CheckpointPacer>,
 }
 

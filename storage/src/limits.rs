@@ -18,10 +18,10 @@ pub const LOG_TAIL_BYTES_MAX: u64 = 4 * 1024 * 1024;
 pub const LOG_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Most bytes that one round commits: bounds the latency of its last callback (about 30 ms here).
 pub const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// From this many bytes of entries on a round has company: one report alone has some 500.
+/// Bytes of entries from which a round counts as shared by several writers: one report alone has some 500.
 pub const LOG_COMPANY_BYTES: u64 = 2 * 1024;
-/// Behind such a round the next one begins no sooner than this after it did. A round costs the same, whatever it carries, both in the log
-/// thread and in the thread that waits for it, so two small ones cost more than the wait.
+/// Least time from the start of a round of `LOG_COMPANY_BYTES` or more to the start of the next. A round costs the same, whatever it
+/// carries, both in the log thread and in the thread that waits for it, so two small ones cost more than the wait.
 pub const LOG_ROUND_GAP: Duration = Duration::from_millis(1);
 /// Most bytes of a checkpoint that the disk is given at once, so that a round of the log does not wait for many: 16 pages, each in another
 /// place, are written in well under a millisecond.
@@ -61,14 +61,15 @@ pub const DIRTY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 pub const DIRTY_EARLY_CHECKPOINT_DIVISOR: u64 = 4;
 /// A checkpoint under way hurries when they pass the budget divided by this.
 pub const DIRTY_HURRY_DIVISOR: u64 = 2;
-/// And when log that no checkpoint covers passes its own divided by this: a start after a kill applies that.
+/// A checkpoint also hurries when log that no checkpoint covers passes the log's budget divided by this: a start after
+/// a kill applies that.
 pub const LOG_HURRY_DIVISOR: u64 = 4;
 /// Default budget of log that is not purged: bounds the disk and the re-apply at the next start.
 pub const LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Once half of the room for log behind a copy is used, writes slow down as if the rest had to last for so many seconds: a copy of a million
 /// twins and what follows it take about a minute on two busy cores.
 pub const LOG_LASTS_S: u64 = 60;
-/// But never below so many bytes of log a second, some 20,000 small updates.
+/// Slowest pace to which writes are slowed, in bytes of log a second: some 20,000 small updates.
 pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
 /// Alarms get one part in this many of the budgets for dirty rows and for the log as extra headroom. Commands may run past a bound when
 /// their rows weigh more than they did, and alarms must fit above that as well.
@@ -124,7 +125,7 @@ pub const BACKUP_REREAD_DIVISOR: u64 = 4;
 pub const BACKUP_REREAD_ROWS: usize = 640;
 /// Most rows that are read from one checkpoint to end a group: what a node writes between two checkpoints.
 pub const BACKUP_END_ROWS_MAX: usize = 64 * 1024;
-/// Most bytes of them, which are held in memory.
+/// Most bytes of the rows that end a group, which are held in memory.
 pub const BACKUP_END_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Most rounds in which a backup may find too many changed rows to end a group.
 pub const BACKUP_ROUNDS_MAX: u32 = 64;

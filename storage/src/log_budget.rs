@@ -12,7 +12,7 @@ use crate::limits::{LOG_LASTS_S, LOG_PACE_MIN, LOG_PURGE_BYTES};
 pub struct LogBudget {
     node: Arc<StorageBudgets>,
     bytes: AtomicU64,
-    /// On top of the usual, while the log is kept for a replica that was sent a copy.
+    /// Bytes allowed on top of the usual, while the log is kept for a replica that was sent a copy.
     behind_copies_max: AtomicU64,
     /// A replica that was sent a copy still needs what follows it.
     is_awaited: AtomicBool,
@@ -46,13 +46,13 @@ impl LogBudget {
         self.bytes() > LOG_PURGE_BYTES.min(self.bytes_max() / 2)
     }
 
-    /// So many bytes of log more than usual may be kept, for replicas that were sent a copy of the state.
+    /// Allows `bytes` of log more than usual to be kept, for replicas that were sent a copy of the state.
     pub fn keep_behind_copies(&self, bytes: u64) {
         self.allow_behind_copies(bytes);
         self.is_awaited.store(true, Ordering::Relaxed);
     }
 
-    /// That is over. What is there more than usual goes by and by, and no more is added to it.
+    /// Ends the extra allowance for copies. The excess goes by and by, and no more is added to it.
     pub fn end_behind_copies(&self) {
         self.is_awaited.store(false, Ordering::Relaxed);
         let left = self.bytes().saturating_sub(self.bytes_max() / 2);

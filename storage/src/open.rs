@@ -31,13 +31,13 @@ pub const FORMAT_VERSION: u32 = 4;
 /// when there is a second cell, and until then the one before, so that the way back to an earlier release stays open. Then a group may also have
 /// its rows under another number than its own.
 pub const FORMAT_READ: u32 = 5;
-/// From this format on the log is in the journal.
+/// First format in which the log is in the journal.
 const JOURNAL_SINCE: u32 = 3;
 
 const FORMAT: TableDefinition<'static, &str, u32> = TableDefinition::new("format");
 /// The table that names the node to which the file belongs. Files of earlier releases have no such table until a node claims them.
 const NODE: TableDefinition<'static, &str, &str> = TableDefinition::new("file_of_node");
-/// The one row of it.
+/// Key of the table's only row.
 const NODE_ID: &str = "id";
 
 fn kind(file: DataFile) -> &'static str {
@@ -51,9 +51,9 @@ fn kind(file: DataFile) -> &'static str {
 /// How a file was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileOpenStats {
-    /// How long it took.
+    /// Time that opening took.
     pub took: Duration,
-    /// Whether all of it had to be read, because its last commit left no account of its pages.
+    /// Whether the whole file had to be read, because its last commit left no account of its pages.
     pub walked: bool,
 }
 
@@ -162,7 +162,7 @@ pub(crate) fn node_of(database: &Database) -> Result<Option<String>, redb::Error
     })
 }
 
-/// Writes into the file whose it is.
+/// Writes the owning node's name into the file.
 pub(crate) fn claim(database: &Database, node: &str) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);

@@ -29,9 +29,9 @@ pub enum OpenError {
         path: PathBuf,
         /// Free disk space in bytes, if known.
         free_bytes: Option<u64>,
-        /// With so much it starts.
+        /// Free bytes with which the node starts.
         needed_bytes: u64,
-        /// There is nothing of a node yet that would have to stay where it is.
+        /// Whether the directory has nothing of a node yet that would have to stay there.
         is_first: bool,
     },
     /// Another process holds the file.
@@ -40,7 +40,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// Not a file of ours.
+    /// The file is not one of this program.
     #[error(
         "{path} is not a file of this program ({cause}): give the node another data directory, or move the file away"
     )]
@@ -142,7 +142,7 @@ pub enum OpenError {
         lost: PathBuf,
         /// The way in which the file was lost.
         how: FileLoss,
-        /// The one that is.
+        /// The path of the file that is left.
         left: PathBuf,
     },
     /// The files of two nodes.
@@ -155,7 +155,7 @@ pub enum OpenError {
         path: PathBuf,
         /// The node that the first file belongs to.
         node: String,
-        /// Another one.
+        /// The path of a file that belongs to another node.
         other: PathBuf,
         /// The node that the other file belongs to.
         other_node: String,
@@ -190,7 +190,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// To be sealed, and it is not.
+    /// Sealing is asked for, but the directory is not sealed.
     #[error(
         "{path} is not sealed, and a directory is sealed from its first start on or not at all: start without --encrypt-state, take a \
          backup with `twinctl backup`, and restore it with `twind restore --encrypt-state` into an empty directory"

@@ -46,8 +46,8 @@ impl StorageOptions {
         self.disk_reserve_bytes + 2 * self.log_slot_bytes + FIRST_FILES_BYTES
     }
 
-    /// As [`Self::first_start_bytes`], of a start that finds the directory as it is; `None`: no first start, as the log has all that it
-    /// needs to begin. What one that was cut short, or a restore, left counts as far as it goes.
+    /// Returns [`Self::first_start_bytes`] for a start that finds the directory as it is; `None`: no first start, as the log has all
+    /// that it needs to begin. What one that was cut short, or a restore, left counts as far as it goes.
     pub fn first_start_bytes_left(&self) -> Option<u64> {
         let bytes = |file| std::fs::metadata(self.disk.path(file)).map(|found| found.len()).ok();
         let files: Vec<Option<u64>> = DataFile::ALL.into_iter().map(bytes).collect();

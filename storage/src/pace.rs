@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use crate::limits::{HASTY_WRITE_BYTES, PACE_REST_MAX, STEADY_WRITE_BYTES};
 
-/// Of the one thread that writes the state file, shared with the callers that make it hurry.
+/// Paces the one thread that writes the state file; shared with the callers that make it hurry.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointPacer {
-    /// Otherwise it hurries: also while a node starts, as nobody is served yet.
+    /// Whether the thread takes rests. It hurries otherwise, and while a node starts, as nobody is served yet.
     is_calm: AtomicBool,
 }
 
 impl CheckpointPacer {
-    /// No more rests until [`CheckpointPacer::calm`].
+    /// Stops the rests until [`CheckpointPacer::calm`].
     pub(crate) fn hurry(&self) {
         self.is_calm.store(false, Ordering::Relaxed);
     }

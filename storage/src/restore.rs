@@ -109,7 +109,7 @@ impl Restorer {
         Ok(())
     }
 
-    /// All rows of the group were put; `covered` came with their end.
+    /// Ends a group after all its rows were put; `covered` came with their end.
     pub fn end_group(&mut self, group: CellId, covered: &Bytes) -> Result<(), RestoreError> {
         let malformed = |why: String| RestoreError::Malformed { group, why };
         let covered: CheckpointMetadata =

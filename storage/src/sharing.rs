@@ -17,7 +17,7 @@ thread_local! {
 
 /// Makes what `decode` gives [`bytes()`] to read slices of `record`, where they lie in it.
 pub(crate) fn within<T>(record: &Bytes, decode: impl FnOnce() -> T) -> T {
-    /// Also where decoding panics: the next record of this thread is another one.
+    /// Clears the thread's shared record when dropped, also if decoding panics.
     struct SharedBufferGuard;
     impl Drop for SharedBufferGuard {
         fn drop(&mut self) {
@@ -61,12 +61,12 @@ impl<'de> Visitor<'de> for SharedBytesVisitor {
     }
 }
 
-/// For `deserialize_with`: a byte string.
+/// Deserializes a byte string, for `deserialize_with`.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     deserializer.deserialize_bytes(SharedBytesVisitor)
 }
 
-/// For `deserialize_with`: a byte string, or nothing.
+/// Deserializes an optional byte string, for `deserialize_with`.
 pub(crate) fn optional_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {
     #[derive(Deserialize, Serialize)]
     #[serde(transparent)]

@@ -76,7 +76,7 @@ impl DiskSpace {
         self.waits[at(file)].load(Ordering::Relaxed)
     }
 
-    /// Is there less than the reserve?
+    /// Is the free space less than the reserve?
     pub(crate) fn is_short(&self) -> bool {
         self.waits() || self.free_bytes.load(Ordering::Relaxed) < self.reserve_bytes
     }
@@ -97,13 +97,13 @@ impl DiskSpace {
         self.pressure_below(self.reserve_bytes)
     }
 
-    /// As [`Self::pressure`], for alarms: they may take one part of the reserve. A write that waits for room holds them up, too, for it
-    /// is before them in the log.
+    /// Returns [`Self::pressure`] for alarms: they may take one part of the reserve. A write that waits for room holds them up, too,
+    /// for it is before them in the log.
     pub(crate) fn alarm_pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes - self.reserve_bytes / ALARM_RESERVE_PART)
     }
 
-    /// From here on a write waits for room, until [`Self::give_up`].
+    /// Makes writes wait for room, until [`Self::give_up`].
     pub(crate) fn be_patient(&self) {
         self.patience.be_patient();
     }

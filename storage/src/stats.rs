@@ -91,7 +91,7 @@ pub struct StorageStats {
     pub round_under_way: InProgressTimer,
     /// Time of a round: gathering it into frames, writing and syncing.
     pub round_latency: LatencyHistogram,
-    /// Of it, the time of the last write and the sync.
+    /// The part of a round's time that its last write and the sync took.
     pub commit_latency: LatencyHistogram,
     /// Durable commits of `state.redb`.
     pub checkpoints: StatCounter,

@@ -13,7 +13,7 @@ use redb::StorageBackend;
 use crate::pace::CheckpointPacer;
 use crate::stopwatch::Stopwatch;
 
-/// In front of the state's file.
+/// Wrapper that paces the writes to the state file.
 #[derive(Debug)]
 pub(crate) struct PacedFile<F> {
     inner: F,

@@ -7,7 +7,7 @@ use twin_core::numbers::CellId;
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Cell;
 
 /// The row of one cell.

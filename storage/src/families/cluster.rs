@@ -20,7 +20,7 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Cluster;
 
 const OWN: u8 = 0;
@@ -53,7 +53,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Both.
+    /// Both kinds.
     pub const ALL: [Self; 2] = [Self::Event, Self::Alarm];
 
     const fn mark(self) -> u8 {

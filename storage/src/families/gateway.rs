@@ -7,7 +7,7 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Gateway;
 
 /// The row of one gateway.

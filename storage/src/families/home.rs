@@ -7,7 +7,7 @@ use twin_core::ids::TwinId;
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Home;
 
 /// The row of one twin.

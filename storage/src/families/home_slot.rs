@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::HomeSlot;
 
 /// How many home slots there are. It is part of the data: a change moves every home row.

@@ -100,7 +100,7 @@ impl Family {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// Is this row of it in backups, and taken over by a recovery?
+    /// Is this row of the family in backups, and taken over by a recovery?
     pub fn is_backed_up(self, key: &[u8]) -> bool {
         self != Self::Cluster || !cluster::is_of_one_life(key)
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Family, KeyError};
 use crate::consensus::NodeId;
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Node;
 
 /// The row of one node.

@@ -7,7 +7,7 @@ use twin_core::ids::SiteId;
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Site;
 
 /// The row of one site.

@@ -9,7 +9,7 @@ use twin_core::ids::{SiteId, TwinId};
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::SiteDevice;
 
 /// The row of one id in its site.

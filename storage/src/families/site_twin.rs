@@ -8,7 +8,7 @@ use twin_core::ids::{SiteId, TwinId};
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::SiteTwin;
 
 /// The row of one twin in its site.
@@ -26,7 +26,7 @@ pub fn prefix_of_ids(site: &SiteId, ids: &str) -> Bytes {
     super::joined(site.as_str(), ids)
 }
 
-/// Behind all twins of a site, and before those of the next one: the key of no row.
+/// The key behind all twins of a site and before those of the next one. No row has it.
 pub fn end(site: &SiteId) -> Bytes {
     let mut end = prefix(site).to_vec();
     end.push(0xff);

@@ -7,7 +7,7 @@ use twin_core::ids::TokenName;
 
 use super::{Family, KeyError};
 
-/// This family.
+/// The key family that this module describes.
 pub const FAMILY: Family = Family::Token;
 
 /// The row of one token.

@@ -17,7 +17,7 @@ pub(super) struct ReadAhead(Option<PrefetchedEntries>);
 
 struct PrefetchedEntries {
     range: Range<u64>,
-    /// [`super::group::LogView::taken_away`] when it was begun.
+    /// [`super::group::LogView::taken_away`] when the prefetch began.
     taken_away: u64,
     entries: JoinHandle<io::Result<Vec<Entry>>>,
 }

@@ -246,7 +246,7 @@ impl GroupLog {
         places.places.drain(..gone).collect()
     }
 
-    /// Nothing is left of the group, durably. What was there is given back.
+    /// Forgets the entries of a group that was durably dropped, and returns their locations.
     pub(super) fn dropped(&self) -> Vec<EntryLocation> {
         std::mem::take(&mut self.places.lock().places).into()
     }

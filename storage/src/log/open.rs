@@ -21,14 +21,14 @@ use crate::space::DiskSpace;
 #[derive(Debug, Default)]
 pub(crate) struct StoredGroup {
     pub(super) roots: LogMetadata,
-    /// Of the last entry; the purged one if there is none.
+    /// Id of the last entry; the purged one if there is none.
     pub(super) last: Option<LogId>,
     /// The locations of the entries, from the first on.
     pub(super) places: Vec<EntryLocation>,
 }
 
 impl StoredGroup {
-    /// Up to where it is purged.
+    /// The log id up to which the log is purged.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.roots.purged
     }

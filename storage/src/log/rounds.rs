@@ -29,16 +29,16 @@ pub(crate) struct LogThread {
     file: SharedFile,
     /// `log.redb`, whose lock is kept.
     origin: OpenDatabase,
-    /// As of the last frame that was written.
+    /// Each group's metadata, as of the last frame that was written.
     roots: BTreeMap<u32, LogMetadata>,
     groups: BTreeMap<u32, Arc<GroupLog>>,
     /// Purges that wait for a checkpoint.
     purges: BTreeMap<u32, (Arc<GroupLog>, LogId)>,
     /// The last round wrote entries: that they are committed comes a little later, and nobody says so.
     expects_committed: bool,
-    /// Since the last round began.
+    /// Time since the last round began.
     last_began: Stopwatch,
-    /// Of entries in it.
+    /// Bytes of entries in the last round.
     last_bytes: u64,
     /// The frame that is being made; empty between rounds.
     frame: JournalFrameBuilder,

@@ -20,7 +20,7 @@ const MADE: (&str, u32) = ("made", 1);
 /// [`STOPPED`] -> number of the last frame. Made by the first stop; a release that does not know it leaves the number as it is, and it is
 /// still true.
 const JOURNAL_DURABLE: TableDefinition<'static, &str, u64> = TableDefinition::new("journal_durable");
-/// The one row of it.
+/// Key of the table's only row.
 const STOPPED: &str = "stopped";
 
 const KIND_VOTE: u8 = 1;

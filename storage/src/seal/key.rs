@@ -35,7 +35,7 @@ impl KeyType for DerivedKeyLength {
 }
 
 impl StateKey {
-    /// From its hexadecimal digits; white space around them does no harm.
+    /// Parses a key from hexadecimal digits, ignoring white space around them.
     pub fn from_text(text: &str) -> Result<Self, InvalidStateKey> {
         let text = text.trim();
         let mut key = [0; STATE_KEY_BYTES];

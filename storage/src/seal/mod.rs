@@ -40,7 +40,7 @@ const FORMAT: u8 = 1;
 const SALT_BYTES: usize = 32;
 const HEAD_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
-/// By how much a value grows.
+/// Bytes by which sealing makes a value grow.
 pub const SEAL_OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
 
 /// How values are sealed at rest.

@@ -30,7 +30,7 @@ pub(crate) struct CheckpointView {
     groups: ReadOnlyTable<u32, &'static [u8]>,
     seal: Option<Arc<ValueCipher>>,
     failure: FailureFlag,
-    /// Something of it could not be read.
+    /// Whether a read of the view has failed.
     is_broken: AtomicBool,
 }
 

@@ -35,7 +35,7 @@ use crate::stopwatch::Stopwatch;
 pub(crate) enum CheckpointCommand {
     /// A checkpoint before its time, because dirty rows pass their share of the budget.
     Early,
-    /// A checkpoint now, and word of it.
+    /// Makes a checkpoint now, and replies when it is done.
     Now { reply: oneshot::Sender<Result<(), StorageFailure>> },
     /// Keep earlier releases from opening the file, see [`crate::FORMAT_READ`].
     RaiseFormat { reply: oneshot::Sender<Result<(), StorageFailure>> },

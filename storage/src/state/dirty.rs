@@ -27,7 +27,7 @@ pub(super) struct DirtyRows {
 /// The ownership of the buffers behind an entry's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BufferOwnership {
-    /// Each row's own: they are shared.
+    /// Each row has its own buffers, which are shared and not copied.
     OfRows,
     /// All rows share the entry's buffer, as it was read back: rows that are kept are copied, so that none holds its whole entry.
     OfEntry,

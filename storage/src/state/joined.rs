@@ -67,10 +67,10 @@ impl JoinedRows {
     }
 }
 
-/// A page of them.
+/// A page of joined rows.
 #[derive(Debug, Default)]
 pub struct JoinedPage {
-    /// In key order.
+    /// The rows, in key order.
     pub rows: Vec<JoinedRows>,
     /// Go on after this key; `None`: there are no more.
     pub next: Option<Bytes>,

@@ -60,7 +60,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;
 
-    /// After a start, that of the durable checkpoint; openraft re-applies what the log has behind it.
+    /// Returns the applied state. After a start it is that of the durable checkpoint; openraft re-applies what the log
+    /// has behind it.
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let view = self.group.view.read();
         Ok((view.covered.applied, view.covered.membership.clone()))

@@ -1,4 +1,4 @@
-//! Three sorted layers as one: the newest layer that knows a key decides.
+//! Merges three sorted layers: the newest layer that knows a key decides.
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ struct LayerCursor<'a, E> {
 }
 
 impl<'a, E> LayerMerge<'a, E> {
-    /// Each layer must be sorted by key and name no key twice.
+    /// Creates the merge. Each layer must be sorted by key and name no key twice.
     pub(super) fn new(newest_first: Vec<Box<dyn Iterator<Item = Result<LayerRow, E>> + 'a>>) -> Result<Self, E> {
         let layers = newest_first
             .into_iter()

@@ -30,7 +30,7 @@ const FIRST_OTHER: u32 = 1 << 31;
 /// Numbers under which the groups' rows stand in the file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupKeyPrefixes {
-    /// Of groups whose rows are not under their own number.
+    /// The prefixes of groups whose rows are not under their own number.
     moved: BTreeMap<u32, u32>,
     leftovers: BTreeSet<u32>,
 }
@@ -154,7 +154,7 @@ pub(crate) fn dropped_groups(database: &Database) -> Result<Vec<u32>, redb::Erro
     Ok(read_all(&database.begin_read()?, DROPPED)?.into_iter().map(|(group, ())| group).collect())
 }
 
-/// Nothing is left of the group in the log either.
+/// Finishes dropping a group, once nothing is left of it in the log either.
 pub(crate) fn end_drop(database: &Database, group: u32) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);

@@ -200,7 +200,7 @@ impl CheckpointChunks {
 pub struct SnapshotReceiver(File);
 
 impl SnapshotReceiver {
-    /// Nothing received yet. The file takes its room on the disk of this folder.
+    /// Creates an empty receiver. The file takes its room on the disk of this folder.
     pub fn create_in(folder: &Path) -> io::Result<Self> {
         // Copies of several groups may arrive at once: the name is free again when the next one is made.
         static NAMING: Mutex<()> = Mutex::new(());
@@ -218,7 +218,8 @@ impl SnapshotReceiver {
         self.0.write_all(chunk)
     }
 
-    /// All chunks are here. Whether they are whole is checked at install, before anything changes.
+    /// Finishes receiving, once all chunks are here. Whether they are whole is checked at install, before anything
+    /// changes.
     pub fn finish(mut self) -> io::Result<SnapshotData> {
         self.0.seek(SeekFrom::Start(0))?;
         Ok(SnapshotData(SnapshotSource::Received(self.0)))

@@ -20,7 +20,7 @@ pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition:
 /// [`DURABLE`] -> number of the last frame of the journal that was durable when the checkpoint was written. Files of earlier releases have
 /// no such table until their first checkpoint; an earlier release leaves the number as it is, and it is still true.
 const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journal");
-/// The one row of it.
+/// Key of the table's only row.
 const DURABLE: &str = "durable";
 
 pub(crate) const fn rows(family: Family) -> RowTable {
@@ -32,7 +32,7 @@ pub(crate) const fn rows(family: Family) -> RowTable {
 pub(crate) struct CheckpointMetadata {
     pub(crate) applied: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    /// Without it, a restarted replica could apply an entry that the others refuse.
+    /// The chain link. Without it, a restarted replica could apply an entry that the others refuse.
     pub(crate) chain: ChainLink,
 }
 

@@ -19,7 +19,7 @@ use crate::space::FileSpace;
 /// A slot that holds less than one part in so many of what it could is emptied into another one before the file grows.
 const SPARSE_PART: u64 = 4;
 
-/// So many frames that are full fit into a slot.
+/// The least number of full frames that fit into a slot.
 const FRAMES_A_SLOT_MIN: u64 = 8;
 
 /// A part of the file.
@@ -27,7 +27,7 @@ const FRAMES_A_SLOT_MIN: u64 = 8;
 pub(super) struct JournalSlot {
     /// The order in which slots were begun, from 1; 0: never.
     pub(super) sequence: u64,
-    /// Entries in it that are of use.
+    /// Entries in the slot that are still of use.
     entries: u64,
     /// Total bytes of the slot's live entries.
     bytes: u64,
@@ -84,7 +84,7 @@ impl Journal {
         FRAME_BYTES.min((self.header.slot_bytes / FRAMES_A_SLOT_MIN) as usize)
     }
 
-    /// Writes whose file it is, durably.
+    /// Writes the owning node's name into the header, durably.
     pub(crate) fn claim(&mut self, node: &str) -> io::Result<()> {
         self.header.node = Some(node.to_owned());
         self.header.opening += 1;
@@ -117,7 +117,7 @@ impl Journal {
         Ok(())
     }
 
-    /// All frames are on the disk.
+    /// Notes that all frames are on the disk.
     pub(super) fn is_durable(&mut self) {
         self.durable = self.last;
         self.durable_told.store(self.durable, Ordering::Release);

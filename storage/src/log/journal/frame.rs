@@ -72,11 +72,11 @@ impl JournalItem {
 /// The header fields that identify a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JournalFrameHeader {
-    /// Of the slot that it is in.
+    /// The sequence number of the frame's slot.
     pub(super) sequence: u64,
     /// The previous frame's number plus one.
     pub(super) number: u64,
-    /// All frames up to this number were durable when it was written.
+    /// The number up to which all frames were durable when this one was written.
     pub(super) durable: u64,
     /// During which opening of the file it was written.
     pub(super) opening: u64,
@@ -90,7 +90,7 @@ pub(in crate::log) struct JournalFrameBuilder {
 }
 
 impl JournalFrameBuilder {
-    /// An empty one.
+    /// Creates an empty frame.
     pub(in crate::log) fn new() -> Self {
         Self { bytes: vec![0; HEAD_BYTES], items: Vec::new() }
     }
@@ -108,7 +108,7 @@ impl JournalFrameBuilder {
         &self.bytes[item.at as usize..(item.at + item.bytes) as usize]
     }
 
-    /// Is it full, so that more should go into another one?
+    /// Is the frame full, so that more should go into another one?
     pub(in crate::log) fn is_full(&self, bytes_max: usize) -> bool {
         self.bytes.len() >= bytes_max || self.items.len() >= FRAME_ITEMS_MAX
     }
@@ -153,7 +153,7 @@ impl JournalFrameBuilder {
         &self.bytes
     }
 
-    /// Makes it empty again.
+    /// Empties the frame.
     pub(in crate::log) fn clear(&mut self) {
         self.bytes.truncate(HEAD_BYTES);
         self.items.clear();
@@ -177,7 +177,7 @@ pub(super) struct ParsedJournalFrame {
 }
 
 impl ParsedJournalFrame {
-    /// Does it hold what its items say?
+    /// Does the frame hold what its items say?
     pub(super) fn is_whole(&self, file: &dyn StorageBackend, at: u64) -> io::Result<bool> {
         for item in &self.items {
             match item.place(at).read(file) {
@@ -190,7 +190,7 @@ impl ParsedJournalFrame {
     }
 }
 
-/// Could a frame begin with this?
+/// Could a frame begin with these bytes?
 pub(super) fn begins_like_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }

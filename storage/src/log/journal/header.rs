@@ -15,7 +15,7 @@ const COPY_BYTES: u64 = 4096;
 const MAGIC: &[u8; 16] = b"twinmesh journal";
 /// Format of the file. Raised with any change that an older release cannot read.
 pub(crate) const JOURNAL_VERSION: u32 = 2;
-/// From this version on the check is of the version as well.
+/// First version whose check covers the version as well.
 const CHECKED_VERSION_SINCE: u32 = 2;
 /// Magic, version, check and length stand before what the header says.
 const PREFIX_BYTES: usize = 28;
@@ -50,16 +50,16 @@ pub(super) enum FoundHeader {
     /// The file is empty.
     Nothing,
     Whole(JournalHeader),
-    /// Of a newer release.
+    /// The header is of a newer release.
     Newer(u32),
-    /// Not a file of ours.
+    /// The file is not a journal.
     Foreign,
     /// Both copies are damaged.
     Damaged,
 }
 
 impl JournalHeader {
-    /// Writes it over the older copy, durably.
+    /// Writes the header over its older copy, durably.
     pub(super) fn write(&self, file: &dyn StorageBackend) -> io::Result<()> {
         let said = rmp_serde::to_vec_named(self).map_err(io::Error::other)?;
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + said.len());

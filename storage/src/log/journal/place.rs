@@ -7,7 +7,7 @@ use redb::StorageBackend;
 /// The location of an entry's record in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::log) struct EntryLocation {
-    /// From the beginning of the file.
+    /// Offset from the beginning of the file.
     pub(in crate::log) at: u64,
     pub(in crate::log) bytes: u32,
     /// CRC-32 of the record.

@@ -110,7 +110,7 @@ impl Journal {
     }
 }
 
-/// For this process alone.
+/// Locks the file for this process alone.
 fn lock(file: &dyn StorageBackend) -> io::Result<()> {
     match file.try_lock_range(Bound::Included(0), Bound::Unbounded) {
         // Where there are no locks redb does without as well.
@@ -125,17 +125,17 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
 struct SlotFrameReader<'a> {
     file: &'a dyn StorageBackend,
     sequence: u64,
-    /// Openings of frames do not pass this.
+    /// The highest opening that a frame may have.
     opening_max: u64,
     at: u64,
     /// End of the slot.
     end: u64,
-    /// Of the frame before.
+    /// The header of the previous frame.
     last: Option<frame::JournalFrameHeader>,
 }
 
 impl SlotFrameReader<'_> {
-    /// The next frame, where it is; `None`: it is not there, or not whole.
+    /// Reads the next frame, with its position; `None`: it is not there, or not whole.
     fn next(&mut self, looks_inside: bool) -> io::Result<Option<(u64, ParsedJournalFrame)>> {
         let at = self.at;
         let Some(found) = frame::read(self.file, at, self.end)? else { return Ok(None) };

@@ -23,7 +23,7 @@ pub struct BackupRow {
     pub value: Option<Bytes>,
 }
 
-/// Rows on their way into a backup.
+/// A chunk of rows encoded for a backup.
 #[derive(Debug, Default)]
 pub(super) struct RowsChunk {
     pub(super) count: u32,

@@ -22,7 +22,7 @@ use crate::state::checkpoint::CheckpointCommand;
 use crate::state::group::StateShared;
 use crate::state::tables::{CheckpointMetadata, row_key};
 
-/// Why there is no backup, or no more of it.
+/// The reason why a backup cannot begin or go on.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// Another backup is under way. Only one runs at a time, as each reads the whole file.
@@ -89,10 +89,10 @@ pub enum BackupChunk {
     Rows {
         /// How many.
         count: u32,
-        /// About [`BACKUP_CHUNK_BYTES`] of them.
+        /// Encoded rows, about [`BACKUP_CHUNK_BYTES`].
         bytes: Bytes,
     },
-    /// That were all rows of the group.
+    /// The end of the group's rows.
     End {
         /// The group.
         group: CellId,

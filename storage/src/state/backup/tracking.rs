@@ -20,7 +20,7 @@ pub(super) enum BackupReadProgress {
     Nothing,
     /// Up to this row, which is included.
     UpTo(RowName),
-    /// All of it.
+    /// The whole group was read.
     All,
 }
 
@@ -98,7 +98,7 @@ impl BackupChangeTracker {
         }
     }
 
-    /// All rows of a group were replaced at once: no backup of it can go on.
+    /// Notes that all rows of a group were replaced at once: no backup of it can go on.
     pub(in crate::state) fn replaced(&mut self, group: CellId) {
         if self.group == Some(group) {
             self.broken = Some(BackupInterruption::Replaced(group));
@@ -106,7 +106,7 @@ impl BackupChangeTracker {
         }
     }
 
-    /// Changes come faster than they are taken.
+    /// Interrupts the backup, since changes come faster than it takes them.
     pub(super) fn overtaken(&mut self) {
         self.broken = Some(BackupInterruption::Overtaken);
         self.changed.clear();
