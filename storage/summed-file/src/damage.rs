@@ -53,7 +53,7 @@ impl ChecksumMismatch {
         error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()).is_some()
     }
 
-    /// Of a page that does not have its sum, by its place in the group.
+    /// Describes a page that does not have its sum, by its place in the group.
     pub(crate) fn of(file: &dyn StorageBackend, group: u64, at: usize, sums: &ChecksumBlock) -> Self {
         let (page, block) = (page_within(group, at) / PAGE_BYTES, sums_at(group) / PAGE_BYTES);
         // What cannot be read says nothing.

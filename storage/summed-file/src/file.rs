@@ -26,7 +26,8 @@ pub struct ChecksummedFile {
 }
 
 impl ChecksummedFile {
-    /// Over a file that is empty, or was written so. Any other is an error of the kind `InvalidData`: a [`ChecksumMismatch`] if the rest of it is ours.
+    /// Wraps a file that is empty, or was written with checksums. Any other is an error of the kind `InvalidData`: a [`ChecksumMismatch`] if the rest
+    /// of it is ours.
     pub fn new(file: Box<dyn StorageBackend>) -> io::Result<Self> {
         if file.len()? > 0 {
             let mut begin = [0; MAGIC.len()];
@@ -68,12 +69,12 @@ impl ChecksummedFile {
         Ok(())
     }
 
-    /// In one write, so that neither sum nor header is there alone.
+    /// Writes the header and its sum in one write, so that neither sum nor header is there alone.
     fn write_header(&self, header: &[u8]) -> io::Result<()> {
         self.file.write(HEADER_AT, &[&header_sum(header), header].concat())
     }
 
-    /// First page and number of them.
+    /// Returns the first page of a range, and the number of its pages.
     fn pages(offset: u64, bytes: usize) -> io::Result<(u64, u64)> {
         let bytes = bytes as u64;
         if offset == 0 || !offset.is_multiple_of(PAGE_BYTES) || !bytes.is_multiple_of(PAGE_BYTES) {

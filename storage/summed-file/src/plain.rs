@@ -14,7 +14,7 @@ const HEADER_BYTES: usize = 320;
 /// Bytes that are copied at once.
 const COPIED_BYTES: u64 = 256 * PAGE_BYTES;
 
-/// Is it one?
+/// Is the file a plain redb file, without checksums?
 pub fn is_plain(file: &dyn StorageBackend) -> io::Result<bool> {
     let mut begin = [0; MAGIC.len()];
     if file.len()? < begin.len() as u64 {

@@ -14,7 +14,7 @@ use crate::place::{GROUP_PAGES, PAGE_BYTES, sums_at};
 #[derive(Debug)]
 pub(crate) struct ChecksumBlock {
     sums: Box<[AtomicU32]>,
-    /// Since they were written last.
+    /// Whether the sums changed since they were last written.
     changed: AtomicBool,
 }
 
@@ -37,7 +37,7 @@ impl ChecksumBlock {
         self.changed.store(true, Ordering::Release);
     }
 
-    /// As they are written, if they changed. What changes meanwhile is written the next time.
+    /// Returns the encoded sums, if they changed. What changes meanwhile is written the next time.
     fn take_changed(&self) -> Option<Vec<u8>> {
         self.changed
             .swap(false, Ordering::AcqRel)
