@@ -9,9 +9,9 @@ use crate::limits::READ_BYTES;
 /// The encoding of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// Behind a byte-order mark of this many bytes.
+    /// UTF-8, behind a byte-order mark of this many bytes.
     Utf8 { mark_bytes: u64 },
-    /// Any other, to be decoded as a whole.
+    /// Any other encoding, to be decoded as a whole.
     Other(&'static encoding_rs::Encoding),
     /// A spreadsheet's own file.
     Workbook,

@@ -6,7 +6,7 @@ pub const ROW_BYTES_MAX: u64 = 64 * 1024;
 pub const READ_BYTES: usize = 16 * 1024;
 /// Bytes among which the names of the columns are looked for: the longest row, with room for titles above it.
 pub const HEAD_BYTES_MAX: usize = 2 * ROW_BYTES_MAX as usize;
-/// Rows among which they are looked for: instruments write some dozen lines about themselves first.
+/// Rows among which the names of the columns are looked for: instruments write some dozen lines about themselves first.
 pub const HEAD_ROWS_MAX: usize = 200;
 /// Largest file that is not in UTF-8, in bytes. It is held in memory, and a spreadsheet's million rows have less.
 pub const RECODED_BYTES_MAX: u64 = 256 * 1024 * 1024;

@@ -21,7 +21,7 @@ pub struct TableRows {
 /// The position of a row in the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowPosition {
-    /// To read from this row on.
+    /// The start from which to read from this row on.
     pub start: TableStart,
     /// The row is the last one and has no line end: whoever writes the file may still be writing it.
     pub is_torn: bool,

@@ -18,7 +18,7 @@ pub struct TableStart {
     pub separator: u8,
     /// The line of the first row, from 1.
     pub line: u64,
-    /// Bytes of the text before it.
+    /// Bytes of the text before the first row.
     pub(crate) byte: u64,
 }
 
