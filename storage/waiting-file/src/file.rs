@@ -23,7 +23,7 @@ pub trait FreeSpace: Debug + Send + Sync + 'static {
         false
     }
 
-    /// So much was written here.
+    /// Notes that `bytes` were written at `offset`.
     fn wrote(&self, offset: u64, bytes: u64) {
         let _ = (offset, bytes);
     }
@@ -52,7 +52,7 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 impl<R: FreeSpace> SpaceWaitingFile<R> {
-    /// In front of this file.
+    /// Wraps a file.
     pub fn new(inner: Box<dyn StorageBackend>, room: R) -> Self {
         Self { inner, room }
     }

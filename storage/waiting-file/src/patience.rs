@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-/// May writes wait? Not while their file is opened or closed: the caller gets the error at once. So there is none at first.
+/// Decides whether writes may wait for room. They may not at first, nor while their file is opened or closed: the caller
+/// gets the error at once.
 #[derive(Debug, Default)]
 pub struct WriteWaitSwitch {
     patient: Mutex<bool>,
@@ -12,7 +13,7 @@ pub struct WriteWaitSwitch {
 }
 
 impl WriteWaitSwitch {
-    /// From here on writes wait, until [`Self::give_up`].
+    /// Makes writes wait, until [`Self::give_up`].
     pub fn be_patient(&self) {
         *self.patient.lock() = true;
     }
