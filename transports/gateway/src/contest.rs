@@ -43,7 +43,7 @@ impl DeviceContention {
         self.newest
     }
 
-    /// Not asked for before this.
+    /// The time before which the device is not asked for again.
     pub(crate) fn yields_until(&self) -> Duration {
         self.yields_until
     }
@@ -73,7 +73,8 @@ impl DeviceContention {
         if was_overtaken { self.lost(now) } else { self.yields_until }
     }
 
-    /// Another gateway took the device over. When to ask again. Within a pause it is the loss that led to it.
+    /// Notes that another gateway took the device over, and returns when to ask again. A loss within a pause counts as
+    /// the one that began it.
     pub(crate) fn lost(&mut self, now: Duration) -> Duration {
         if now >= self.yields_until {
             let kept = now.saturating_sub(self.yields_until);

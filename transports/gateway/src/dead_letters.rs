@@ -34,7 +34,8 @@ pub struct Replayed {
 }
 
 impl Gateway {
-    /// Dead letters after this one, oldest first: at most so many, and no more than [`DEAD_LETTERS_PAGE_MAX`].
+    /// Returns the dead letters after `after`, oldest first: up to `at_most`, and no more than
+    /// [`DEAD_LETTERS_PAGE_MAX`].
     ///
     /// At most [`DEAD_LETTERS_MAX`] are kept, and of so many bytes ([`crate::limits::DEAD_LETTERS_BYTES_MAX`]); beyond, the oldest go and
     /// are counted.

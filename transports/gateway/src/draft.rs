@@ -30,8 +30,8 @@ use crate::patch::encode_patch;
 pub struct Report {
     /// The device.
     pub twin: TwinId,
-    /// Merge patch of its `reported`: null removes, arrays are replaced whole. Shared, so that who reports the same to many, or again,
-    /// copies nothing.
+    /// Merge patch of the twin's `reported`: null removes, arrays are replaced whole. Shared, so that who reports the same to many, or
+    /// again, copies nothing.
     pub patch: Arc<Value>,
     /// The report's position in its source, if it is replayed from one.
     pub source: Option<SourcePosition>,
@@ -53,7 +53,7 @@ impl Report {
         Self { twin, patch: patch.into(), source: None }
     }
 
-    /// That stands at this position of its source.
+    /// Sets the report's position in its source.
     #[must_use]
     pub fn at(mut self, source: impl Into<Arc<str>>, position: u64) -> Self {
         self.source = Some(SourcePosition { source: source.into(), position });
@@ -125,7 +125,7 @@ pub(crate) fn rejected(path: &Path, version: Version, reason: &str) -> Result<Bo
     Ok(Body::State(StateBody::DesiredRejected { path: path.clone(), version, reason: reason.to_owned() }))
 }
 
-/// From serde_json's value, which holds integers that no document may.
+/// Converts a `serde_json` value, which may hold integers that no document may.
 pub(crate) fn value_of(json: &serde_json::Value) -> Result<Value, ReportError> {
     Value::deserialize(json).map_err(|error| {
         ReportError::Invalid(Refusal::Rule(RuleViolation {

@@ -27,7 +27,7 @@ pub enum OpenError {
     /// The thread that writes the outbox.
     #[error("cannot start the thread that writes the outbox: {0}")]
     Thread(std::io::Error),
-    /// No random bytes.
+    /// The system gave no random bytes.
     #[error(transparent)]
     Entropy(#[from] twin_transports::entropy::EntropyError),
 }
@@ -38,7 +38,7 @@ pub enum ReportError {
     /// The message breaks a rule for documents, names or payloads, so the node would refuse it.
     #[error(transparent)]
     Invalid(#[from] Refusal),
-    /// The outbox does not take it.
+    /// The outbox does not take the message.
     #[error(transparent)]
     Append(#[from] AppendError),
     /// The message was accepted, but the disk failed before it was durable: whether it takes effect is unknown.

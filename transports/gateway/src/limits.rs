@@ -32,7 +32,7 @@ pub const GARBAGE_PART: u64 = 8;
 pub const REWRITES_MAX: usize = 8;
 /// Paths that have numbers. Beyond, a body carries its further paths itself and is translated when it is sent.
 pub const DICTIONARY_PATHS_MAX: usize = 2048;
-/// Bytes of those paths: all of them fit a batch together with its messages.
+/// Most bytes of the dictionary's paths: all of them fit a batch together with its messages.
 pub const DICTIONARY_BYTES_MAX: usize = 128 * 1024;
 /// Rows kept in memory so that sending need not read the disk; beyond, the oldest are read when their turn comes.
 pub const WINDOW_BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -48,7 +48,7 @@ pub const PATIENCE_MIN: Duration = Duration::from_millis(25);
 pub const NEAR_ACK_MAX: Duration = Duration::from_millis(10);
 /// The amount by which one slow ack may raise the usual ack time, on top of doubling it.
 pub const ACK_TIME_STEP: Duration = Duration::from_millis(1);
-/// From this size on commits keep account of the file's pages, so that it is open at once after a kill: see
+/// File size from which commits keep account of the file's pages, so that it is open at once after a kill: see
 /// `outbox/writer.rs`. Below, reopening takes about a millisecond for each megabyte.
 pub const QUICK_REPAIR_FROM_BYTES: u64 = 16 * 1024 * 1024;
 /// Cache of the outbox file. Appends touch few pages.
@@ -59,7 +59,7 @@ pub const IDLE_FLUSH_AFTER: Duration = Duration::from_millis(500);
 
 /// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// Before this a report that was refused for want of room need not be tried again: people make room.
+/// Time before which a report that was refused for want of room need not be tried again: people make room.
 pub const DISK_FULL_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The disk's block size: bytes written are counted in whole blocks.
 pub const DISK_BLOCK_BYTES: u64 = 4096;
@@ -72,17 +72,17 @@ pub const HELD_LOOK_MAX: usize = 64;
 pub const FLASH_BYTES_PER_DAY_MIN: u64 = 16 * 1024 * 1024;
 /// Flash is scarce once less than this part of the day's budget is left.
 pub const FLASH_SCARCE_PART: i64 = 2;
-/// This part of the day's budget is kept for events: state that would need a write is refused below it.
+/// Events keep one part in this many of the day's flash budget: state that would need a write is refused below it.
 pub const FLASH_RESERVE_PART: i64 = 8;
 /// The remaining flash budget is saved to the file whenever one part in this many has been used; each save costs a page.
 pub const FLASH_STEP_PART: i64 = 64;
 /// Longest patience with acks where flash is scarce: a caller waits so long for a node that is busy or far, instead of a write.
 pub const FLASH_PATIENCE_MAX: Duration = Duration::from_secs(10);
-/// Without a link, longest that a commit waits for more to go with it where flash is scarce.
+/// Longest time that a commit waits for more to go with it, where flash is scarce and there is no link.
 pub const FLASH_GATHER_MAX: Duration = Duration::from_secs(1);
 /// How much longer removals wait there for a commit to ride along with: a crash before only sends again.
 pub const FLASH_IDLE_FLUSH_MAX: Duration = Duration::from_secs(60);
-/// Before this a report that was refused for want of budget need not be tried again.
+/// Time before which a report that was refused for want of budget need not be tried again.
 pub const FLASH_RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 
 /// Dead letters kept, the oldest go first (and are counted).
@@ -103,7 +103,7 @@ pub const BATCH_BYTES_MAX: u64 = 512 * 1024;
 /// Bytes that a session which goes through another gateway may have under way, alarms aside, however slow the way is: what a link by TCP leaves
 /// unsent.
 pub const CARRIED_BYTES_MIN: u64 = 32 * 1024;
-/// And however quick it is: 100 Mbit/s for a third of a second.
+/// Most bytes that a relayed session may have under way, however quick the way is: 100 Mbit/s for a third of a second.
 pub const CARRIED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Data in flight on a relayed session may delay an alarm by about this long.
 pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -126,7 +126,7 @@ pub const RECONNECT_CAP_MIN: Duration = Duration::from_millis(500);
 pub const RECONNECT_MAX: Duration = Duration::from_secs(30);
 /// Nodes that one gateway keeps: several times what a cluster has.
 pub const NODES_MAX: usize = 16;
-/// Longest address of one: a host name has at most 253 bytes, and a port 5.
+/// Longest address of a node: a host name has at most 253 bytes, and a port 5.
 pub const NODE_ADDRESS_BYTES_MAX: usize = 260;
 /// Largest file of the nodes that the cluster named: so many with the longest names, and a CA.
 pub const NODES_FILE_BYTES_MAX: u64 = 32 * 1024;
@@ -136,23 +136,25 @@ pub const ADDRESSES_MAX: usize = 2 * NODES_MAX;
 pub const NEXT_NODE_AFTER: Duration = Duration::from_millis(300);
 /// TCP is tried alongside QUIC once a node has not answered by QUIC for this long, over all attempts.
 pub const QUIC_SILENCE_MAX: Duration = Duration::from_secs(2);
-/// In each attempt QUIC is asked so much earlier than TCP: some round trips.
+/// Time by which QUIC is asked earlier than TCP in each attempt: some round trips.
 pub const QUIC_HEAD_START: Duration = Duration::from_millis(300);
-/// A session that goes by TCP tries QUIC again after this time, and then after twice as long each time...
+/// A session that goes by TCP tries QUIC again after this time, and then after twice as long each time.
 pub const QUIC_AGAIN_MIN: Duration = Duration::from_secs(10);
-/// ...up to this.
+/// Longest pause before a session that goes by TCP tries QUIC again.
 pub const QUIC_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
 /// How long a session whose stream has ended waits for the reason, which may come just after.
 pub const REASON_PAUSE: Duration = Duration::from_millis(100);
 /// How long a node may take at least from the hello to the welcome before another one is tried that is there as well.
 pub const WELCOME_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Or so many times what the connection took, whichever is longer: it is twice the round trips, and a commit.
+/// The welcome may take this many times what the connection took, if that is longer than `WELCOME_TIMEOUT_MIN`: it is
+/// twice the round trips, and a commit.
 pub const WELCOME_CONNECTS: u32 = 4;
 /// Shortest pause before standbys are asked again whether one of them has become active.
 pub const STANDBY_PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Longest, unless there has been no active node for long: [`RECONNECT_CAP_MIN`] then says more.
 pub const STANDBY_PAUSE_MAX: Duration = Duration::from_millis(1_250);
-/// For so long after a node has said that another one takes over, standbys are asked again after [`RECONNECT_BASE`], and ever longer pauses.
+/// For this long after a node has said that another one takes over, standbys are asked again after [`RECONNECT_BASE`], and ever longer
+/// pauses.
 pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
 /// How long the first attempt may take, welcome included; later ones have twice as long as the one before, up to
 /// [`CONNECT_TIMEOUT`]. Some round trips of a mobile network.
@@ -221,7 +223,7 @@ pub const FAREWELL_TIMEOUT: Duration = Duration::from_millis(500);
 pub const HOLDER_ASK_EVERY: Duration = Duration::from_millis(300);
 /// A neighbour that has not answered within this time does not: many round trips of a LAN.
 pub const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(1);
-/// For a count of the neighbours that reach a gateway they have less: the node waits for it.
+/// Time that neighbours have to answer a count of those that reach a gateway: short, since the node waits for it.
 pub const REACH_TIMEOUT: Duration = Duration::from_millis(150);
 /// A neighbour that asked within this time reaches the gateway: those that go through it ask ten times as often.
 pub const ASKED_LATELY: Duration = Duration::from_secs(3);
@@ -241,21 +243,22 @@ pub const PASSENGERS_LEAVE_WITHIN: Duration = Duration::from_secs(5);
 pub const NEIGHBOURS_ASKED_AFTER: Duration = Duration::from_secs(3);
 /// Neighbours asked in each round. A gateway that knows of a possible relay starts asking after the time that its own link usually takes.
 pub const NEIGHBOURS_ASKED_MAX: usize = 8;
-/// So many of them are tried at once.
+/// Neighbours that are tried at once.
 pub const NEIGHBOURS_AT_ONCE: usize = 4;
-/// Pause between rounds; twice as long each time that all were asked...
+/// Pause between rounds; twice as long each time that all were asked.
 pub const NEIGHBOURS_AGAIN_MIN: Duration = Duration::from_millis(100);
-/// ...up to this. One that was away and has a link again is asked at once.
+/// Longest pause between rounds. A neighbour that was away and has a link again is asked at once.
 pub const NEIGHBOURS_AGAIN_MAX: Duration = Duration::from_secs(5);
 /// How long a gateway has to pass a neighbour on to the one that it goes through itself: less than [`NEIGHBOUR_TIMEOUT`], which is the asker's.
 pub const PASSED_ON_WITHIN: Duration = Duration::from_millis(700);
-/// Pause after the neighbours were written down; twice as long each time...
+/// Pause after the neighbours were written down; twice as long each time.
 pub const NEIGHBOURS_KEPT_AGAIN_MIN: Duration = Duration::from_secs(1);
-/// ...up to this: a hundred small files a day where the uplink changes hands all the time.
+/// Longest pause after the neighbours were written down: a hundred small files a day where the uplink changes hands all
+/// the time.
 pub const NEIGHBOURS_KEPT_AGAIN_MAX: Duration = Duration::from_secs(10 * 60);
-/// Pause after another way was tried in vain; twice as long after each further time...
+/// Pause after another way was tried in vain; twice as long after each further time.
 pub const OTHER_WAY_AGAIN_MIN: Duration = Duration::from_millis(500);
-/// ...up to this.
+/// Longest pause after another way was tried in vain.
 pub const OTHER_WAY_AGAIN_MAX: Duration = Duration::from_secs(60);
 /// How long a gateway that stops waits for those who go through it to take another way: some handshakes and commits, and a node that fails over
 /// meanwhile.
@@ -268,7 +271,7 @@ pub const NEIGHBOURS_FILE_BYTES_MAX: u64 = 64 * 1024;
 pub const HEARTBEAT_INTERVALS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(60);
 
-/// So much before the holder of the uplink those who go through it send their heartbeats: longer than they take in a LAN, so that all share a
+/// Time by which relayed gateways send their heartbeats ahead of the uplink's holder: longer than they take in a LAN, so that all share a
 /// packet.
 pub const HEARTBEATS_LEAD: Duration = Duration::from_millis(18);
 /// From so much before it on they wait for it: two clocks may not agree to the millisecond.
@@ -283,10 +286,10 @@ pub const GOODBYE_PAUSE: Duration = Duration::from_millis(5);
 
 /// Notes of when messages were appended are this far apart at least: the age of a backlog is right by as much.
 pub const AGE_NOTE_EVERY: Duration = Duration::from_secs(1);
-/// Most of these notes: a kilobyte.
+/// Most notes of when messages were appended: a kilobyte.
 pub const AGE_NOTES_MAX: usize = 64;
 
 /// Round trips that are timed to each node of a survey. The shortest counts: the others waited in some queue.
 pub const PROBES: usize = 3;
-/// Longest wait for one of them: twice the round trip by a geostationary satellite.
+/// Longest wait for a probe: twice the round trip by a geostationary satellite.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);

@@ -28,7 +28,7 @@ pub struct MethodCall {
 pub struct MethodAnswer {
     /// HTTP-like: 200 is good.
     pub status: u16,
-    /// For the caller.
+    /// The payload for the caller.
     pub payload: Value,
 }
 
@@ -51,7 +51,7 @@ pub(crate) type MethodHandler =
 /// Handlers by name.
 pub(crate) struct MethodHandlers {
     handlers: RwLock<HashMap<String, MethodHandler>>,
-    /// Bounds those that run.
+    /// Bounds the handlers that run at once.
     pub(crate) running: Arc<Semaphore>,
 }
 

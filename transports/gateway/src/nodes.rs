@@ -29,7 +29,7 @@ pub enum NodeListError {
         /// The reason why the address is invalid.
         why: &'static str,
     },
-    /// There are too many.
+    /// The list has too many nodes.
     #[error("{count} nodes are more than a gateway asks: name {NODES_MAX} of them")]
     TooMany {
         /// How many there are.
@@ -79,7 +79,7 @@ impl fmt::Display for NodeList {
     }
 }
 
-/// Is it one address?
+/// Is the text the address of a single node?
 pub(crate) fn is_node(address: &str) -> bool {
     !address.contains(',') && check(address).is_ok()
 }

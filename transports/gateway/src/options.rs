@@ -32,7 +32,8 @@ pub struct Options {
     pub outbox_bytes_max: u64,
     /// May unsent reports of a device be merged near the cap?
     pub coalesce: bool,
-    /// At the cap, and where the disk is full or the flash budget used up, do `report` and its like wait rather than fail?
+    /// Whether `report` and its like wait rather than fail when the outbox is at its cap, the disk is full or the flash
+    /// budget is used up.
     pub wait_at_cap: bool,
     /// May a message be sent while its append is on its way to the disk? It saves the time of an fsync, and where acks come soon the
     /// fsync. A message that a crash forgets may then have had its effect: `report_at` never uses it.

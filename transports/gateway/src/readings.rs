@@ -39,7 +39,7 @@ enum ReadLinkState {
 struct PendingRead {
     twins: Vec<TwinId>,
     results: Vec<Option<Result<TwinView, Refusal>>>,
-    /// So many of them are still to come.
+    /// The number of results still to come.
     left: usize,
     deadline: Duration,
     reply: oneshot::Sender<ReadResults>,
@@ -57,7 +57,7 @@ struct TwinRange {
 #[derive(Debug)]
 struct SentReadFrame {
     runs: Vec<TwinRange>,
-    /// Twins of it that are answered.
+    /// The number of the frame's twins that are answered.
     answered: usize,
 }
 
@@ -82,7 +82,7 @@ impl CompletedRead {
     }
 }
 
-/// All readings under way.
+/// The reads of twins that are under way.
 #[derive(Debug, Default)]
 pub(crate) struct PendingReads {
     link: ReadLinkState,
@@ -90,11 +90,11 @@ pub(crate) struct PendingReads {
     next_ask: u64,
     /// Twins of all asks.
     twins: usize,
-    /// To be sent, oldest first.
+    /// The twins to be asked for, oldest first.
     waiting: VecDeque<TwinRange>,
-    /// Twins of those.
+    /// The number of twins in `waiting`.
     waiting_twins: usize,
-    /// To be sent at a time, for the node said so.
+    /// The twins to be asked for at a later time that the node named.
     later: BTreeMap<Duration, Vec<TwinRange>>,
     sent: HashMap<u64, SentReadFrame, RandomState>,
     next_request: u64,
@@ -165,7 +165,7 @@ impl PendingReads {
         self.link = ReadLinkState::Replacing;
     }
 
-    /// There will be no session for now.
+    /// Notes that there will be no session for now.
     pub(crate) fn away(&mut self) {
         self.link = ReadLinkState::Away;
     }
@@ -228,7 +228,7 @@ impl PendingReads {
         Ok(OutgoingReadFrame { request: self.next_request, twins })
     }
 
-    /// An answer, or a part of one. Says which calls are answered now, and whether the request is.
+    /// Handles an answer, or a part of one. Says which calls are answered now, and whether the request is.
     pub(crate) fn answered(&mut self, views: Views, now: Duration) -> (Vec<CompletedRead>, bool) {
         let Views { request, first, results } = views;
         let Some(mut sent) = self.sent.remove(&request) else { return (Vec::new(), false) };
@@ -303,7 +303,7 @@ impl PendingReads {
 }
 
 impl PendingRead {
-    /// All of it is there.
+    /// Completes the read, once all its results are there.
     fn answer(self) -> CompletedRead {
         CompletedRead { reply: self.reply, results: self.results.into_iter().flatten().collect() }
     }

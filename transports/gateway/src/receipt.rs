@@ -53,7 +53,7 @@ impl Receipt {
         self.shared.core.lock().twin_mut(self.twin).fate(self.class, self.stay, self.number)
     }
 
-    /// The stay that stamped it.
+    /// The stay that stamped the message.
     pub fn stay(&self) -> Stay {
         self.stay
     }
@@ -64,7 +64,7 @@ impl Receipt {
     }
 }
 
-/// Many messages in the outbox, as one.
+/// A single receipt for many messages in the outbox.
 #[derive(Clone)]
 pub struct Receipts {
     pub(crate) shared: Arc<GatewayShared>,
@@ -99,7 +99,7 @@ impl Receipts {
         self.stamped.len()
     }
 
-    /// None at all?
+    /// Are there no messages?
     pub fn is_empty(&self) -> bool {
         self.stamped.is_empty()
     }

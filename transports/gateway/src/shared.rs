@@ -34,15 +34,15 @@ pub(crate) struct GatewayShared {
     pub(crate) lan: Option<Arc<Neighbourhood>>,
     /// Wakes the writer.
     pub(crate) writer_wake: Condvar,
-    /// Something to send on the state stream.
+    /// Notified when there is something to send on the state stream.
     pub(crate) state_wake: Notify,
-    /// Something to send on the telemetry stream.
+    /// Notified when there is something to send on the telemetry stream.
     pub(crate) event_wake: Notify,
-    /// Something to send on the stream of alarms.
+    /// Notified when there is something to send on the stream of alarms.
     pub(crate) alarm_wake: Notify,
-    /// Something to send on the stream of readings.
+    /// Notified when there is something to send on the stream of readings.
     pub(crate) readings_wake: Notify,
-    /// Something to send on the control stream.
+    /// Notified when there is something to send on the control stream.
     pub(crate) control_wake: Notify,
     /// A desired change for the application.
     pub(crate) desired_wake: Notify,
@@ -52,7 +52,7 @@ pub(crate) struct GatewayShared {
     pub(crate) stop: CancellationToken,
 }
 
-/// Whom to wake. Collected under the lock, carried out after it.
+/// The tasks to wake. Collected under the lock, carried out after it.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "a set of independent parties")]
 pub(crate) struct PendingWakeups {

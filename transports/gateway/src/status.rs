@@ -93,7 +93,7 @@ impl Status {
 pub struct WaitingDevice {
     /// The device.
     pub twin: TwinId,
-    /// For how long.
+    /// Time for which the device has waited.
     pub waited: Duration,
     /// The reason for the wait, in human-readable words.
     pub why: String,
@@ -103,10 +103,10 @@ pub struct WaitingDevice {
 /// node is full: messages wait in the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditLeft {
-    /// For state.
+    /// Credit for state, in bytes.
     pub state_bytes: u64,
-    /// For events.
+    /// Credit for events, in bytes.
     pub event_bytes: u64,
-    /// For alarms: a share of its own.
+    /// Credit for alarms, in bytes: a share of its own.
     pub alarm_bytes: u64,
 }

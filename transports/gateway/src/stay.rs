@@ -28,7 +28,7 @@ pub(crate) enum AttachState {
     Attached(Stay),
     /// Another gateway serves the device.
     Conflict {
-        /// When it is asked for again, as monotonic time.
+        /// The monotonic time at which the device is asked for again.
         until: Duration,
     },
     /// The node refused the device for good. It may still be made this gateway's, so it is asked for again at this time, and as soon as
@@ -60,7 +60,7 @@ pub(crate) enum StayOutcome {
 pub(crate) struct DeviceStays {
     /// The stay that stamps new messages, and the number of the next.
     current: Option<(Stay, Seq)>,
-    /// The number of its next alarm.
+    /// The number of the current stay's next alarm.
     next_alarm: Seq,
     /// Stays opened in this boot.
     opened: u32,
@@ -80,7 +80,8 @@ pub(crate) struct DeviceStays {
 }
 
 impl DeviceStays {
-    /// As the file remembers it. Earlier releases wrote down the numbers of others, too: by those the device would be taken from them.
+    /// Restores the stays from what the file remembers. Earlier releases wrote down the numbers of others, too: by those the device
+    /// would be taken from them.
     pub(crate) fn load(saw: AttachmentNo, attached: Option<(Stay, AttachmentNo)>) -> Self {
         let ours = attached.map_or(AttachmentNo::default(), |(_, number)| number);
         Self { saw: saw.min(ours), attached, ..Self::default() }
@@ -158,7 +159,8 @@ impl DeviceStays {
         }
     }
 
-    /// This stay has lost the device. It stamps nothing more, and the next one waits; if it is drained, its time is over.
+    /// Notes that this stay has lost the device. It stamps nothing more, and the next one waits; if it is drained, its
+    /// time is over.
     pub(crate) fn lost(&mut self, stay: Stay, is_drained: bool, now: Duration) {
         let until = self.contest.lost(now);
         if is_drained {
@@ -244,7 +246,7 @@ impl DeviceStays {
         self.named
     }
 
-    /// The node attached it.
+    /// Notes that the node attached the stay.
     pub(crate) fn attach_accepted(&mut self, stay: Stay, number: AttachmentNo) {
         self.saw = number;
         self.attached = Some((stay, number));

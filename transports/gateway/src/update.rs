@@ -67,12 +67,12 @@ pub struct Update {
 }
 
 impl Update {
-    /// Of a device; nothing yet.
+    /// Creates an empty update of a device.
     pub fn new(twin: TwinId) -> Self {
         Self::with_capacity(twin, 0)
     }
 
-    /// As [`Update::new`], with room for so many bytes of values and their heads, to allocate once.
+    /// Creates an update like [`Update::new`], with room for `bytes` of values and their heads, to allocate once.
     pub fn with_capacity(twin: TwinId, bytes: usize) -> Self {
         Self { twin, ops: Vec::with_capacity(bytes), count: 0, paths: 0, json_bytes: 2, dictionary: 0, wrong: None }
     }

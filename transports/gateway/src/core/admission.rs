@@ -17,14 +17,14 @@ use crate::outbox::row;
 /// Why the outbox does not take a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// At the cap, less what is kept for alarms where it is not an alarm.
+    /// The outbox is at its cap, less the alarms' reserve if the message is no alarm.
     #[error(
         "the outbox is full: {used_bytes} of {cap_bytes} bytes; wait until the node has acked some, or raise the cap"
     )]
     Full {
         /// Bytes used.
         used_bytes: u64,
-        /// The cap for messages of its class.
+        /// The cap for the message's class.
         cap_bytes: u64,
     },
     /// The message alone is larger than the cap.
@@ -50,7 +50,7 @@ pub enum AppendError {
     /// The position does not rise.
     #[error("position {position} of source {source_name:?} is not above {last}, which is durable: go on from there")]
     PositionNotAbove {
-        /// Of which source.
+        /// Name of the source.
         source_name: String,
         /// Given.
         position: u64,
@@ -155,7 +155,7 @@ impl GatewayCore {
         Ok(())
     }
 
-    /// The device, made if it is new.
+    /// Returns a device's index, and adds the device if it is new.
     pub(crate) fn known(&mut self, id: &TwinId) -> Result<TwinIndex, AppendError> {
         if let Some(index) = self.by_id.get(id) {
             return Ok(*index);

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use crate::limits::{AGE_NOTE_EVERY, AGE_NOTES_MAX};
 
-/// Some messages by key, with when they were appended: none closer than [`AGE_NOTE_EVERY`] to the one before.
+/// A sample of messages by key, with the times they were appended: none closer than [`AGE_NOTE_EVERY`] to the one
+/// before.
 ///
 /// What was appended between two of them is taken for as old as the earlier one. When there are too many, the one goes whose
 /// neighbours are closest: of a backlog of an hour minutes are known, of one of a minute seconds.
@@ -27,7 +28,7 @@ impl MessageAges {
         }
     }
 
-    /// There is no message: what comes is younger than all that was.
+    /// Forgets all ages once no message is left.
     pub(crate) fn none_left(&mut self) {
         self.0.clear();
     }

@@ -28,7 +28,7 @@ pub(crate) struct MessageDrafts {
     /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
     pub(crate) items: Vec<MessageDraft>,
-    /// The device did not say it now: it was not heard.
+    /// Whether the messages are replayed: the device did not say them now, so it was not heard.
     pub(crate) replayed: bool,
 }
 
@@ -54,7 +54,7 @@ impl MessageDraft {
 }
 
 impl MessageDrafts {
-    /// With room for so many small ones.
+    /// Creates an empty list with room for `drafts` small messages.
     pub(crate) fn with_capacity(drafts: usize) -> Self {
         Self { bodies: Vec::with_capacity(drafts * 384), items: Vec::with_capacity(drafts), replayed: false }
     }
@@ -77,7 +77,7 @@ impl MessageDrafts {
         self.items.push(MessageDraft { twin, class, end: self.bodies.len(), paths, source, index: None });
     }
 
-    /// Are they alarms, for which a share of the cap is kept?
+    /// Are all drafts alarms, for which a share of the cap is kept?
     pub(crate) fn are_alarms(&self) -> bool {
         self.items.iter().all(|draft| draft.class == Class::Alarm)
     }
@@ -102,7 +102,7 @@ pub(crate) struct MessageStamp {
 #[derive(Debug, Default)]
 pub(crate) struct AppendedMessages {
     pub(crate) stamped: Vec<MessageStamp>,
-    /// That they are durable.
+    /// The promises that the messages become durable.
     pub(crate) promises: DurabilityPromises,
 }
 
@@ -123,7 +123,7 @@ impl DurabilityPromises {
         self.others.iter().chain(&self.last).all(|promise| promise.is_kept())
     }
 
-    /// Waits until all of them are kept.
+    /// Waits until all promises are kept.
     pub(crate) async fn wait(&self) -> Result<(), Arc<str>> {
         for promise in self.others.iter().chain(&self.last) {
             promise.wait().await?;
@@ -321,7 +321,7 @@ impl GatewayCore {
     }
 }
 
-/// A report with those before it in it.
+/// A report merged with those before it.
 struct CoalescedReport {
     first: Seq,
     body: Vec<u8>,

@@ -18,7 +18,7 @@ use crate::stay::AttachState;
 /// How a device stands with the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TwinLink {
-    /// The gateway does not serve it.
+    /// The gateway does not serve the device.
     NotServed,
     /// The device will be attached once there is a session and the messages of older stays are sent.
     Pending,

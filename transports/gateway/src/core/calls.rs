@@ -11,9 +11,9 @@ use crate::limits::CALL_RESULTS_MAX;
 /// The next step for an incoming method call.
 #[derive(Debug)]
 pub(crate) enum CallStep {
-    /// Carry it out.
+    /// Carry the call out.
     Run(Call),
-    /// Nothing: it was answered, or must not be.
+    /// Do nothing: the call was answered, or must not be.
     Done,
 }
 

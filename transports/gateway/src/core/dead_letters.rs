@@ -30,13 +30,13 @@ const ROLLED_BACK_BEGINS: &str = "the outbox was rolled back or copied";
 /// The prospects of replaying a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// The node may take it now: what it was refused for can have passed.
+    /// The node may take the message now: the reason for its refusal can have passed.
     Open,
     /// The node may accept the letter now, but the device has sent, or may have sent, other messages since: a replay would overwrite newer
     /// values with older ones. [`crate::Gateway::replay_dead_letters`] leaves it; its owner can replay it by its id.
     Outdated,
-    /// None: it would be refused again, or there is nothing to send. Why. What broke a rule of documents can be replayed by its id all the
-    /// same, since a later release of the node may take it.
+    /// A replay is useless, for this reason: it would be refused again, or there is nothing to send. What broke a rule of documents can be
+    /// replayed by its id all the same, since a later release of the node may take it.
     None(&'static str),
 }
 
@@ -51,7 +51,7 @@ pub struct ListedDeadLetter {
     pub outlook: Outlook,
 }
 
-/// Some of the dead letters.
+/// A page of dead letters.
 #[derive(Clone, Debug)]
 pub struct DeadLetterPage {
     /// Oldest first.
@@ -76,9 +76,9 @@ pub enum NotReplayed {
     Useless {
         /// The dead letter's id.
         id: DeadLetterId,
-        /// Of which device.
+        /// The dead letter's device.
         twin: String,
-        /// Why it was refused.
+        /// Code of the refusal.
         code: String,
         /// Why a replay would be, too.
         why: &'static str,
@@ -90,7 +90,7 @@ pub enum NotReplayed {
     Elsewhere {
         /// The dead letter's id.
         id: DeadLetterId,
-        /// Of which device.
+        /// The dead letter's device.
         twin: String,
     },
     /// The outbox does not take the message.

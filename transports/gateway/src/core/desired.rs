@@ -45,7 +45,7 @@ pub(crate) struct DesiredCopy {
 /// The result of applying a delta to the gateway's copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeltaOutcome {
-    /// The copy is at its version now.
+    /// The copy is at the delta's version now.
     Applied,
     /// Known already.
     Stale,
@@ -148,7 +148,7 @@ impl GatewayCore {
         }
     }
 
-    /// The next frame that says so.
+    /// Takes the next frame that tells the node which desired changes were received.
     pub(crate) fn take_received(&mut self) -> Option<DesiredReceived> {
         self.session?;
         if self.received.is_empty() {

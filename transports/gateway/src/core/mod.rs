@@ -91,18 +91,18 @@ struct PendingAttach {
     stays: Vec<(TwinIndex, Stay)>,
 }
 
-/// The state.
+/// The gateway's whole state, as plain data.
 pub(crate) struct GatewayCore {
     pub(crate) rules: CoreSettings,
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) twins: Vec<DeviceState>,
-    /// With a quick hash: the ids come from the application in this process, and there are at most
+    /// The devices by id, with a quick hash: the ids come from the application in this process, and there are at most
     /// [`TWINS_MAX`](crate::limits::TWINS_MAX) of them, so nobody gains by making them collide.
     pub(crate) by_id: HashMap<TwinId, TwinIndex, RandomState>,
     /// The outbox's paths by number. Taken after this state's own lock, never the other way round.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
-    /// So many of them are in the file, or on their way there.
+    /// The number of paths that are in the file, or on their way there.
     paths_filed: usize,
     pub(crate) chunks: OutboxChunks,
     pub(crate) writes: WriteQueue,
@@ -143,9 +143,9 @@ pub(crate) struct GatewayCore {
     batches: [HashMap<u64, InFlightBatch>; LANES],
     next_batch: [u64; LANES],
     credit: [CreditAllowance; LANES],
-    /// Since when the node has given no credit worth a batch.
+    /// The time since which the node has given no credit worth a batch.
     uncredited_since: [Option<Duration>; LANES],
-    /// Of a session that goes through another gateway.
+    /// The send window of a session that goes through another gateway.
     window: SendWindow,
     /// `None`: no batch of this session was acked yet.
     acks: Option<AckLatency>,
@@ -161,11 +161,12 @@ pub(crate) struct GatewayCore {
     /// Health data about the machine, supplied by the application.
     pub(crate) health: GatewayHealth,
     random: u64,
-    /// To read bodies that are not in memory; gone when the writer has ended, so that the file is free although receipts live on.
+    /// The database, for reading bodies that are not in memory; gone when the writer has ended, so that the file is free although
+    /// receipts live on.
     pub(crate) db: Option<Arc<OutboxDatabase>>,
 }
 
-/// All classes, those first that go first.
+/// All classes, in the order in which they are sent.
 pub(crate) const CLASSES: [Class; LANES] = [Class::Alarm, Class::State, Class::Event];
 
 /// How many there are: each has a lane in a device, and a stream.
@@ -181,7 +182,7 @@ pub(crate) const fn lane_of(class: Class) -> usize {
 }
 
 impl GatewayCore {
-    /// As the file says.
+    /// Builds the core from an opened outbox file.
     pub(crate) fn new(opened: OpenedOutbox, rules: CoreSettings, random: u64) -> Self {
         let mut core = Self {
             flash: FlashWriteBudget::load(rules.flash_bytes_per_day, opened.content.flash_left_bytes),
@@ -374,7 +375,8 @@ impl GatewayCore {
         self.wakes.room = true;
     }
 
-    /// No more writes will come. What is queued is written if there is room for it, and not waited for if there is none.
+    /// Closes the outbox for writes. What is queued is written if there is room for it, and not waited for if there is
+    /// none.
     pub(crate) fn close(&mut self) {
         self.writes.close();
         self.wakes.writer = true;

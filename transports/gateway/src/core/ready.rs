@@ -12,9 +12,9 @@ use crate::stay::AttachState;
 enum SendReadiness {
     /// The message with this key can be sent now.
     Now(u64),
-    /// At this time.
+    /// The message may be sent at this time.
     At(Duration),
-    /// Once the disk is further.
+    /// The message waits for the disk.
     Held,
     /// Not before something else happens, which looks here again.
     No,

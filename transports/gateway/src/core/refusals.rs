@@ -214,7 +214,7 @@ impl GatewayCore {
         CLASSES.into_iter().find(holds).unwrap_or(Class::Event)
     }
 
-    /// All messages of the class that are meant are dead letters.
+    /// Turns the class's messages that `meant` selects into dead letters.
     pub(crate) fn bury_where(
         &mut self,
         index: TwinIndex,

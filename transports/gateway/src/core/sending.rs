@@ -1,4 +1,4 @@
-//! Batches up, and their answers.
+//! Sends batches to the node and handles their answers.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) struct InFlightMessage {
 pub(crate) struct InFlightBatch {
     pub(super) sent: Vec<InFlightMessage>,
     pub(super) since: Duration,
-    /// Of the stream's credit.
+    /// The batch's cost in the stream's credit.
     cost: u64,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct OutgoingMessage {
     pub(crate) stay: Stay,
     pub(crate) first: Seq,
     pub(crate) last: Seq,
-    /// The row that it lies in.
+    /// The row that holds the message.
     pub(crate) filed: StoredMessageKey,
     /// The twin's place here.
     pub(crate) slot: TwinIndex,
@@ -170,7 +170,7 @@ impl GatewayCore {
         class != Class::Alarm && self.session.is_some_and(|session| session.is_carried)
     }
 
-    /// With so many batches under way, a further one must be worth while.
+    /// The number of batches under way from which a further one must be worth while.
     fn eager_batches(&self) -> usize {
         // Where the ack comes soon, what is reported meanwhile goes together: small batches cost both sides more than the wait.
         if self.acks.is_some_and(|acks| acks.usual <= GATHER_MAX) { 1 } else { EAGER_BATCHES }
@@ -294,7 +294,7 @@ impl GatewayCore {
         self.raise_fence(message.twin, gone.stay);
     }
 
-    /// If that was the last of an older stay, what is newer waits until it is durable that it is done (see
+    /// Makes newer messages wait, if an older stay's last message is gone, until it is durable that the stay is done (see
     /// [`crate::core::twin::DeviceState::fence`]). The device's row says so: the messages' own rows may stay for others'.
     pub(crate) fn raise_fence(&mut self, index: TwinIndex, gone: Stay) {
         let boot = self.boot;

@@ -23,13 +23,13 @@ use crate::stay::DeviceStays;
 pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
     pub(crate) stays: DeviceStays,
-    /// By [`lane_of`] their class.
+    /// The send queues, indexed by [`lane_of`] their class.
     pub(crate) lanes: [SendQueue; LANES],
-    /// Does the application serve it?
+    /// Whether the application serves the device.
     pub(crate) serving: bool,
     /// The last event number of this boot.
     pub(crate) last_event: Seq,
-    /// Until when the class waits after a refusal.
+    /// The time until which each class waits after a refusal.
     pub(crate) not_before: [Duration; LANES],
     /// A write that must be durable before anything newer than the drained stay is sent: else a crash could bring the older
     /// one's messages back after the newer one was attached, and they would be refused as superseded.
@@ -43,13 +43,13 @@ pub(crate) struct DeviceState {
     pub(crate) desired: DesiredCopy,
     /// The highest method call seen: lower ones are ignored.
     pub(crate) last_call: CallNo,
-    /// In the heap of ready twins.
+    /// Whether the device is in each class's heap of ready twins.
     pub(crate) queued: [bool; LANES],
-    /// In the queue of attaches.
+    /// Whether the device is in the queue of attaches.
     pub(crate) attach_queued: bool,
-    /// In the list of those that wait for the disk.
+    /// Whether the device is in the list of those that wait for the disk.
     pub(crate) held: bool,
-    /// When it is looked at again, at the earliest.
+    /// The earliest time at which the device is looked at again.
     pub(crate) timer: Option<Duration>,
     /// Why the node does not take it, if so.
     pub(crate) wait: Option<Box<DeviceWait>>,
@@ -114,8 +114,8 @@ impl DeviceState {
         }
     }
 
-    /// Is it the first refusal of a stay with this code? Each next report may open a stay that is refused likewise, and a line for each
-    /// says nothing new. There are few codes, so the list is short.
+    /// Is this the first refusal of a stay with this code? Each next report may open a stay that is refused likewise, and a line for
+    /// each says nothing new. There are few codes, so the list is short.
     pub(crate) fn tells(&mut self, code: &'static str) -> bool {
         let first = !self.told.contains(&code);
         if first {
@@ -141,7 +141,8 @@ impl DeviceState {
         }
     }
 
-    /// All state and alarms up to this stay, and all events up to this boot, are done; whether that is news.
+    /// Marks as done all state and alarms up to this stay, and all events up to this boot; returns whether that is
+    /// news.
     pub(crate) fn all_done(&mut self, stay: Stay, events: Boot) -> bool {
         let news = stay > self.done || events > self.done_events;
         self.done = self.done.max(stay);
@@ -179,7 +180,7 @@ impl DeviceState {
         next.is_some_and(|next| self.oldest_boot() != Some(next.stay.boot) || !self.stays.is_marked(next.stay))
     }
 
-    /// Is all of this stay done, and of those before it?
+    /// Are all messages of this stay done, and of those before it?
     pub(crate) fn has_drained(&self, stay: Stay) -> bool {
         [Class::State, Class::Alarm].into_iter().all(|class| self.front_stay(class).is_none_or(|front| front > stay))
     }
@@ -210,7 +211,7 @@ impl DeviceState {
         told
     }
 
-    /// Something was acked: answers the callers that waited for it.
+    /// Answers the callers that waited for messages now acked.
     pub(crate) fn tell_waiters(&mut self) {
         if self.waiters.is_empty() {
             return;

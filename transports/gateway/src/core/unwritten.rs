@@ -54,7 +54,7 @@ impl GatewayCore {
         })
     }
 
-    /// Is an ack all that these need?
+    /// Do these messages need only an ack, and no write to the outbox?
     fn is_spared(&self, drafts: &MessageDrafts, size_bytes: u64) -> bool {
         self.session.is_some()
             && self.rules.send_before_durable

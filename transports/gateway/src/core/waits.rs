@@ -44,7 +44,7 @@ impl DeviceWait {
 
 /// Why a device waits.
 enum WaitReason<'a> {
-    /// The node refused it for now.
+    /// The node refused the device for now.
     Refused(&'a DeviceWait),
     /// The node has not answered.
     Unanswered,
@@ -83,7 +83,8 @@ impl DeviceState {
         }
     }
 
-    /// Why it waits, and since when. `unanswered`: an answer of the node is late; `uncredited`: so is credit for such messages.
+    /// Returns why the device waits, and since when. `unanswered`: an answer of the node is late; `uncredited`: so is credit
+    /// for such messages.
     fn why_waiting(
         &self,
         unanswered: Option<Duration>,
@@ -99,7 +100,7 @@ impl DeviceState {
         Some((stopped.filter_map(|(_, since)| since).min()?, WaitReason::NoCredit))
     }
 
-    /// Something of the device was taken. Whose the device is is another matter.
+    /// Ends the device's wait, since the node took one of its messages. A wait for a conflict stays.
     pub(crate) fn was_taken(&mut self) {
         if self.wait.as_ref().is_some_and(|wait| !matches!(wait.why, Refusal::Conflict { .. })) {
             self.wait = None;

@@ -13,7 +13,7 @@ impl Gateway {
     }
 }
 
-/// Desired changes, as they come.
+/// A stream of desired changes.
 #[derive(Clone)]
 pub struct DesiredChanges {
     shared: Arc<GatewayShared>,
@@ -48,7 +48,7 @@ impl DesiredChanges {
         }
     }
 
-    /// A change, if there is one.
+    /// Returns the next change without waiting, if there is one.
     pub fn try_recv(&self) -> Option<DesiredChange> {
         self.shared.with(|core, _| core.next_change())
     }

@@ -18,8 +18,8 @@ impl Gateway {
         viewed.into_iter().next().ok_or(GetError::NotConnected)?.map_err(GetError::Refused)
     }
 
-    /// As [`Gateway::get`] for many, in the order of the ids: each is read, or refused, by itself. Of more than
-    /// [`READ_CALL_MAX`] the first are answered before the rest is asked.
+    /// Reads many twins like [`Gateway::get`], in the order of the ids: each is read, or refused, by itself. Of more
+    /// than [`READ_CALL_MAX`] the first are answered before the rest is asked.
     pub async fn read_all(&self, twins: &[TwinId]) -> Result<Vec<Result<TwinView, Refusal>>, GetError> {
         let mut all = Vec::new();
         for some in twins.chunks(READ_CALL_MAX) {

@@ -29,13 +29,13 @@ impl Gateway {
         self.report_value(twin, draft::value_of(patch)?).await
     }
 
-    /// As [`Gateway::report`], for a value of ours.
+    /// Reports like [`Gateway::report`], with the patch as a `Value` of this SDK.
     pub async fn report_value(&self, twin: &TwinId, patch: Value) -> Result<Receipt, ReportError> {
         let drafts = self.drafted([Report::new(twin.clone(), patch)])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
-    /// As [`Gateway::report`], but at the cap of the outbox waits for room whatever the options say.
+    /// Reports like [`Gateway::report`], but at the cap of the outbox waits for room whatever the options say.
     pub async fn report_waiting(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
         let drafts = self.drafted([Report::new(twin.clone(), draft::value_of(patch)?)])?;
         self.append_one(drafts, true).await
@@ -59,7 +59,7 @@ impl Gateway {
         Ok(self.report_all(reports).await?.into_iter().collect())
     }
 
-    /// As [`Gateway::report_many`], with one receipt for all.
+    /// Reports like [`Gateway::report_many`], with one receipt for all.
     pub async fn report_all(&self, reports: Vec<Report>) -> Result<Receipts, ReportError> {
         let drafts = self.drafted(reports)?;
         self.append(drafts, self.running.wait_at_cap).await

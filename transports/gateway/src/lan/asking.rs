@@ -22,7 +22,7 @@ pub(super) struct NeighbourConnection {
 }
 
 impl NeighbourConnection {
-    /// Connects to it.
+    /// Connects to a neighbour.
     pub(super) async fn connect(address: &str) -> Result<Self, FrameError> {
         let stream = within(TcpStream::connect(address)).await?;
         set_tcp_options(&stream)?;
@@ -33,7 +33,7 @@ impl NeighbourConnection {
         })
     }
 
-    /// Asks it how it reaches the node.
+    /// Asks the neighbour how it reaches the node.
     pub(super) async fn ask(&mut self, question: NeighbourAsked) -> Result<NeighbourAnswer, FrameError> {
         let asking = async {
             self.writer.send(question).await?;
@@ -45,7 +45,7 @@ impl NeighbourConnection {
         within(asking).await
     }
 
-    /// After an answer to `carry` that promised a link: what goes to the node from here on.
+    /// Returns the stream to the node, after an answer to `carry` that promised a link.
     pub(super) fn into_stream(self) -> std::io::Result<TcpStream> {
         // It says nothing before the node does, and that only answers.
         self.reader.into_inner().reunite(self.writer.into_inner()).map_err(std::io::Error::other)

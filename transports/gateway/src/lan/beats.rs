@@ -55,7 +55,7 @@ impl Neighbourhood {
         }
     }
 
-    /// In how long this gateway sends its next heartbeat, rounded up.
+    /// Milliseconds until this gateway's next heartbeat, rounded up.
     pub(super) fn beats_in_ms(&self) -> u64 {
         let beats_in = self.beats_at.lock().saturating_duration_since(Instant::now());
         u64::try_from(beats_in.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)

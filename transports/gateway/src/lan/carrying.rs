@@ -18,17 +18,17 @@ use crate::limits::{FAREWELL_TIMEOUT, PASSED_ON_WITHIN};
 
 /// A neighbour's place on its way to the node.
 pub(super) enum RelaySlot {
-    /// On this gateway's own link.
+    /// A slot on this gateway's own link.
     Own(RelayPermit),
-    /// On the link of the gateway that this one goes through itself, by this connection.
+    /// A slot on the link of the gateway that this one goes through itself, by this connection.
     Next(TcpStream),
 }
 
-/// Why there is none.
+/// The reason why a neighbour gets no relay slot.
 pub(super) enum RelayRefusal {
-    /// As many go through this gateway as can.
+    /// This gateway relays as many neighbours as it can.
     Full,
-    /// The next gateway does not take it.
+    /// The next gateway does not take the neighbour.
     NotPassedOn,
 }
 

@@ -44,7 +44,7 @@ pub(super) struct StoredSite {
 }
 
 impl StoredSite {
-    /// That of a gateway with these credentials.
+    /// The site of a gateway with these credentials.
     pub(super) fn of(credentials: &Credentials) -> Self {
         Self { id: credentials.site.clone(), product_key: credentials.product_key.clone() }
     }
@@ -61,7 +61,7 @@ struct StoredNeighbour {
 pub(super) struct StoredNeighbours {
     pub(super) neighbours: Vec<Neighbour>,
     pub(super) holder: Option<GatewayName>,
-    /// In which epoch.
+    /// The epoch in which the uplink was held.
     epoch: u64,
 }
 
@@ -72,7 +72,7 @@ impl StoredNeighbours {
         (self.holder, self.epoch) = (uplink.holder.clone(), uplink.epoch);
     }
 
-    /// Another gateway says so, which may be a stolen one. `true`: something of it is new.
+    /// Merges in an uplink as another gateway tells it, which may be a stolen one. `true`: something of it is new.
     ///
     /// **Invariant:** it takes no neighbour away, and changes the address of none.
     pub(super) fn heard(&mut self, uplink: &Uplink) -> bool {
@@ -106,14 +106,14 @@ impl StoredNeighbours {
         self.neighbours.iter().find(|neighbour| neighbour.name == *holder)
     }
 
-    /// Does it say the same, in whatever order?
+    /// Does `other` say the same, in whatever order?
     fn says_the_same(&self, other: &Self) -> bool {
         (&self.holder, self.epoch, self.neighbours.len()) == (&other.holder, other.epoch, other.neighbours.len())
             && self.neighbours.iter().all(|neighbour| other.neighbours.contains(neighbour))
     }
 }
 
-/// The file.
+/// The file in which a gateway remembers its neighbours.
 pub(super) struct NeighboursFile {
     /// `None`: there is no folder to keep it in.
     path: Option<PathBuf>,
@@ -124,7 +124,7 @@ pub(super) struct NeighboursFile {
 }
 
 impl NeighboursFile {
-    /// Of earlier runs at this site.
+    /// Loads the neighbours known from earlier runs at this site.
     pub(super) fn load(state_dir: Option<&Path>, site: StoredSite) -> Self {
         let path = state_dir.map(|dir| dir.join(NEIGHBOURS_FILE));
         let file = path.as_deref().and_then(read);
@@ -137,12 +137,12 @@ impl NeighboursFile {
         self.kept.clone()
     }
 
-    /// Is this worth writing down?
+    /// Are these neighbours worth saving?
     pub(super) fn is_news(&self, kept: &StoredNeighbours) -> bool {
         !kept.neighbours.is_empty() && (!self.names_site || !self.kept.says_the_same(kept))
     }
 
-    /// Writes it down.
+    /// Saves the neighbours to the file.
     pub(super) fn save(self, kept: StoredNeighbours) -> Self {
         let saved = Self { kept, names_site: true, ..self };
         let Some(path) = &saved.path else { return saved };

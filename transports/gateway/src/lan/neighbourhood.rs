@@ -35,9 +35,9 @@ pub(crate) struct Neighbourhood {
     pub(super) askers: Mutex<HashMap<GatewayName, Duration>>,
     /// Neighbours that go through this gateway.
     pub(super) passengers: watch::Sender<usize>,
-    /// Whom it asks to be carried.
+    /// Chooses the neighbours that are asked to carry this gateway.
     pub(super) rounds: Mutex<NeighbourPolling>,
-    /// When it sends its next heartbeat, if it has a link of its own.
+    /// The time of this gateway's next heartbeat, if it has a link of its own.
     pub(super) beats_at: Mutex<Instant>,
     /// Frames for the node.
     outgoing: Mutex<Vec<Frame>>,
@@ -201,7 +201,7 @@ impl Neighbourhood {
         })
     }
 
-    /// There is no link through the holder.
+    /// Notes that there is no link through the holder.
     pub(super) fn not_carried(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
         if matches!(why, RelayFailure::NodeSilent) {
             self.change(|state| {
@@ -214,7 +214,7 @@ impl Neighbourhood {
         }
     }
 
-    /// Another gateway said how the uplink is.
+    /// Notes what another gateway said of the uplink.
     pub(super) fn heard_of(&self, uplink: &Uplink) {
         self.change(|state| state.kept.heard(uplink));
     }
@@ -249,7 +249,7 @@ impl Neighbourhood {
         });
     }
 
-    /// There is none now. `for_good`: the node takes the gateway no more.
+    /// Notes that the session has ended. `for_good`: the node takes the gateway no more.
     pub(crate) fn closed(&self, for_good: bool, now: Duration) {
         *self.own_link.lock() = None;
         self.state.send_modify(|state| {
@@ -281,12 +281,12 @@ impl Neighbourhood {
         others
     }
 
-    /// Something for the node.
+    /// Queues a frame for the node.
     pub(super) fn say(&self, frame: impl Into<Frame>) {
         self.outgoing.lock().push(frame.into());
     }
 
-    /// Takes it.
+    /// Takes the frames queued for the node.
     pub(crate) fn take_outgoing(&self) -> Vec<Frame> {
         std::mem::take(&mut *self.outgoing.lock())
     }

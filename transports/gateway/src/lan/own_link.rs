@@ -1,4 +1,5 @@
-//! Is this gateway's own link silent? It is looked at whenever a neighbour asks, which is often where others go through it.
+//! Detects whether this gateway's own link is silent. The link is checked whenever a neighbour asks, which is often where
+//! others go through it.
 
 use std::time::Duration;
 
@@ -23,8 +24,8 @@ impl DirectLink {
         Self { link, liveness: LivenessMonitor::new(counters, 0), well_at: now, received: counters.received }
     }
 
-    /// For how long the node has owed an answer; `None`: not for longer than is usual. The session looks for another way meanwhile, and lasts
-    /// for some seconds: those who go through this gateway need not wait for its end.
+    /// Returns for how long the node has owed an answer; `None`: not for longer than is usual. The session looks for another way meanwhile,
+    /// and lasts for some seconds: those who go through this gateway need not wait for its end.
     pub(super) fn silent_for(&mut self, shared: &GatewayShared, now: Duration) -> Option<Duration> {
         let counters = TrafficCounters::of(&self.link);
         let sign = self.liveness.look(counters, now);

@@ -12,7 +12,7 @@ pub(super) struct NeighbourPolling {
     /// When the next ones are asked; `None`: at once.
     pub(super) next_at: Option<Instant>,
     pause: Duration,
-    /// So many of the others were asked since all were.
+    /// The number of neighbours asked since all last were.
     asked: usize,
     /// Of [`LanState::openings`](super::state::LanState::openings), those that were before this round.
     pub(super) openings: u64,

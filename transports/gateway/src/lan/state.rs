@@ -11,7 +11,7 @@ use twin_transports::uplink::claiming::{HolderStatus, OpenSessionInfo, UplinkKno
 
 use super::kept::StoredNeighbours;
 
-/// All that changes. Times are of the gateway's monotonic clock.
+/// The gateway's mutable state on the LAN. Times are of the gateway's monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LanState {
     /// The address at which other gateways reach this one; `None` until it listens.
@@ -21,16 +21,16 @@ pub(super) struct LanState {
     /// The address announced in the session's hello.
     pub(super) told_address: Option<String>,
     pub(super) uplink: Uplink,
-    /// When its epoch was new.
+    /// The time at which the uplink's epoch was new.
     pub(super) uplink_at: Duration,
     pub(super) holder: HolderStatus,
-    /// The number of its own link.
+    /// The number of the holder's own link.
     pub(super) holder_link: u64,
-    /// When it sends a heartbeat on it, if it tells.
+    /// The time of the holder's next heartbeat on its link, if the holder tells.
     pub(super) holder_beats_at: Option<Instant>,
     /// Links that its sessions have had so far, its own and those through other gateways.
     pub(super) links: u64,
-    /// Since when the node has not been reached through the holder, though that answers on the LAN.
+    /// The time since which the node has not been reached through the holder, though that answers on the LAN.
     pub(super) not_carried_since: Option<Duration>,
     pub(super) session: Option<SessionKind>,
     /// The gateway that the session goes through. After its end the one that it went through, until there is a link of its own.
@@ -43,9 +43,9 @@ pub(super) struct LanState {
     pub(super) is_told: bool,
     /// When a session was last opened after there was none, or since when there is none.
     pub(super) turned_at: Duration,
-    /// Since when there has been no link of its own, if there is none.
+    /// The time since which the gateway has had no link of its own, if it has none.
     pub(super) unlinked_at: Duration,
-    /// The node takes it no more: nobody waits for its next session.
+    /// Whether the node takes the gateway no more: nobody waits for its next session.
     pub(super) is_refused: bool,
     /// This gateway is shutting down.
     pub(super) is_leaving: bool,
@@ -54,15 +54,15 @@ pub(super) struct LanState {
     pub(super) begun_at: Duration,
     /// Number of claims made to end this epoch, and the time of the last one.
     pub(super) claimed: Option<(u32, Duration)>,
-    /// Of earlier runs, and of what other gateways say.
+    /// The neighbours known from earlier runs and from other gateways.
     pub(super) kept: StoredNeighbours,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum SessionKind {
-    /// On a link that others can go on, too.
+    /// A session on a link that others can go on, too.
     Own(RelayLink),
-    /// Through [`LanState::last_through`].
+    /// A session through [`LanState::last_through`].
     Carried,
 }
 
@@ -167,7 +167,8 @@ impl LanState {
         }
     }
 
-    /// Does it stop, so that those who go through it must take another way? They hear from the node of the next holder of the uplink.
+    /// Does this gateway stop, so that those who go through it must take another way? They hear from the node of the next holder of
+    /// the uplink.
     pub(super) fn sends_others_away(&self) -> bool {
         self.is_leaving && self.released != Some(self.uplink.epoch)
     }

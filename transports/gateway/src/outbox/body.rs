@@ -32,7 +32,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// The class of its message.
+    /// The class of the body's message.
     pub(crate) fn class(&self) -> Class {
         match self {
             Self::Event(..) => Class::Event,
@@ -264,7 +264,7 @@ enum DeadLetterBodyRef<'a> {
     AlarmLost,
 }
 
-/// As it is read.
+/// A dead letter's body, as decoded.
 #[derive(Deserialize)]
 enum DeadLetterBody {
     #[serde(rename = "r")]

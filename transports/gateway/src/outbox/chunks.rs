@@ -25,7 +25,7 @@ pub(crate) type ChunkIndex = u32;
 /// A row of the outbox file, holding messages that were appended together.
 #[derive(Debug)]
 pub(crate) struct OutboxChunk {
-    /// Of its first message: the row's key.
+    /// The row's key, which is that of its first message.
     key: u64,
     count: u32,
     live: u32,
@@ -33,11 +33,11 @@ pub(crate) struct OutboxChunk {
     live_bytes: u32,
     /// The row, if it is in memory.
     bytes: Option<Bytes>,
-    /// The write that makes it durable; only then the bytes may leave memory.
+    /// The write that makes the row durable; only then the bytes may leave memory.
     write: u64,
-    /// The first write of it; 0: the file had it at the start.
+    /// The row's first write; 0: the file had it at the start.
     first_write: u64,
-    /// That it is durable.
+    /// The promise that the row becomes durable.
     promise: Arc<DurabilityPromise>,
     /// A message left the chunk other than by the ack of its own content, or for a reason that is not durable yet. So only the chunk's
     /// commit keeps its promise: the outcome of that message is written in that commit or before it.
@@ -72,7 +72,7 @@ pub(crate) enum RemovalReason {
     Acked,
     /// The node has committed it; the device's row, which says under which attachment, is still on its way to the disk.
     AckedUnknown,
-    /// Another message says what it said.
+    /// Another message contains this one.
     Merged,
     /// The message became a dead letter, which must be known after a crash.
     Buried,
@@ -86,11 +86,11 @@ pub(crate) struct MessageLocation {
     pub(crate) at: u32,
     /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
-    /// The write that makes it durable.
+    /// The write that makes the message durable.
     pub(crate) write: u64,
 }
 
-/// All rows.
+/// The index of all chunks of the outbox.
 #[derive(Debug, Default)]
 pub(crate) struct OutboxChunks {
     slab: Vec<Option<OutboxChunk>>,
@@ -101,7 +101,7 @@ pub(crate) struct OutboxChunks {
     /// The chunks held in memory, oldest first; some may have been removed since.
     memory: VecDeque<(ChunkIndex, u64)>,
     memory_bytes: u64,
-    /// All, oldest first; some of them gone since.
+    /// All chunks, oldest first; some may have been removed since.
     order: VecDeque<(ChunkIndex, u64)>,
     /// The chunks in the file whose note is out of date.
     stale: Vec<(ChunkIndex, u64)>,
@@ -134,7 +134,7 @@ impl OutboxChunks {
         self.file_bytes
     }
 
-    /// That what is in the chunk is durable.
+    /// Returns the promise that the chunk's content becomes durable.
     pub(crate) fn promise(&self, index: ChunkIndex) -> Option<Arc<DurabilityPromise>> {
         self.get(index).map(|chunk| Arc::clone(&chunk.promise))
     }
@@ -203,7 +203,7 @@ impl OutboxChunks {
         self.insert(chunk)
     }
 
-    /// A message of it that is not done.
+    /// Counts a loaded message of a chunk that is not done.
     pub(crate) fn load_message(&mut self, index: ChunkIndex, place: u32, row_bytes: u32) {
         if let Some(chunk) = self.get_mut(index) {
             chunk.count = chunk.count.max(place + 1);
@@ -213,7 +213,7 @@ impl OutboxChunks {
         }
     }
 
-    /// All of it is loaded; it goes if nothing in it is left.
+    /// Notes that a chunk is fully loaded, and removes it if no message in it is left.
     pub(crate) fn loaded(&mut self, index: ChunkIndex, writes: &mut WriteQueue) {
         if self.get(index).is_some_and(|chunk| chunk.live == 0) {
             self.remove(index, writes);
@@ -277,7 +277,8 @@ impl OutboxChunks {
         OpenChunk { index: self.insert(chunk), row: Vec::with_capacity(self.expected_bytes) }
     }
 
-    /// So many bytes come now: what takes them need not grow by doubling. A new row of them is written at `due` at the latest.
+    /// Reserves room for `bytes` about to come, so that the row need not grow by doubling. A new row of them is written at
+    /// `due` at the latest.
     pub(crate) fn expect(&mut self, bytes: usize, due: Duration) {
         self.due = due;
         self.expected_bytes = bytes.min(CHUNK_BYTES_MAX);

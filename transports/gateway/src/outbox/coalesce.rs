@@ -1,4 +1,4 @@
-//! Two reports into one: the later operations after the earlier ones, without those that the later ones undo.
+//! Merges two reports into one: the later operations after the earlier ones, without those that the later ones undo.
 
 use twin_core::limits::{OPS_MAX, REPORTED_BYTES_MAX};
 use twin_core::op::Op;

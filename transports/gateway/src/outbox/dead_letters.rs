@@ -47,11 +47,11 @@ record! {
         pub twin: TwinId,
         /// State, event or alarm.
         pub class: Class,
-        /// The stay that stamped it.
+        /// The stay that stamped the message.
         pub stay: Stay,
-        /// First number that it covered.
+        /// First number that the message covered.
         pub first: Seq,
-        /// Last number that it covered.
+        /// Last number that the message covered.
         pub last: Seq,
         /// Stable code of the refusal, see [`twin_core::refusal::Refusal::code`].
         pub code: String,
@@ -79,7 +79,7 @@ pub(crate) struct DeadLetterWrites {
 }
 
 impl DeadLetters {
-    /// As read from the file, which has given out all keys below `next_key`.
+    /// Builds the list from the rows of the file, which has given out all keys below `next_key`.
     pub(crate) fn load(dropped: u64, next_key: u64, rows: impl IntoIterator<Item = (u64, usize, DeadLetter)>) -> Self {
         let mut list = Self { dropped, next_key: next_key.max(1), ..Self::default() };
         for (key, size_bytes, letter) in rows {

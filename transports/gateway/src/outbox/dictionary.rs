@@ -18,7 +18,7 @@ use crate::limits::{DICTIONARY_BYTES_MAX, DICTIONARY_PATHS_MAX};
 pub(crate) type PathsNeeded = u32;
 /// The body has paths that are not in the dictionary.
 pub(crate) const INLINE: PathsNeeded = u32::MAX;
-/// No path ends at a node.
+/// Marks a node at which no path ends.
 const NONE: u32 = u32::MAX;
 
 /// Numbers the dictionaries of one process.
@@ -47,7 +47,7 @@ impl PathTrieNode {
 }
 
 impl PathDictionary {
-    /// As the file has it.
+    /// Builds the dictionary from the file's entries.
     pub(crate) fn load(entries: impl IntoIterator<Item = Path>) -> Self {
         let mut dictionary = Self {
             identity: DICTIONARIES.fetch_add(1, Ordering::Relaxed),
@@ -62,12 +62,12 @@ impl PathDictionary {
         dictionary
     }
 
-    /// Distinguishes it from all others of this process.
+    /// A number that distinguishes this dictionary from all others of the process.
     pub(crate) fn identity(&self) -> u64 {
         self.identity
     }
 
-    /// In the order of their numbers.
+    /// The paths, in the order of their numbers.
     pub(crate) fn paths(&self) -> &[Path] {
         &self.entries
     }

@@ -10,7 +10,7 @@ use redb::backends::FileBackend;
 
 /// Name of the file in the state directory.
 pub const OUTBOX_FILE: &str = "outbox.redb";
-/// Name under which it is made.
+/// Name under which a new outbox file is made.
 pub(crate) const OUTBOX_FILE_NEW: &str = "outbox.redb.new";
 
 /// Hands out the outbox file.
@@ -38,7 +38,7 @@ pub struct DirectoryDisk {
 }
 
 impl DirectoryDisk {
-    /// In this folder, which is made (for the owner only) if it is missing.
+    /// Creates a disk in this folder, which is made (for the owner only) if it is missing.
     pub fn new(directory: impl Into<PathBuf>) -> Self {
         Self { directory: directory.into() }
     }

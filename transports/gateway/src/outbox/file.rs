@@ -44,7 +44,7 @@ pub enum OutboxError {
         /// The underlying database error.
         source: Box<redb::Error>,
     },
-    /// Something else.
+    /// The file is not an outbox.
     #[error(
         "{path} is not the outbox of a gateway ({cause}): give the gateway another state directory, or move the file away"
     )]
@@ -54,7 +54,7 @@ pub enum OutboxError {
         /// How we know.
         cause: &'static str,
     },
-    /// A newer release wrote it.
+    /// A newer release wrote the outbox.
     #[error("the outbox {path} has format {found}, this release reads {FORMAT_VERSION}: run the newer release")]
     Newer {
         /// The outbox file's path.
@@ -83,7 +83,7 @@ pub enum OutboxError {
         /// Description of the damage.
         message: String,
     },
-    /// No random bytes for its identity.
+    /// The system gave no random bytes for the outbox's identity.
     #[error(transparent)]
     Entropy(#[from] twin_transports::entropy::EntropyError),
 }
@@ -177,13 +177,13 @@ fn read(
     Ok(OpenedOutbox { db, outbox: meta.outbox, boot: Boot::new(meta.boot), content, space })
 }
 
-/// Of an outbox that begins. No boot was ever given out.
+/// Creates the metadata of a new outbox. No boot was ever given out.
 fn first_meta(entropy: &dyn Entropy) -> Result<OutboxMeta, OutboxError> {
     let outbox = OutboxId(random_array(entropy)?);
     Ok(OutboxMeta { format: FORMAT_VERSION, outbox, boot: 0, dead_letters_dropped: 0 })
 }
 
-/// Is it an outbox, and of a format that is read here?
+/// Reads the metadata, and checks that the file is an outbox of a format that is read here.
 fn read_meta(
     db: &Database,
     path: &Path,

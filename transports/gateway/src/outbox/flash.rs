@@ -15,7 +15,7 @@ use crate::limits::{FLASH_RESERVE_PART, FLASH_RETRY_AFTER_MIN, FLASH_SCARCE_PART
 
 const DAY_MS: u128 = 24 * 60 * 60 * 1000;
 
-/// The budget, if there is one.
+/// The daily budget of bytes written to flash, if there is one.
 #[derive(Debug)]
 pub(crate) struct FlashWriteBudget {
     /// 0: there is none.
@@ -25,12 +25,12 @@ pub(crate) struct FlashWriteBudget {
     filed_bytes: Option<i64>,
     /// Bytes of this run that are paid for.
     paid_bytes: u64,
-    /// Up to when it is refilled.
+    /// The time up to which the budget is refilled.
     refilled: Option<Duration>,
 }
 
 impl FlashWriteBudget {
-    /// As the file says; it may say nothing yet.
+    /// Builds the budget from what the file records, which may be nothing yet.
     pub(crate) fn load(day_bytes: Option<u64>, filed_bytes: Option<i64>) -> Self {
         let day_bytes = day_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         let left_bytes = filed_bytes.unwrap_or(day_bytes).min(day_bytes);
@@ -61,7 +61,7 @@ impl FlashWriteBudget {
         (self.day_bytes > 0).then_some(self.left_bytes.max(0).cast_unsigned())
     }
 
-    /// How scarce it is, 0 to 1: nothing until half of it is gone, and 1 when only the reserve is left.
+    /// The scarcity of the budget, 0 to 1: nothing until half of it is gone, and 1 when only the reserve is left.
     pub(crate) fn scarcity(&self) -> f64 {
         let (from, to) = (self.day_bytes / FLASH_SCARCE_PART, self.reserve_bytes());
         if self.left_bytes >= from {
@@ -79,7 +79,7 @@ impl FlashWriteBudget {
         self.day_bytes == 0 || self.left_bytes > if reserve { 0 } else { self.reserve_bytes() }
     }
 
-    /// When it allows it again, if nothing is written meanwhile.
+    /// Time until the budget allows a write again, if nothing is written meanwhile.
     pub(crate) fn retry_after(&self, reserve: bool) -> Duration {
         let missing = (if reserve { 0 } else { self.reserve_bytes() }) + 1 - self.left_bytes;
         let ms =

@@ -38,7 +38,7 @@ record! {
     /// The outbox's format, identity and boot number.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct OutboxMeta {
-        /// [`FORMAT_VERSION`] that wrote it.
+        /// The [`FORMAT_VERSION`] that wrote the outbox.
         pub(crate) format: u32,
         /// Identity.
         pub(crate) outbox: OutboxId,
@@ -53,7 +53,7 @@ record! {
     /// A lower bound on the remaining flash budget.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct FlashRow {
-        /// In bytes; below nothing, if more was written than there was.
+        /// The remaining budget in bytes; negative if it was overdrawn.
         pub(crate) left_bytes: i64,
     }
 }
@@ -64,7 +64,7 @@ record! {
     pub(crate) struct DeadLettersRow {
         /// How many were dropped for room.
         pub(crate) dropped: u64,
-        /// All keys below were given out.
+        /// The next key: all below it were given out.
         pub(crate) next_key: u64,
     }
 }
@@ -75,7 +75,7 @@ record! {
     pub(crate) struct Header {
         /// The twin that the message is for.
         pub(crate) twin: TwinId,
-        /// The stay that stamped it; of an event only the boot counts.
+        /// The stay that stamped the message; of an event only the boot counts.
         pub(crate) stay: Stay,
         /// First number covered.
         pub(crate) first: Seq,
@@ -92,10 +92,10 @@ record! {
     /// The outcomes of individual messages of a chunk whose row still exists. Places are counted from the chunk's first message.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct Note {
-        /// Places of those that are done: acked, coalesced into another, or dead letters.
+        /// Places of the messages that are done: acked, coalesced into another, or dead letters.
         pub(crate) gone: Vec<u32>,
-        /// Places of those whose content is a dead letter, with the refusal's code: in their stead goes word that their numbers
-        /// are lost.
+        /// Places of the messages whose content is a dead letter, with the refusal's code: in their stead goes word that their
+        /// numbers are lost.
         pub(crate) lost: Vec<(u32, String)> = Vec::new(),
     }
 }

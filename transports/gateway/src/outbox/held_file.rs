@@ -101,7 +101,7 @@ impl DeferredWriteFile {
         Ok(())
     }
 
-    /// From here on nothing goes to the file any more.
+    /// Holds back all further writes from the file.
     pub(crate) fn hold_back(&self) {
         self.0.through.store(false, Ordering::Release);
     }

@@ -26,7 +26,7 @@ struct MinLengthFileInner {
 
 #[derive(Debug)]
 struct FileLengths {
-    /// The length that redb gave it.
+    /// The length that redb gave the file.
     told: u64,
     /// The length on the disk: never less.
     real: u64,

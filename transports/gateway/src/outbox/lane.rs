@@ -16,17 +16,17 @@ use crate::outbox::dictionary::PathsNeeded;
 pub(crate) struct PendingMessage {
     /// The message's key in the file; 0 for a placeholder for lost numbers, which is in no file.
     pub(crate) key: u64,
-    /// The stay that stamped it.
+    /// The stay that stamped the message.
     pub(crate) stay: Stay,
     /// First number covered.
     pub(crate) first: Seq,
     /// Last number covered.
     pub(crate) last: Seq,
-    /// The row that it lies in.
+    /// The row that holds the message.
     pub(crate) chunk: ChunkIndex,
     /// Offset of the body in the chunk's row.
     pub(crate) at: u32,
-    /// Length of its encoded body.
+    /// Length of the encoded body, in bytes.
     pub(crate) body_bytes: u32,
     /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
@@ -139,7 +139,7 @@ impl SendQueue {
         self.position(key).filter(|index| *index < self.cursor && self.queue[*index].batch == batch)
     }
 
-    /// Everything from this index on is to be sent again. Answers still to come for it are stale.
+    /// Marks all messages from this index on to be sent again. Answers still to come for it are stale.
     pub(crate) fn rewind(&mut self, index: usize) {
         for pending in self.queue.range_mut(index.min(self.cursor)..self.cursor) {
             pending.batch = 0;

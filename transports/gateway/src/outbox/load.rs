@@ -15,7 +15,7 @@ use crate::outbox::format::{
 };
 use crate::outbox::row::{RowError, RowMessage, decode_header, messages};
 
-/// All that is in the file but its identity.
+/// The content of an outbox file, without its identity.
 pub(crate) struct LoadedOutbox {
     pub(crate) twins: Vec<(TwinId, TwinRow)>,
     pub(crate) chunks: Vec<OpenedChunk>,
@@ -34,7 +34,7 @@ pub(crate) struct OpenedChunk {
     pub(crate) messages: Vec<(RowMessage, Header)>,
 }
 
-/// Why it could not be read.
+/// The reason why an outbox file could not be read.
 pub(crate) enum LoadError {
     Redb(redb::Error),
     /// A row is damaged: its name and a description of the damage.
@@ -72,7 +72,8 @@ fn table<K: Key + 'static, V: redb::Value + 'static>(
     }
 }
 
-/// Reads it all. `dropped`: how many dead letters were dropped, where the file does not say it by itself.
+/// Reads the whole outbox file. `dropped`: how many dead letters were dropped, where the file does not say it by
+/// itself.
 pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadError> {
     let txn = db.begin_read()?;
     let mut loaded = LoadedOutbox::default();

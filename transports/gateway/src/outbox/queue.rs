@@ -42,7 +42,7 @@ pub(crate) enum OutboxWrite {
         key: u64,
         row: Vec<u8>,
     },
-    /// All of them are done.
+    /// Removes a chunk whose messages are all done.
     Remove {
         key: u64,
         noted: bool,
@@ -84,7 +84,7 @@ pub(crate) enum OutboxWrite {
 }
 
 impl OutboxWrite {
-    /// Kept once it is durable.
+    /// The promise that is kept once this write is durable, if it has one.
     pub(crate) fn promise(&self) -> Option<&Arc<DurabilityPromise>> {
         match self {
             Self::Chunk { promise, .. } => Some(promise),
@@ -93,7 +93,8 @@ impl OutboxWrite {
     }
 }
 
-/// That the messages of a row are durable, here or with the node: everybody whose append is in it waits here.
+/// A promise that the messages of a row become durable, here or with the node: everybody whose append is in it waits
+/// here.
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityPromise {
     done: OnceLock<Result<(), Arc<str>>>,
@@ -132,7 +133,7 @@ impl DurabilityPromise {
 
 /// The writes of the writer's next commit.
 pub(crate) struct OutboxWriteBatch {
-    /// Without those that are spared.
+    /// The writes, without those that are spared.
     pub(crate) writes: Vec<OutboxWrite>,
     /// The number of the commit's last write.
     pub(crate) upto: u64,
@@ -143,7 +144,7 @@ pub(crate) struct OutboxWriteBatch {
 /// How much of the queue a commit takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitExtent {
-    /// All of it.
+    /// The whole queue.
     All,
     /// The writes that nobody waits for, and all before them: message rows have their own deadlines.
     Idle,
@@ -154,7 +155,7 @@ pub(crate) enum CommitExtent {
 /// Writes in order, and how far they are durable. Writes are counted from 1.
 #[derive(Debug, Default)]
 pub(crate) struct WriteQueue {
-    /// The last of them is number `issued`.
+    /// The queued writes; the last is number `issued`.
     writes: VecDeque<OutboxWrite>,
     /// Number of the last that is neither a new row of messages nor a removal; 0: none is queued.
     last_other: u64,
@@ -163,7 +164,7 @@ pub(crate) struct WriteQueue {
     queued_bytes: u64,
     issued: u64,
     durable: u64,
-    /// By when chunks must be written, oldest first; the first of them is neither taken nor spared.
+    /// The times by which chunks must be written, oldest first; the first of them is neither taken nor spared.
     dues: VecDeque<(u64, Duration)>,
     urgent: bool,
     closing: bool,
@@ -314,7 +315,7 @@ impl WriteQueue {
         self.failed = Some(message);
     }
 
-    /// No more writes will come: commit what there is and stop.
+    /// Closes the queue: the writer commits what there is and stops.
     pub(crate) fn close(&mut self) {
         self.closing = true;
     }
@@ -363,7 +364,7 @@ impl WriteQueue {
         taken
     }
 
-    /// Everything up to this write is durable.
+    /// Notes that all writes up to this one are durable.
     pub(crate) fn finished(&mut self, upto: u64) {
         self.durable = upto;
     }

@@ -71,7 +71,7 @@ pub(crate) struct RowMessage {
     pub(crate) place: u32,
     pub(crate) header: Range<usize>,
     pub(crate) body: Range<usize>,
-    /// With its prefix.
+    /// The message's bytes, with its prefix.
     pub(crate) all: Range<usize>,
 }
 

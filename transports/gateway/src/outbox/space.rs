@@ -43,7 +43,7 @@ impl OutboxDiskSpace {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// From here on a write waits for room, until [`Self::give_up`].
+    /// Makes writes wait for room, until [`Self::give_up`].
     pub(crate) fn be_patient(&self) {
         self.patience.be_patient();
     }

@@ -139,7 +139,7 @@ fn apply(db: &Database, writes: &[OutboxWrite], file_bytes: u64) -> Result<(), r
     Ok(())
 }
 
-/// All that is not rows of messages, in order.
+/// Applies, in order, all writes that are not rows of messages.
 fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb::Error> {
     let mut notes = txn.open_table(NOTES)?;
     let mut twins = txn.open_table(TWINS)?;

@@ -373,7 +373,7 @@ impl Connector {
         }
     }
 
-    /// While a session goes by TCP: ends with a link by QUIC, when that gets through again.
+    /// Returns a link by QUIC when that gets through again, while a session goes by TCP.
     async fn quic_again(&self, present: &FreshLink) -> FreshLink {
         if !present.is_by_tcp() {
             return std::future::pending().await;

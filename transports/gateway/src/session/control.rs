@@ -57,7 +57,7 @@ fn put<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: &Frame) -> Res
     writer.put(&CallResult { twin: twin.clone(), call: *call, outcome }.into())
 }
 
-/// Does the node answer it?
+/// Does the node answer this frame?
 fn is_request(frame: &Frame) -> bool {
     matches!(frame, Frame::Attach(_) | Frame::Detach(_))
 }

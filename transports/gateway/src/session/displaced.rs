@@ -13,7 +13,7 @@ use crate::limits::{DISPLACED_PAUSE_MAX, DISPLACED_SETTLED_PAUSES};
 pub(crate) struct DisplacementBackoff {
     /// The last pause.
     pause: Duration,
-    /// When it ended, or will.
+    /// The time at which the last pause ended, or will.
     back_at: Duration,
 }
 

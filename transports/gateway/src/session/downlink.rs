@@ -67,7 +67,7 @@ pub(crate) async fn downlink(
     }
 }
 
-/// Is it the answer to a request?
+/// Is the frame the answer to a request?
 fn is_answer(frame: &Frame) -> bool {
     matches!(frame, Frame::AttachResults(_) | Frame::DetachResults(_))
 }

@@ -16,12 +16,12 @@ pub(crate) struct OutstandingRequests {
 }
 
 impl OutstandingRequests {
-    /// Something was sent that no answer is due to.
+    /// Notes that something was sent to which no answer is due.
     pub(crate) fn sent(&self) {
         self.sent.notify_one();
     }
 
-    /// So many requests were sent.
+    /// Counts requests that were sent.
     pub(crate) fn asked(&self, requests: u64) {
         self.asked.fetch_add(requests, Ordering::Relaxed);
         self.sent();

@@ -8,7 +8,7 @@ use twin_transports::frames::session::Refused;
 use twin_transports::link::LinkError;
 use twin_transports::refuse::RefusalCode;
 
-/// How it ended.
+/// The reason why a session ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SessionEnd {
     /// The gateway stops.
@@ -19,7 +19,7 @@ pub(crate) enum SessionEnd {
     Refused {
         /// Stable code.
         code: String,
-        /// For people.
+        /// The explanation for people.
         message: String,
         /// When to try again, if the node said so.
         retry_after: Option<Duration>,
@@ -42,7 +42,7 @@ pub(crate) enum SessionEnd {
         decisive: Box<SessionEnd>,
         /// The answer of each node, as text.
         text: String,
-        /// When a standby among them was to be asked again.
+        /// The time at which a standby among the nodes was to be asked again.
         again_at: Option<Instant>,
     },
 }
@@ -52,7 +52,7 @@ impl SessionEnd {
         Self::Failed(error.to_string())
     }
 
-    /// Of several answers the one that counts.
+    /// The answer that counts, where several nodes answered.
     pub(crate) fn decisive(&self) -> &Self {
         match self {
             Self::NoneServes { decisive, .. } => decisive,
@@ -60,7 +60,7 @@ impl SessionEnd {
         }
     }
 
-    /// When it is time to ask again, whatever the pause: a standby may be the active node by now.
+    /// The time to ask again, whatever the pause: a standby may be the active node by now.
     pub(crate) fn again_at(&self) -> Option<Instant> {
         match self {
             Self::NoneServes { decisive, again_at, .. } if matches!(**decisive, Self::Standby(_)) => *again_at,
@@ -76,7 +76,7 @@ impl SessionEnd {
         }
     }
 
-    /// Is it this refusal?
+    /// Did the session end with this refusal?
     pub(crate) fn is(&self, wanted: RefusalCode) -> bool {
         matches!(self.decisive(), Self::Refused { code, .. } if code == wanted.as_str())
     }

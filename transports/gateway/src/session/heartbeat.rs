@@ -1,4 +1,4 @@
-//! Alive, and how it is: messages to the node.
+//! Heartbeats and health messages to the node.
 
 use std::time::Duration;
 

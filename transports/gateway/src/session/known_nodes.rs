@@ -92,7 +92,7 @@ impl KnownNodes {
         self.kept != before
     }
 
-    /// Writes them down.
+    /// Saves the known nodes to their file.
     pub(crate) fn save(&self) {
         let Some(path) = &self.path else { return };
         let written =

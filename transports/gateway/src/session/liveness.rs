@@ -1,4 +1,4 @@
-//! Is the node still there? Pure: counters of a connection in, a verdict out.
+//! Detects whether the node is still there. Pure: counters of a connection in, a verdict out.
 //!
 //! QUIC asks a silent peer at ever longer intervals, and gives up after the idle timeout: a node that was killed and is back after
 //! a moment would go unnoticed for seconds. So the gateway itself looks whether packets come while one is due. One is due when
@@ -29,7 +29,7 @@ impl TrafficCounters {
     }
 }
 
-/// The verdict.
+/// The verdict on whether the node is still there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LivenessVerdict {
     /// Nothing is due.
@@ -56,7 +56,7 @@ pub(crate) struct LivenessMonitor {
 }
 
 impl LivenessMonitor {
-    /// For a connection that stands so, with 64 random bits.
+    /// Creates a monitor from a connection's current counters and 64 random bits.
     pub(crate) fn new(now: TrafficCounters, random: u64) -> Self {
         let jitter = Duration::from_millis(random % (SILENCE_MAX.as_millis() as u64 / 2));
         Self {

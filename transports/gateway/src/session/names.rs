@@ -20,7 +20,7 @@ pub(crate) struct NodeNameResolver {
     look_up: DnsLookup,
     /// The node that serves instead of the last one, which said so.
     next: Option<String>,
-    /// At most one for each name, however long the system takes.
+    /// Lookups under way: at most one for each name, however long the system takes.
     lookups: FuturesUnordered<BoxFuture<'static, (String, io::Result<Vec<SocketAddr>>)>>,
 }
 
@@ -39,9 +39,9 @@ struct NodeHostName {
 pub(crate) struct ResolvedAddresses {
     /// The addresses of each name.
     pub(crate) addresses: Vec<Vec<SocketAddr>>,
-    /// The one to ask first, as the last node said.
+    /// The address to ask first, as the last node said.
     pub(crate) next: Option<SocketAddr>,
-    /// Of names without any, why.
+    /// The reasons why names have no address.
     pub(crate) failures: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ impl NodeNameResolver {
         }
     }
 
-    /// This node serves now: the next search begins with it.
+    /// Notes the node that serves now: the next search begins with it.
     pub(crate) fn handed_on(&mut self, next: &str) {
         if self.all.iter().all(|name| name.text != next) {
             self.all.push(NodeHostName::new(next.to_owned(), true));
@@ -75,7 +75,7 @@ impl NodeNameResolver {
         self.next = Some(next.to_owned());
     }
 
-    /// Looks all of them up. A name that takes long holds up the others for a moment only, and is there next time; where nothing else is
+    /// Resolves all names. A name that takes long holds up the others for a moment only, and is there next time; where nothing else is
     /// known it has `patience`. A name that cannot be looked up keeps the addresses that it had.
     pub(crate) async fn look_up(&mut self, patience: Duration) -> ResolvedAddresses {
         for name in self.all.iter_mut().filter(|name| !name.is_looked_up) {

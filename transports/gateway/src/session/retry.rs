@@ -16,13 +16,13 @@ use crate::session::pause::{OutageDuration, pause, standby_pause};
 pub(crate) struct ReconnectState {
     backoff: Backoff,
     displaced: DisplacementBackoff,
-    /// Since when there is no node to talk to.
+    /// The time since which there is no node to talk to.
     away_since: Option<Duration>,
     /// When a node last said that another one takes over.
     handed_over_at: Option<Duration>,
     /// How long the next attempt may take.
     patience: Duration,
-    /// As long as attempts are known to need here: never less patience than this.
+    /// The least patience for an attempt: the time that attempts are known to need here.
     patience_min: Duration,
     /// The order in which addresses are tried.
     pub(crate) order: AddressPreference,
@@ -89,7 +89,7 @@ impl ReconnectState {
         standby_pause(self.absence(now), random)
     }
 
-    /// For how long there has been no node to talk to.
+    /// The time for which there has been no node to talk to.
     pub(crate) fn away_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.away_since.unwrap_or(now))
     }

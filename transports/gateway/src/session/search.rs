@@ -38,7 +38,7 @@ pub(crate) struct NodeSearch<P> {
     patience: Duration,
     /// The pause before a standby is asked again.
     standby_pause: P,
-    /// When each of them is.
+    /// The time at which each standby is asked again.
     again_at: HashMap<SocketAddr, Instant>,
 }
 
@@ -103,7 +103,7 @@ impl<P: Fn() -> Duration> NodeSearch<P> {
         self.answers.failed()
     }
 
-    /// How it ended.
+    /// Returns the reason why the search ended.
     pub(crate) fn into_end(self) -> SessionEnd {
         self.answers.into_end(self.again_at.into_values().min())
     }

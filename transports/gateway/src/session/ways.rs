@@ -1,4 +1,4 @@
-//! By which way a node is reached: QUIC, and TCP where QUIC does not get through. Plain data.
+//! Chooses the transport to a node: QUIC, and TCP where QUIC does not get through. Plain data.
 //!
 //! TCP is tried where QUIC had no answer for [`QUIC_SILENCE_MAX`], and taken only if QUIC still has none while TCP works: a node that was away is
 //! asked by both when it is back, and must not keep its gateways on TCP.
@@ -30,7 +30,7 @@ impl Default for TransportChoice {
 }
 
 impl TransportChoice {
-    /// This address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
+    /// Notes that this address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
     pub(crate) fn asked(&mut self, address: SocketAddr, now: Instant) -> Instant {
         let known = self.silent.iter().find(|(silent, _)| *silent == address).map(|(_, since)| *since);
         let since = known.unwrap_or(now);
