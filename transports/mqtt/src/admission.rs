@@ -21,12 +21,12 @@ pub(crate) struct LoginEvidence {
     pub(crate) key: Option<DeviceKey>,
     /// Credentials that were registered for the device.
     pub(crate) credentials: DeviceCredentials,
-    /// End of the token that it showed.
+    /// End of the token that the device showed.
     pub(crate) token_ends_at: Option<WallTime>,
 }
 
 impl LoginEvidence {
-    /// Why it does not hold any more; `None`: it does.
+    /// Returns why the login is no longer valid; `None`: it still is.
     fn ended(
         &self,
         device: &TwinId,

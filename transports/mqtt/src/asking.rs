@@ -34,7 +34,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         self.ask_while(command, bytes, |refusal| refusal.retry_after().is_some()).await
     }
 
-    /// As [`Self::ask`], where only the caller can tell after which refusals it may be given again.
+    /// Sends a command like [`Self::ask`], where only the caller can tell after which refusals it may be given again.
     pub(crate) async fn ask_while(
         &self,
         command: TwinCommand,
@@ -85,7 +85,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
         }
     }
 
-    /// For the audit log.
+    /// Reports a refused message to the audit log.
     pub(crate) fn tell_refused(&self, how: &str) {
         self.backend.device_message_refused(&self.sender.gateway, self.device.as_str(), how);
     }

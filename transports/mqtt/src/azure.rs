@@ -70,7 +70,7 @@ pub(crate) fn answer_topic(status: u16, request: &str) -> String {
     format!("$iothub/twin/res/{status}/?$rid={request}")
 }
 
-/// Both sections, as a device sees them.
+/// Renders `desired` and `reported` as a device sees them.
 pub(crate) fn twin(view: &TwinView) -> Result<Vec<u8>, ViewError> {
     let mut out = b"{\"desired\":".to_vec();
     view.write_plain_desired_json(&mut out)?;

@@ -48,11 +48,11 @@ pub(crate) struct PacketDecoder {
     bytes_max: usize,
     skipping: Option<OversizedMessage>,
     terms: ConnectionParameters,
-    /// For packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
+    /// Memory budget for packets that are larger than [`PACKET_BYTES_MAX`], in bytes and shared by all connections.
     room: Option<Arc<Semaphore>>,
     /// This connection's share of `room` for the packet being read.
     reserved: Option<OwnedSemaphorePermit>,
-    /// And for the one that was taken last, which is worked on.
+    /// The share of `room` for the packet that was taken last, which is worked on.
     in_hand: Option<OwnedSemaphorePermit>,
 }
 
@@ -90,7 +90,7 @@ impl PacketDecoder {
         self.bytes_max = bytes_max;
     }
 
-    /// From now on there may be packets above [`PACKET_BYTES_MAX`], where there is room.
+    /// Allows packets above [`PACKET_BYTES_MAX`] from now on, where there is room.
     pub(crate) fn set_room(&mut self, room: Arc<Semaphore>) {
         self.room = Some(room);
     }
@@ -212,7 +212,7 @@ impl PacketDecoder {
     }
 }
 
-/// Of the fixed header and of what follows it; `None`: more must come to tell.
+/// Reads the lengths of the fixed header and of what follows it; `None`: more must come to tell.
 fn lengths(bytes: &[u8]) -> Result<Option<(usize, usize)>, FrameError> {
     let mut body_len = 0;
     for (at, byte) in bytes.iter().skip(1).take(4).enumerate() {

@@ -30,7 +30,7 @@ struct PendingWill {
     attachment: AttachmentNo,
     /// The lead of the device's cell under which the wait began.
     owner: OwnerClock,
-    /// By the monotonic clock.
+    /// The time at which the will is due, by the monotonic clock.
     due_at: Duration,
 }
 

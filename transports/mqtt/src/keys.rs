@@ -20,7 +20,7 @@ use crate::text::url_decoded;
 #[derive(Clone)]
 pub struct MasterKey {
     present: hmac::Key,
-    /// Of keys that still work.
+    /// The previous master key, whose derived keys still work.
     former: Option<hmac::Key>,
 }
 
@@ -31,7 +31,7 @@ impl fmt::Debug for MasterKey {
 }
 
 impl MasterKey {
-    /// From its bytes.
+    /// Creates a master key from its bytes.
     pub fn new(bytes: &[u8; 32]) -> Self {
         Self { present: hmac::Key::new(hmac::HMAC_SHA256, bytes), former: None }
     }
@@ -101,7 +101,7 @@ impl DeviceKey {
         self.0
     }
 
-    /// As connection strings have it.
+    /// Encodes the key in base64, as connection strings have it.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(&self.0)
     }
@@ -112,7 +112,7 @@ impl DeviceKey {
         hmac::verify(&key, password, hmac::sign(&key, self.to_base64().as_bytes()).as_ref()).is_ok()
     }
 
-    /// Is it a token of this device that this key signed, and has it not ended?
+    /// Checks that the token is this device's, was signed by this key, and has not ended.
     ///
     /// The host of its resource may be any. A device that had its key elsewhere may go on signing for that service, and which names a node has
     /// is not known to the one that looks at the token.

@@ -19,7 +19,7 @@ pub const SKIPPED_TOPIC_BYTES_MAX: usize = 4 * 1024;
 pub const READ_BYTES: usize = 2 * 1024;
 /// Head of the request that opens a WebSocket: what servers usually take. AWS's signatures have up to 2 KiB.
 pub const HTTP_HEAD_BYTES_MAX: usize = 8 * 1024;
-/// Headers in it: browsers and proxies send some twenty.
+/// Most headers in the request that opens a WebSocket: browsers and proxies send some twenty.
 pub const HTTP_HEADERS_MAX: usize = 64;
 /// Payload of a ping, pong or close. WebSockets' bound.
 pub const CONTROL_BYTES_MAX: u64 = 125;
@@ -92,7 +92,7 @@ pub const UPDATES_MAX: usize = 16;
 pub const UPDATES_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Interval at which connected devices are checked again for admission: an expired token or a disabled device stays valid this long at most.
 pub const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
-/// So many are looked at before others have their turn: some hundred microseconds.
+/// Devices whose admission is checked before other tasks have their turn: some hundred microseconds.
 pub const ADMISSIONS_AT_ONCE: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const TOLD_EVERY: Duration = Duration::from_secs(60);

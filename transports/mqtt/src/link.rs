@@ -26,7 +26,7 @@ pub(crate) struct DeviceMailbox {
     waiting: Mutex<MailboxContent>,
     wake: Notify,
     ended: CancellationToken,
-    /// When it took the place of another connection of the device.
+    /// The time at which this connection took the place of another of the device.
     took_over: OnceLock<Instant>,
     admission: OnceLock<LoginEvidence>,
     attachment: OnceLock<AttachmentNo>,
@@ -35,7 +35,7 @@ pub(crate) struct DeviceMailbox {
 #[derive(Debug, Default)]
 struct MailboxContent {
     desired: bool,
-    /// Updates of it are kept as they were made.
+    /// Whether updates of `desired` are kept as they were made.
     takes_updates: bool,
     updates: DesiredUpdateQueue,
     takes_calls: bool,
@@ -91,7 +91,7 @@ impl DeviceMailbox {
         self.wake.notify_one();
     }
 
-    /// As [`Self::desired_changed`], with what made it this version.
+    /// Notes a change like [`Self::desired_changed`], with the operations that led to this version.
     pub(crate) fn desired_became(&self, version: Version, ops: &[Op], room: &Arc<Semaphore>) {
         let mut waiting = self.waiting.lock();
         if waiting.takes_updates {
@@ -118,7 +118,7 @@ impl DeviceMailbox {
         next
     }
 
-    /// Was [`Self::desired_changed`] called since this was asked?
+    /// Takes the flag that [`Self::desired_changed`] sets.
     pub(crate) fn take_desired(&self) -> bool {
         std::mem::take(&mut self.waiting.lock().desired)
     }

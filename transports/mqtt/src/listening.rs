@@ -16,13 +16,14 @@ const CONFIRMS: u32 = 1 << 1;
 const CALLS: u32 = 1 << 2;
 /// The device subscribes to refusals.
 const REFUSALS: u32 = 1 << 3;
-/// In place of the others: the device has a session, and listens for nothing. Earlier releases see no subscription in it, which is true.
+/// Stands in place of the other bits where the device has a session, and listens for nothing. Earlier releases see no subscription in
+/// it, which is true.
 const EMPTY: u32 = CONFIRMS;
-/// So many bits has each dialect.
+/// The number of bits of each dialect.
 const BITS: u32 = 4;
 /// The bits behind those say how many versions of `desired` were delivered over our own topics that the device lacks over Azure's.
 const BEHIND: u32 = 2 * BITS;
-/// So many versions or more.
+/// The largest count of versions behind; it stands for that many or more.
 const BEHIND_MAX: u32 = u32::MAX >> BEHIND;
 
 /// Subscriptions of a device.
@@ -34,7 +35,7 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// As the twin has it.
+    /// Decodes the subscriptions from the bits stored in the twin.
     pub(crate) fn of_bits(bits: u32, dialect: TopicDialect) -> Self {
         let has = |bit| bits >> shift(dialect) & bit != 0;
         let qos = if has(CONFIRMS) { QoS::Level1 } else { QoS::Level0 };
@@ -59,7 +60,7 @@ impl Subscriptions {
 pub(crate) struct StoredSubscriptions(pub(crate) u32);
 
 impl StoredSubscriptions {
-    /// With these subscriptions as a dialect's session, or without such a session.
+    /// Sets these subscriptions as a dialect's session, or removes that session.
     pub(crate) fn with(self, session: Option<Subscriptions>, dialect: TopicDialect) -> Self {
         let own = ((1 << BITS) - 1) << shift(dialect);
         let bits = match session.map(|listening| listening.to_bits(dialect)) {

@@ -35,13 +35,13 @@ pub(crate) struct DeviceLogin {
     pub(crate) dialect: TopicDialect,
     /// The device asks for a clean session, without state from earlier connections.
     pub(crate) clean: bool,
-    /// To a topic that it may publish to.
+    /// The device's will, to a topic that it may publish to.
     pub(crate) will: Option<MqttWill>,
-    /// Silence after which it is gone.
+    /// Silence after which the device is gone.
     pub(crate) silence_max: Duration,
-    /// Why it was let in.
+    /// The evidence on which the device was let in.
     pub(crate) admission: LoginEvidence,
-    /// The model that it says it is; empty: none.
+    /// The model that the device declares; empty: none.
     pub(crate) model_id: String,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct ConnectRefusal {
     pub(crate) denial: ConnackFailure,
     /// The id that the client claims.
     pub(crate) device: String,
-    /// For people.
+    /// The explanation for people.
     pub(crate) why: String,
 }
 

@@ -112,7 +112,7 @@ pub struct TlsClient {
     pub alpn: Option<Vec<u8>>,
 }
 
-/// Something that takes a while.
+/// A boxed future that can be sent between threads.
 pub type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// A connection to the node that serves devices.
@@ -187,11 +187,12 @@ pub struct HttpsPort {
 pub struct MqttOptions {
     /// The address to listen on, by TCP and by UDP; port 0 lets the system choose.
     pub addr: SocketAddr,
-    /// By which devices learn that the node was killed and started again.
+    /// The key by which devices learn that the node was killed and started again.
     pub reset_key: ResetKey,
     /// `None`: there is no such port.
     pub https: Option<HttpsPort>,
-    /// From [`NodeCertificates::mqtt_server_config`](twin_transports::tls::NodeCertificates::mqtt_server_config).
+    /// TLS configuration, from
+    /// [`NodeCertificates::mqtt_server_config`](twin_transports::tls::NodeCertificates::mqtt_server_config).
     pub tls: rustls::ServerConfig,
     /// The key that devices' keys are derived from; `None` as long as there is none.
     pub master_key: Arc<dyn Fn() -> Option<MasterKey> + Send + Sync>,
@@ -203,7 +204,7 @@ pub struct MqttOptions {
     pub nodes: Arc<dyn DeviceRouting>,
     /// Hears of what should not happen.
     pub on_happened: Arc<dyn Fn(MqttIncident) + Send + Sync>,
-    /// By whose wall clock tokens end.
+    /// The clock by whose wall time tokens end.
     pub clock: Arc<dyn Clock>,
     /// The counters that the server updates.
     pub stats: Arc<MqttStats>,

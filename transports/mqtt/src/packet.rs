@@ -49,11 +49,11 @@ pub(crate) struct SubscriptionRequest {
     pub(crate) current: RetainPolicy,
 }
 
-/// Is a subscriber sent what there is already?
+/// The rule for whether a new subscriber is sent retained messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RetainPolicy {
     Always,
-    /// Unless it had subscribed before.
+    /// Only if the client had not subscribed before.
     IfNew,
     Never,
 }
@@ -79,15 +79,15 @@ pub(crate) struct SessionState {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConnectionParameters {
     pub(crate) version: MqttVersion,
-    /// How long its session is to outlive the connection; 0: not at all.
+    /// Seconds for which the client's session is to outlive the connection; 0: not at all.
     pub(crate) session_seconds: u32,
-    /// Largest packet that it takes.
+    /// Largest packet that the client takes.
     pub(crate) packet_bytes_max: usize,
     /// Messages with QoS 1 that it takes before it confirms one.
     pub(crate) receive_max: u16,
     /// 0: none is asked for.
     pub(crate) keep_alive_seconds: u16,
-    /// In words, also where a message was refused.
+    /// Whether the client wants reasons in words, also where a message was refused.
     pub(crate) wants_reasons: bool,
     /// The client asks for authentication in more than one packet.
     pub(crate) wants_exchange: bool,
@@ -111,7 +111,7 @@ impl ConnectionParameters {
     }
 }
 
-/// A message.
+/// A PUBLISH packet.
 #[derive(Debug, PartialEq)]
 pub(crate) struct PublishPacket {
     pub(crate) qos_pid: QosPid,

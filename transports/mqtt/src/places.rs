@@ -12,7 +12,7 @@ use crate::limits::TOLD_EVERY;
 /// Why a client was not let in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionReason {
-    /// As many are connected as may.
+    /// The limit of connected clients is reached.
     Full,
     /// The process has so many files open that the last are kept for others.
     Files,
@@ -27,7 +27,7 @@ pub enum RejectionReason {
 }
 
 impl RejectionReason {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 6] =
         [Self::Full, Self::Files, Self::Crowded, Self::Tls, Self::Credentials, Self::Unavailable];
 
@@ -43,7 +43,7 @@ impl RejectionReason {
         }
     }
 
-    /// For the log, of what no client can mend. Refused credentials and failures of TLS are in the audit log.
+    /// Advice for the log, on what no client can mend. Refused credentials and failures of TLS are in the audit log.
     fn advice(self) -> Option<&'static str> {
         match self {
             Self::Full => Some("MQTT clients are turned away: as many are connected as may be"),
@@ -66,7 +66,7 @@ pub struct MqttStats {
 #[derive(Debug, Default)]
 struct RejectedConnections {
     total: AtomicU64,
-    /// When the log had it last, and what the total was.
+    /// The time of the last log line about these rejections, and the total then.
     told: Mutex<Option<(Instant, u64)>>,
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct ClientSlots {
     stats: Arc<MqttStats>,
 }
 
-/// A client's place, until it is dropped.
+/// A client's connection slot, freed when dropped.
 pub(crate) struct ClientSlot<'a> {
     _permit: SemaphorePermit<'a>,
     stats: &'a MqttStats,

@@ -121,7 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.acknowledge(packet, taken.err().as_ref()).await
     }
 
-    /// For the audit log.
+    /// Reports a refused publish to the audit log.
     fn tell_refused(&self, topic: &str, refusal: &Refusal) {
         self.asking.tell_refused(&format!("to {topic:?}: {refusal}"));
     }

@@ -13,7 +13,7 @@ pub(crate) const SCHEME: &str = "SharedAccessSignature ";
 /// A token as it was sent: `SharedAccessSignature sr={resource}&sig={signature}&se={end}[&skn={policy}]`, in any order.
 #[derive(Debug)]
 pub struct SasToken<'a> {
-    /// As it was sent, which is what was signed: some clients write `%2f` and some `%2F`.
+    /// The resource as it was sent, which is what was signed: some clients write `%2f` and some `%2F`.
     sent: &'a str,
     resource: String,
     signature: Vec<u8>,
@@ -46,18 +46,18 @@ impl<'a> SasToken<'a> {
         self.policy.as_deref()
     }
 
-    /// Did this key sign it? Takes the same time for all that did not.
+    /// Did this key sign the token? Takes the same time for all that did not.
     pub fn is_signed_by(&self, key: &[u8]) -> bool {
         let signed = format!("{}\n{}", self.sent, self.ends);
         hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, key), signed.as_bytes(), &self.signature).is_ok()
     }
 
-    /// When it ends.
+    /// The time at which the token ends.
     pub(crate) fn ends_at(&self) -> WallTime {
         self.ends_at
     }
 
-    /// Has it ended?
+    /// Has the token ended?
     pub fn has_ended(&self, now: WallTime) -> bool {
         self.ends_at <= now
     }

@@ -25,7 +25,7 @@ use crate::session::DeviceSession;
 use crate::site::SiteGateway;
 use crate::wire::PacketStream;
 
-/// Answers each command by this.
+/// A backend that answers each command with the given function.
 pub(crate) struct ScriptedBackend<F>(pub(crate) F);
 
 impl<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'static> SessionBackend

@@ -68,7 +68,7 @@ async fn reach(
     }
 }
 
-/// Until either side ends, or the other node no longer serves devices.
+/// Relays bytes both ways until either side ends, or the other node no longer serves devices.
 async fn carry(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ForwardingConnection { stream, over }: ForwardingConnection,
@@ -88,7 +88,7 @@ async fn carry(
     }
 }
 
-/// Until the node says nothing more, or the client does not take it.
+/// Copies the node's bytes to the client until the node ends, or the client takes no more.
 async fn answer(node: &mut (impl AsyncRead + Unpin), client: &mut (impl AsyncWrite + Unpin)) {
     let mut piece = vec![0; READ_BYTES];
     while let Ok(length @ 1..) = node.read(&mut piece).await {

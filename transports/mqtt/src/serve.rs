@@ -46,9 +46,9 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
     pub(crate) backend: Arc<B>,
     pub(crate) sites: SiteGateways<B>,
     pub(crate) places: ClientSlots,
-    /// For large messages of devices, in bytes.
+    /// Memory budget for large messages of devices, in bytes.
     pub(crate) messages: Arc<Semaphore>,
-    /// For what clients of AWS's shadows heard last, in bytes.
+    /// Memory budget for what clients of AWS's shadows heard last, in bytes.
     pub(crate) heard: Arc<Semaphore>,
 }
 
@@ -67,14 +67,14 @@ pub(crate) struct PreLoginConnection<S> {
     /// Another node has sent it on, which happens once.
     pub(crate) is_sent_on: bool,
     pub(crate) place: PreLoginSlot,
-    /// When it has to have signed in.
+    /// The deadline for signing in.
     pub(crate) until: Instant,
 }
 
 /// An authenticated device or AWS client.
 enum AuthenticatedClient {
     Device(DeviceLogin),
-    /// Of AWS's shadows.
+    /// A client of AWS's shadows.
     Client(aws::AwsClient),
 }
 

@@ -43,7 +43,7 @@ impl std::fmt::Debug for ForwardedDeviceHandler {
 }
 
 impl ForwardedDeviceHandler {
-    /// Serves one until its connection ends, on the runtime of the server. Does not block.
+    /// Serves a forwarded device until its connection ends, on the runtime of the server. Does not block.
     pub fn serve(&self, stream: Box<dyn ByteStream>, client: TlsClient) {
         (self.0)(stream, client);
     }
@@ -52,7 +52,7 @@ impl ForwardedDeviceHandler {
 /// Has devices leave, and resolves when they have.
 type DisconnectDevices = Box<dyn Fn() -> BoxedFuture<()> + Send + Sync>;
 
-/// Serves devices until it is shut down.
+/// The MQTT server, which serves devices until it is shut down.
 pub struct MqttServer {
     addr: SocketAddr,
     https_addr: Option<SocketAddr>,
@@ -176,7 +176,7 @@ fn serve_sent_on<B: SessionBackend>(
     }))
 }
 
-/// By TCP and UDP on the same port number.
+/// Listens by TCP and UDP on the same port number.
 fn listen_both(options: &MqttOptions) -> io::Result<(TcpListener, Endpoint)> {
     let mut tls = options.tls.clone();
     tls.alpn_protocols = vec![b"mqtt".to_vec()];
@@ -204,7 +204,7 @@ fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// A port's task.
+/// The task that accepts a port's connections.
 struct AcceptLoop<B: SessionBackend> {
     port: PortProtocols,
     door: Arc<MqttServerState<B>>,

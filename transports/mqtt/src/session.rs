@@ -52,7 +52,7 @@ pub(crate) struct DeviceSession<S, B> {
     pub(crate) unheard: Option<UnackedDesiredChange>,
     /// The device does not want the current state to be sent.
     skips_current: bool,
-    /// The cluster keeps its will.
+    /// Whether the cluster keeps the device's will.
     pub(crate) has_kept_will: bool,
 }
 
@@ -251,7 +251,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         self.send_publish(&topic, payload.into_bytes()).await
     }
 
-    /// With QoS 0, as answers and calls are sent: they are of use on this connection only.
+    /// Publishes with QoS 0, as answers and calls are sent: they are of use on this connection only.
     pub(crate) async fn send_publish(&mut self, topic: &str, payload: Vec<u8>) -> Result<(), DisconnectReason> {
         if !self.wire.publish(QosPid::Level0, false, topic, payload).await? {
             tracing::info!(device = %self.login.device, topic, "an answer is larger than the device takes");

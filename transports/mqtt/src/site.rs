@@ -34,13 +34,13 @@ pub const PRODUCT_KEY: &str = "mqtt";
 /// A client that is no device.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ClientKey {
-    /// SHA-256 of its certificate's public key.
+    /// SHA-256 of the public key of the client's certificate.
     pub(crate) certificate: [u8; 32],
     /// The client id that the client chose.
     pub(crate) id: Arc<str>,
 }
 
-/// The gateway, while it has a session.
+/// The gateway through which a site's MQTT devices are served, while it has a session.
 #[derive(Debug)]
 pub(crate) struct SiteGateway {
     gateway: GatewayId,
@@ -48,7 +48,7 @@ pub(crate) struct SiteGateway {
     stays: AtomicU64,
     links: Mutex<HashMap<TwinId, Arc<DeviceMailbox>>>,
     clients: Mutex<HashMap<ClientKey, Arc<DeviceMailbox>>>,
-    /// For updates that devices have yet to hear, in bytes and shared by all sites.
+    /// Memory budget for updates that devices have yet to hear, in bytes and shared by all sites.
     room: Arc<Semaphore>,
     closed: CancellationToken,
 }
@@ -70,7 +70,7 @@ impl SiteGateway {
         &self.gateway
     }
 
-    /// As [`Self::enter`], for a client.
+    /// Registers a client, as [`Self::enter`] does a device.
     pub(crate) fn enter_client(
         &self,
         client: &ClientKey,
@@ -89,7 +89,7 @@ impl SiteGateway {
         Ok(entered)
     }
 
-    /// As [`Self::leave`], for a client.
+    /// Removes a client, as [`Self::leave`] does a device.
     pub(crate) fn leave_client(&self, client: &ClientKey, link: &DeviceMailbox) {
         take(&self.clients, client, link);
     }
@@ -219,7 +219,7 @@ type SiteSessionSlot<B> = Arc<tokio::sync::Mutex<Option<SiteSession<B>>>>;
 /// The sites that have MQTT devices connected, or had some.
 pub(crate) struct SiteGateways<B: SessionBackend> {
     backend: Arc<B>,
-    /// At most one for each site that there is.
+    /// The sessions: at most one for each site that there is.
     by_id: Mutex<HashMap<SiteId, SiteSessionSlot<B>>>,
     /// See [`SiteGateway`].
     room: Arc<Semaphore>,

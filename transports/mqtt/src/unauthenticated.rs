@@ -22,10 +22,10 @@ use twin_transports::source::source;
 
 use crate::limits::SIGN_IN_MIN;
 
-/// Of all places, and of the line, a source may have this part before it is a crowd.
+/// A source may have one part in this many of the slots, and of the queue, before it counts as a crowd.
 const SHARE: usize = 8;
 
-/// All of them. Cheap to clone.
+/// Limits the connections that have not logged in yet. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct PreLoginLimiter(Arc<PreLoginLimiterInner>);
 
@@ -34,11 +34,11 @@ struct PreLoginLimiterInner {
     max: usize,
     waiting_max: usize,
     kept: Mutex<PreLoginTable>,
-    /// There is a place again.
+    /// Notified when a slot is free again.
     left: Notify,
-    /// There is room in the line again.
+    /// Notified when the queue has room again.
     moved: Notify,
-    /// Of the first in the line; the others wait for it in their order.
+    /// Held by the first in the queue; the others wait for it in their order.
     first: tokio::sync::Mutex<()>,
 }
 
@@ -121,7 +121,7 @@ pub(crate) enum PreLoginAdmission {
     Waits(PreLoginQueueTicket),
 }
 
-/// In the line, until dropped.
+/// A connection's place in the queue for a pre-login slot, given up when dropped.
 #[derive(Debug)]
 pub(crate) struct PreLoginQueueTicket {
     source: IpAddr,
@@ -161,7 +161,7 @@ impl Drop for PreLoginQueueTicket {
 }
 
 impl PreLoginLimiter {
-    /// With so many places, and room for so many in the line.
+    /// Creates a limiter with `max` slots and a queue of `waiting_max`.
     pub(crate) fn new(max: usize, waiting_max: usize) -> Self {
         let (kept, first) = (Mutex::default(), tokio::sync::Mutex::default());
         Self(Arc::new(PreLoginLimiterInner {
@@ -205,13 +205,13 @@ impl PreLoginLimiter {
         }
     }
 
-    /// Is there a crowd, and this source none?
+    /// Does some source hold more than its share, and this one less?
     fn is_beside_a_crowd(&self, kept: &PreLoginTable, source: IpAddr) -> bool {
         let share = self.0.max / SHARE;
         kept.by_source.most() > share && kept.by_source.of(source) < share
     }
 
-    /// Or says when the next one may have to go.
+    /// Takes a slot, or says when the next connection may have to give one up.
     fn enter(&self, kept: &mut PreLoginTable, source: IpAddr) -> Result<PreLoginSlot, Instant> {
         let now = Instant::now();
         if kept.by_age.len() >= self.0.max

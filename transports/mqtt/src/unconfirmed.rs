@@ -13,11 +13,11 @@ use crate::login::TopicDialect;
 #[derive(Debug)]
 struct UnackedPublish {
     packet: Pid,
-    /// That `desired` has with it, and with those behind it that are confirmed.
+    /// The version of `desired` with this publish, and with those behind it that are confirmed.
     version: Version,
 }
 
-/// In the order in which they were sent.
+/// The publishes that await an acknowledgement, in the order in which they were sent.
 #[derive(Debug, Default)]
 pub(crate) struct UnackedPublishes {
     sent: VecDeque<UnackedPublish>,

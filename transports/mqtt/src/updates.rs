@@ -14,13 +14,13 @@ use crate::limits::UPDATES_MAX;
 
 #[derive(Debug)]
 struct DesiredUpdate {
-    /// That `desired` has had since.
+    /// The version of `desired` after this update.
     version: Version,
     ops: Vec<Op>,
     _room: OwnedSemaphorePermit,
 }
 
-/// In their order.
+/// Desired updates that wait for a device, in order.
 #[derive(Debug, Default)]
 pub(crate) struct DesiredUpdateQueue(VecDeque<DesiredUpdate>);
 
@@ -59,7 +59,7 @@ impl DesiredUpdateQueue {
 
 /// Approximate bytes that an operation takes in memory.
 fn weight(op: &Op) -> usize {
-    /// Of a key besides its text, and of the path besides its keys.
+    /// Bytes of a key besides its text, and of the path besides its keys.
     const KEY_BYTES: usize = 32;
     let value = match op {
         Op::Set { value, .. } | Op::Replace { value, .. } => value.heap_bytes(),

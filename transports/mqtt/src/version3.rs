@@ -12,7 +12,7 @@ use crate::packet::{
     SubscriptionRequest,
 };
 
-/// In a SUBACK: there is nothing to subscribe to.
+/// The SUBACK code for a filter with nothing to subscribe to.
 const SUBACK_FAILURE: u8 = 0x80;
 
 impl From<Publish3> for PublishPacket {
@@ -45,7 +45,7 @@ pub(crate) fn connect(body: &[u8]) -> Result<(ConnectPacket, ConnectionParameter
     Ok((connect, terms))
 }
 
-/// Any other packet.
+/// Decodes any packet but a CONNECT.
 pub(crate) fn decode(first: u8, body: &[u8]) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;
@@ -73,7 +73,7 @@ pub(crate) fn decode(first: u8, body: &[u8]) -> Result<ClientPacket, FrameError>
     Ok(packet)
 }
 
-/// Nothing stands behind the packet.
+/// Checks that no bytes follow the packet.
 pub(crate) fn all_of(body: &[u8], read: usize) -> Result<(), FrameError> {
     if read == body.len() { Ok(()) } else { Err(FrameError::Trailing) }
 }
@@ -100,7 +100,7 @@ pub(crate) fn puback(packet: Pid) -> Result<VarBytes, Error> {
     Written::Puback(packet).encode()
 }
 
-/// By hand: mqtt-proto 0.4.0 writes a failure as 3, which is no code.
+/// Encodes a SUBACK by hand: mqtt-proto 0.4.0 writes a failure as 3, which is no code.
 pub(crate) fn suback(packet: Pid, granted: &[Option<QoS>]) -> Vec<u8> {
     let mut suback = vec![0x90, 2 + granted.len() as u8];
     suback.extend(packet.value().to_be_bytes());

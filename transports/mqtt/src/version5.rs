@@ -54,7 +54,7 @@ pub(crate) fn connect(first: u8, body: &[u8]) -> Result<(ConnectPacket, Connecti
     Ok((connect, terms))
 }
 
-/// Any other packet. A DISCONNECT may change what becomes of the session.
+/// Decodes any packet but a CONNECT. A DISCONNECT may change what becomes of the session.
 pub(crate) fn decode(first: u8, body: &[u8], terms: &mut ConnectionParameters) -> Result<ClientPacket, FrameError> {
     let header = Header::new_with(first, body.len() as u32, 0)?;
     let at = &mut 0;

@@ -13,7 +13,7 @@ use crate::packet::{ClientPacket, ConnectPacket};
 use crate::serve::MqttServerState;
 use crate::wire::PacketStream;
 
-/// The client as it calls itself; `None`: as nobody who could be registered.
+/// The identity that the client claims; `None`: nobody who could be registered.
 fn whose(connect: &ConnectPacket, certificate: Option<CertificateKey>) -> Option<ClaimedIdentity> {
     if aws::is_client(connect, certificate) {
         return certificate.map(|key| ClaimedIdentity::Client(key.sha256));

@@ -121,7 +121,7 @@ async fn change_will<B: SessionBackend>(asking: &TwinCommandSender<B>, change: W
     }
 }
 
-/// In one commit with the end of what is kept: so no other node publishes it again.
+/// Publishes a stored will and removes it in the same commit, so that no other node publishes it again.
 async fn publish_kept<B: SessionBackend>(
     asking: &TwinCommandSender<B>,
     topic: &str,

@@ -22,7 +22,7 @@ pub(crate) struct PacketStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
-    /// Of a client that has not signed in: its packets are small.
+    /// Wraps the stream of a client that has not signed in: its packets must be small.
     pub(crate) fn new(stream: S) -> Self {
         Self { stream, packets: PacketDecoder::new(PACKET_BYTES_MAX_UNAUTHENTICATED) }
     }
@@ -50,12 +50,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         &mut self.stream
     }
 
-    /// From now on it may send what clients send.
+    /// Raises the packet limit to that of a client that has signed in.
     pub(crate) fn signed_in(&mut self) {
         self.packets.set_max(PACKET_BYTES_MAX);
     }
 
-    /// And large messages, as devices do, where there is room for them.
+    /// Also allows large messages, as devices send them, where there is room for them.
     pub(crate) fn takes_messages(&mut self, room: Arc<Semaphore>) {
         self.packets.set_max(MESSAGE_PACKET_BYTES_MAX);
         self.packets.set_room(room);
@@ -135,7 +135,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
         }
     }
 
-    /// Nothing is heard by so many filters any more.
+    /// Sends an UNSUBACK for this number of filters.
     pub(crate) async fn unsuback(&mut self, packet: Pid, filters: usize) -> Result<(), DisconnectReason> {
         let is_version5 = self.is_version5();
         self.send(if is_version5 { version5::unsuback(packet, filters) } else { version3::unsuback(packet) }).await

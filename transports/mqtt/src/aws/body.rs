@@ -135,7 +135,7 @@ fn times<S: Stamp>(section: &Object<S>) -> Value {
     object(section.members().filter_map(member).collect())
 }
 
-/// All leaves of a value were set at one time. What is `null` was removed, and has none.
+/// Builds the metadata of a value whose leaves were all set at one time. What is `null` was removed, and has none.
 fn times_of(value: &Value, at: Value) -> Option<Value> {
     Some(match value {
         Value::Null => return None,
@@ -167,7 +167,7 @@ pub(crate) fn text(text: &str) -> Value {
     Value::String(text.into())
 }
 
-/// Some SDKs read versions as integers of 32 bits.
+/// Shortens a version, since some SDKs read versions as integers of 32 bits.
 fn short(version: u64) -> Value {
     i64::from(short_version(version)).into()
 }

@@ -28,7 +28,7 @@ pub(crate) struct AwsClient {
     /// The client's certificate and client id: a newer connection with both the same closes the older.
     pub(crate) key: ClientKey,
     pub(crate) site: SiteId,
-    /// Silence after which it is gone.
+    /// Silence after which the client is gone.
     pub(crate) silence_max: Duration,
     /// Begins anew, whatever session there is.
     pub(crate) clean: bool,

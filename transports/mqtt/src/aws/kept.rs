@@ -26,7 +26,7 @@ pub(crate) struct SessionPersistence {
     sessions: Arc<dyn ClientSessions>,
     /// Time for which the session outlives the connection; `None`: it ends with it.
     life: Option<Duration>,
-    /// When its end is put off again.
+    /// The time at which the session's end is put off again.
     put_off_at: Instant,
 }
 

@@ -14,10 +14,10 @@ pub(crate) type ClientToken = Option<Box<str>>;
 /// An update of a shadow.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ShadowUpdate {
-    /// As it was sent: `null` removes a member, or the whole section.
+    /// The `desired` section as it was sent: `null` removes a member, or the whole section.
     pub(crate) desired: Option<Value>,
     pub(crate) reported: Option<Value>,
-    /// The version that it must find.
+    /// The version that the shadow must have.
     pub(crate) version: Option<u64>,
 }
 

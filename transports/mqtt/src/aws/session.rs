@@ -36,7 +36,7 @@ pub(crate) struct AwsClientSession<S, B> {
     certificates: Arc<dyn CredentialLookup>,
     nodes: Arc<dyn DeviceRouting>,
     pub(super) clock: Arc<dyn Clock>,
-    /// For what clients heard last, in bytes and shared by all of them.
+    /// Memory budget for what clients heard last, in bytes and shared by all of them.
     pub(super) room: Arc<Semaphore>,
     pub(super) client: AwsClient,
     site: Arc<SiteGateway>,
@@ -44,7 +44,7 @@ pub(crate) struct AwsClientSession<S, B> {
     heard: Instant,
     /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, SubscribedThing>,
-    /// Filters of all of them.
+    /// The number of filters of all these things.
     pub(super) filters: usize,
     pub(super) changes: Arc<ChangedThings>,
     /// The client has published to a topic that is not a shadow's.
@@ -99,7 +99,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         ended
     }
 
-    /// For the audit log.
+    /// Reports a refused message to the audit log.
     pub(super) fn refused(&self, how: &str) {
         let client = format!("AWS client {}", self.client.key.id);
         self.backend.device_message_refused(self.site.gateway(), &client, how);
@@ -184,7 +184,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         self.certificates.site_of_client(&self.client.key.certificate).is_some()
     }
 
-    /// If the client listens. With QoS 0: what is lost with a connection is sent again on the next.
+    /// Publishes to a thing's topic, if the client listens to it. With QoS 0: what is lost with a connection is sent
+    /// again on the next.
     pub(super) async fn send(&mut self, thing: &TwinId, heard: &str, body: &Value) -> Result<(), DisconnectReason> {
         if !self.things.get(thing).is_some_and(|thing| thing.hears(heard)) {
             return Ok(());

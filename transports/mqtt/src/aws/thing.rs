@@ -17,9 +17,9 @@ use super::topic;
 pub(crate) struct SubscribedThing {
     /// The part after `shadow/` of each of the client's filters for this thing.
     filters: BTreeSet<Box<str>>,
-    /// While it listens to what happens to the shadow, and not only to answers.
+    /// Held while the client listens to what happens to the shadow, and not only to answers.
     pub(crate) watching: Option<WatchGuard>,
-    /// As the client heard it last; `None`: there was no twin.
+    /// The shadow as the client heard it last; `None`: there was no twin.
     pub(crate) known: Option<LastSentShadow>,
 }
 
@@ -102,7 +102,7 @@ impl ChangedThings {
         Some(thing)
     }
 
-    /// Resolves while there is one. The permit of `notify_one` is kept if nobody waits just now.
+    /// Waits until at least one thing has changed. The permit of `notify_one` is kept if nobody waits just now.
     pub(crate) async fn some(&self) {
         while self.noted.lock().things.is_empty() {
             self.wake.notified().await;

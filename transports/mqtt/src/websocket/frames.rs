@@ -52,7 +52,7 @@ pub(super) enum WebSocketEvent {
     Nothing,
     /// Bytes of a message, so many: the last ones of the piece, unmasked.
     Data(usize),
-    /// To be answered with [`WebSocketDecoder::control`].
+    /// A ping, to be answered with [`WebSocketDecoder::control`].
     Ping,
     /// The client leaves; [`WebSocketDecoder::control`] begins with its status code, if it gives one.
     Close,

@@ -15,7 +15,7 @@ use crate::limits::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX, READ_BYTES};
 
 /// Address at which Azure's SDKs open WebSockets.
 const AZURE: &str = "/$iothub/websocket";
-/// Address at which AWS's SDKs open them.
+/// Address at which AWS's SDKs open WebSockets.
 const AWS: &str = "/mqtt";
 /// Beginnings of requests that may be for MQTT. Some clients encode the dollar sign.
 const BEGINNINGS: [&[u8]; 3] = [b"GET /$iothub/websocket", b"GET /%24iothub/websocket", b"GET /mqtt"];

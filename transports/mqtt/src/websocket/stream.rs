@@ -25,7 +25,7 @@ pub(crate) struct WebSocket<S> {
     data: BytesMut,
     /// Frames that are under way to the client.
     out: BytesMut,
-    /// Pongs among them.
+    /// The number of pongs among the frames under way.
     pongs: usize,
     /// Nothing more is read.
     is_over: bool,
