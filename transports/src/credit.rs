@@ -30,7 +30,7 @@ pub const fn cost(frame_bytes: usize, messages: usize) -> u64 {
 pub struct NodeLoad {
     /// Budget for commands under way, in bytes.
     pub budget_bytes: u64,
-    /// Of the fullest of its budgets, in thousandths; 1000 and above: whatever comes is refused.
+    /// Fill of the node's fullest budget, in thousandths; 1000 and above: whatever comes is refused.
     pub fill_permille: u64,
 }
 
@@ -81,12 +81,12 @@ pub struct CreditGranter {
     granted: u64,
     received: u64,
     answered: u64,
-    /// Since when there is nothing left and nothing under way.
+    /// The time since which no credit is left and nothing is under way.
     starved_since: Option<Duration>,
 }
 
 impl CreditGranter {
-    /// With what the welcome granted.
+    /// Starts with the credit that the welcome granted.
     pub fn new(granted: u64) -> Self {
         Self { granted, received: 0, answered: 0, starved_since: None }
     }
@@ -119,7 +119,8 @@ impl CreditGranter {
         self.granted
     }
 
-    /// Nothing left and nothing under way: no answer will bring the gateway more, so the node has to look again by itself.
+    /// Is no credit left and nothing under way? Then no answer will bring the gateway more, so the node has to look again
+    /// by itself.
     pub fn is_starved(&self) -> bool {
         self.received >= self.granted && self.answered == self.received
     }
@@ -136,7 +137,7 @@ pub struct CreditAllowance {
 }
 
 impl CreditAllowance {
-    /// For a new stream, with what the welcome granted.
+    /// Starts a new stream with the credit that the welcome granted.
     pub fn new(granted: Option<u64>) -> Self {
         Self { granted, sent: 0, under_way: 0 }
     }

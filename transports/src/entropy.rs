@@ -13,7 +13,7 @@ pub trait Entropy: Send + Sync + 'static {
     fn fill(&self, out: &mut [u8]) -> Result<(), EntropyError>;
 }
 
-/// The operating system's.
+/// The operating system's source of random bytes.
 #[derive(Clone, Debug)]
 pub struct SystemEntropy(SystemRandom);
 

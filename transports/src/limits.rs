@@ -25,7 +25,8 @@ pub const DEVICE_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
 pub const DEVICE_STREAMS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 /// Bytes in flight to a device that speaks MQTT over QUIC: the largest message.
 pub const DEVICE_SEND_WINDOW_BYTES: u64 = 64 * 1024;
-/// Silence after which its connection is gone: longer than any keep-alive of MQTT, by which the node ends it.
+/// Silence after which a device's QUIC connection is gone: longer than any keep-alive of MQTT, by which the node ends
+/// it.
 pub const DEVICE_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Keep-alive interval of an idle link between nodes: well within a leader's lease.
 pub const PEER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
@@ -76,9 +77,10 @@ pub const CREDIT_WINDOW_BYTES_MIN: u64 = 4 * 1024;
 /// Windows shrink where a budget of the node is fuller than this: the log is half full as a rule, and rows that wait for a checkpoint
 /// come and go by the second.
 pub const CREDIT_SHRINKS_PERMILLE: u64 = 750;
-/// From here on there are none: what is under way already fills the rest.
+/// Fill of a node's budget, in thousandths, from which no credit is given: what is under way already fills the rest.
 pub const CREDIT_FULL_PERMILLE: u64 = 950;
-/// From here on events are refused. What is above is for reports, which would wait behind a storm of events otherwise.
+/// Fill of a node's budget, in thousandths, from which events are refused. What is above is for reports, which would
+/// wait behind a storm of events otherwise.
 pub const EVENTS_FULL_PERMILLE: u64 = 750;
 /// Interval at which the node checks whether it can grant credit again to a stream that waits for nothing else.
 pub const CREDIT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -98,7 +100,8 @@ pub const PRODUCT_KEY_BYTES_MAX: usize = 64;
 pub const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;
 /// Most certificates that a gateway shows: its own, and issuers that nobody here looks at.
 pub const CERTIFICATE_CHAIN_MAX: usize = 4;
-/// Most bytes of them: what QUIC keeps for a handshake whose packets overtake each other is not much more.
+/// Most bytes of a gateway's certificate chain: what QUIC keeps for a handshake whose packets overtake each other is
+/// not much more.
 pub const CERTIFICATE_CHAIN_BYTES_MAX: usize = 12 * 1024;
 /// Shortest RSA key in its encoding, which has a few bytes more: 2048 bits.
 pub const RSA_KEY_BYTES_MIN: usize = 256;
@@ -152,7 +155,7 @@ pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Streams of a link over a byte stream: those of a QUIC connection, the link's own, and those of gateways that go through it. Each may have
 /// [`STREAM_WINDOW_BYTES`] unread.
 pub const MULTIPLEXED_STREAMS_MAX: usize = (STREAMS_MAX + PASSENGERS_MAX) as usize + 1;
-/// Largest frame that they are cut into: what an alarm waits for, from each stream that has a backlog.
+/// Largest frame that multiplexed streams are cut into: what an alarm waits for, from each stream that has a backlog.
 pub const MULTIPLEXED_BYTES_MAX: usize = 4 * 1024;
 /// Bytes that lie in a TCP socket and were not sent yet: an alarm waits for them, and on 10 Mbit/s they take 26 ms.
 pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
@@ -191,9 +194,9 @@ pub const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(150);
 /// First packets of connections that a node reads of one source at once; what is beyond is dropped unread. A gateway sends two or three when
 /// it connects, and again what was lost.
 pub const FIRST_PACKETS_AT_ONCE: u64 = 1_000;
-/// And each second after that.
+/// First packets that a node reads of one source each second, after `FIRST_PACKETS_AT_ONCE`.
 pub const FIRST_PACKETS_PER_SECOND: u64 = 1_000;
-/// So many more for each gateway of the source that authenticated.
+/// Further first packets that a source is allowed for each of its gateways that authenticated.
 pub const FIRST_PACKETS_GIVEN_BACK: u64 = 16;
 /// Connection attempts that may wait to be looked at; beyond, they are refused by QUIC itself.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
@@ -229,9 +232,10 @@ pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
 /// Largest delta: a whole section of 32 KiB as MessagePack, or as many operations with long paths. What is larger as operations is
 /// fetched, where a snapshot may say it in less.
 pub const DELTA_BYTES_MAX: usize = 256 * 1024;
-/// Deltas that follow a frame of deltas within this time...
+/// Deltas that follow a frame of deltas within this time wait for others, see `DELTAS_LINGER`.
 pub const DELTAS_BUSY: Duration = Duration::from_millis(10);
-/// ...wait this long for others: a change by itself goes at once, and many go together.
+/// Time for which deltas that closely follow a frame wait for others: a change by itself goes at once, and many go
+/// together.
 pub const DELTAS_LINGER: Duration = Duration::from_millis(2);
 /// Interval at which a session tells its twins which desired versions were delivered. A version that the device reports as applied within
 /// one to two intervals needs no such note: most devices follow at once, which saves a commit each.
@@ -242,7 +246,8 @@ pub const WRITE_BYTES: usize = 32 * 1024;
 pub const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When a gateway may connect again whose node has become a standby: a planned change of the active node takes milliseconds.
 pub const STANDBY_RETRY_AFTER: Duration = Duration::from_millis(50);
-/// So many gateways of that node a second come to the next one: some of its cores' time for handshakes, and no queue at its door.
+/// Gateways a second that go on to the next node when theirs has become a standby: some of its cores' time for handshakes, and no
+/// queue at its door.
 pub const STANDBY_RETRIES_PER_SECOND: u64 = 2_000;
 /// However many there are, the last one comes this much later than the first.
 pub const STANDBY_RETRIES_WITHIN: Duration = Duration::from_secs(1);
@@ -255,7 +260,7 @@ pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Length of the connection ids that a node makes: enough that they never meet by chance.
 pub const CONNECTION_ID_BYTES: usize = 12;
-/// At most this often a packet of an unknown connection is answered: ten thousand gateways learn of a restart within a second,
+/// Least interval between answers to packets of unknown connections: ten thousand gateways learn of a restart within a second,
 /// and forged packets cost little. (An answer is smaller than what it answers.)
 pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// Open files that devices and gateways leave to others: a hundred for the disk and the other nodes, and as many requests.

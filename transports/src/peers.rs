@@ -77,7 +77,8 @@ pub fn distrusts_certificate(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ConnectionClosed(theirs) if is_of_certificate(theirs.error_code))
 }
 
-/// Both sides of connections between nodes that carry one thing beside Raft, with windows for that.
+/// Client and server configuration of connections between nodes that carry one kind of traffic beside Raft, with
+/// windows sized for it.
 #[derive(Debug)]
 pub struct SideChannelConfig {
     mark: [u8; 8],
@@ -86,19 +87,19 @@ pub struct SideChannelConfig {
 }
 
 impl SideChannelConfig {
-    /// For devices that reached a standby. `tls` is what the node shows other nodes.
+    /// Configures the channel for devices that reached a standby. `tls` is what the node shows other nodes.
     pub fn for_devices(tls: &PeerTls) -> Result<Self, EndpointError> {
         let windows = (DEVICE_STREAMS_MAX, DEVICE_STREAM_WINDOW_BYTES, DEVICE_STREAMS_WINDOW_BYTES);
         Self::new(FOR_DEVICES, tls, windows)
     }
 
-    /// For REST requests that reached a standby.
+    /// Configures the channel for REST requests that reached a standby.
     pub fn for_requests(tls: &PeerTls) -> Result<Self, EndpointError> {
         let windows = (PEER_STREAMS_MAX, REQUEST_STREAM_WINDOW_BYTES, REQUEST_STREAMS_WINDOW_BYTES);
         Self::new(FOR_REQUESTS, tls, windows)
     }
 
-    /// For backups and exports that clients fetch through a standby.
+    /// Configures the channel for backups and exports that clients fetch through a standby.
     pub fn for_downloads(tls: &PeerTls) -> Result<Self, EndpointError> {
         let windows = (PEER_STREAMS_MAX, DOWNLOAD_STREAM_WINDOW_BYTES, DOWNLOAD_STREAMS_WINDOW_BYTES);
         Self::new(FOR_DOWNLOADS, tls, windows)
@@ -117,12 +118,12 @@ impl SideChannelConfig {
         Ok(Self { mark, server: Arc::new(server(tls, Arc::new(serving))?), client })
     }
 
-    /// Is it such a connection that another node begins?
+    /// Is the incoming connection one of this channel?
     pub fn are_begun(&self, incoming: &Incoming) -> bool {
         incoming.orig_dst_cid().starts_with(&self.mark)
     }
 
-    /// Takes it.
+    /// Accepts an incoming connection of this channel.
     pub fn accept(&self, incoming: Incoming) -> Result<Connecting, ConnectionError> {
         incoming.accept_with(self.server.clone())
     }

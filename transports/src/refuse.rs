@@ -17,7 +17,7 @@ macro_rules! codes {
             /// All codes, in a fixed order.
             pub const ALL: &'static [Self] = &[$( Self::$variant ),*];
 
-            /// As it stands in the frame and in metrics.
+            /// The code's text in the frame and in metrics.
             pub const fn as_str(self) -> &'static str {
                 match self { $( Self::$variant => $code, )* }
             }
@@ -27,7 +27,7 @@ macro_rules! codes {
                 match self { $( Self::$variant => $number, )* }
             }
 
-            /// From the frame's code; `None` for one of a newer release.
+            /// Parses the frame's code; `None` for one of a newer release.
             pub fn from_code(code: &str) -> Option<Self> {
                 match code { $( $code => Some(Self::$variant), )* _ => None }
             }
@@ -40,7 +40,7 @@ macro_rules! codes {
     };
 }
 
-/// Another node may serve already.
+/// Retry time where another node may serve already.
 const AT_ONCE: Option<Duration> = Some(Duration::from_millis(100));
 const SOON: Option<Duration> = Some(Duration::from_secs(1));
 const LATER: Option<Duration> = Some(Duration::from_secs(5));
@@ -95,7 +95,7 @@ codes! {
 pub struct SessionRefusal {
     /// The reason for the refusal, as a code.
     pub code: RefusalCode,
-    /// For people.
+    /// The explanation for people.
     pub message: String,
     /// When trying again makes sense; `None`: not without a change on the gateway's side.
     pub retry_after: Option<Duration>,
@@ -104,7 +104,7 @@ pub struct SessionRefusal {
 }
 
 impl SessionRefusal {
-    /// With the code's usual retry time.
+    /// Creates a refusal with the code's usual retry time.
     pub fn new(code: RefusalCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), retry_after: code.retry_after(), next: None }
     }
@@ -117,7 +117,7 @@ impl SessionRefusal {
         )
     }
 
-    /// The frame that says so.
+    /// Converts the refusal to its frame.
     pub fn to_frame(&self) -> Refused {
         Refused {
             code: self.code.as_str().to_owned(),
@@ -127,7 +127,7 @@ impl SessionRefusal {
         }
     }
 
-    /// For a frame that could not be read. `None`: the link failed, and there is nobody to refuse.
+    /// Creates the refusal for a frame that could not be read. `None`: the link failed, and there is nobody to refuse.
     pub fn from_frame_error(error: &FrameError) -> Option<Self> {
         match error {
             FrameError::TooLong { .. } => Some(Self::new(RefusalCode::FrameTooLong, error.to_string())),
@@ -162,12 +162,12 @@ pub(crate) const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 51];
 /// The TLS alert of a server that speaks none of the protocols that the client named.
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
-/// Is it the refusal by which a standby sends gateways on to the next node?
+/// Is this code the refusal by which a standby sends gateways on to the next node?
 pub(crate) fn is_of_standby(code: quinn::TransportErrorCode) -> bool {
     code == quinn::TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
 }
 
-/// Is it TLS's refusal of the other side's certificate?
+/// Is this code TLS's refusal of the other side's certificate?
 pub(crate) fn is_of_certificate(code: quinn::TransportErrorCode) -> bool {
     CERTIFICATE_ALERTS.iter().any(|alert| code == quinn::TransportErrorCode::crypto(*alert))
 }

@@ -18,7 +18,7 @@ use crate::limits::{CONNECTION_ID_BYTES, STATELESS_RESET_INTERVAL_MIN};
 pub struct ResetKey(hmac::Key);
 
 impl ResetKey {
-    /// Derives it from a secret that the node keeps.
+    /// Derives the key from a secret that the node keeps.
     pub fn derive(secret: &[u8]) -> Self {
         let of_secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
         let derived = hmac::sign(&of_secret, b"twinmesh quic stateless reset v1");

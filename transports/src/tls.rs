@@ -100,7 +100,7 @@ impl NodeCertificates {
         Self::open(dir, server_name, extra_names, CaOptions { absent: MissingCaPolicy::IsMade, seal: None, own: None })
     }
 
-    /// As [`Self::load_or_create`], for a directory that may have been a node's.
+    /// Opens the certificates like [`Self::load_or_create`], for a directory that may have been a node's.
     pub fn open(dir: &Path, server_name: &str, extra_names: &[String], ca: CaOptions) -> Result<Self, TlsError> {
         let (ca_key, ca_pem) = open_ca(dir, &ca, ForeignCaPolicy::IsRefused)?;
         let reset_key = ResetKey::derive(&ca_key.serialize_der());
@@ -189,7 +189,7 @@ impl NodeCertificates {
         &self.server_name
     }
 
-    /// For the QUIC endpoint: lasts as long as the CA that the process started with.
+    /// The QUIC endpoint's reset key, which lasts as long as the CA that the process started with.
     pub fn reset_key(&self) -> ResetKey {
         self.reset_key.clone()
     }
@@ -198,8 +198,8 @@ impl NodeCertificates {
         self.rest.as_ref().map_or(&self.quic, |(_, certificate)| certificate)
     }
 
-    /// For the QUIC endpoint: TLS 1.3 and our protocol only. A client is asked for a certificate, and may have none. No session
-    /// tickets: sessions are long, and without resumption each connection has keys of its own.
+    /// Builds the TLS configuration of the QUIC endpoint: TLS 1.3 and our protocol only. A client is asked for a certificate,
+    /// and may have none. No session tickets: sessions are long, and without resumption each connection has keys of its own.
     ///
     /// **Invariant:** a certificate is proven on each connection anew. Without tickets nothing is resumed, and there is no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
@@ -216,7 +216,7 @@ impl NodeCertificates {
         Ok(config)
     }
 
-    /// For REST over TLS.
+    /// Builds the TLS configuration of the REST.
     pub fn https_server_config(&self) -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13, &TLS12])?
@@ -226,8 +226,9 @@ impl NodeCertificates {
         Ok(config)
     }
 
-    /// For devices that speak MQTT, with the certificate of the REST: TLS 1.2 as well, which is all that some SDKs know. A client is asked
-    /// for a certificate, since AWS's end the handshake where they are not, and may have none. Nothing is resumed.
+    /// Builds the TLS configuration for devices that speak MQTT, with the certificate of the REST: TLS 1.2 as well, which is all that some
+    /// SDKs know. A client is asked for a certificate, since AWS's end the handshake where they are not, and may have none. Nothing is
+    /// resumed.
     pub fn mqtt_server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
@@ -296,12 +297,12 @@ fn roots_of(ca_pem: &str) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// For a gateway: trusts the given CA (PEM text) and nothing else.
+/// Builds a gateway's TLS configuration, which trusts the given CA (PEM text) and nothing else.
 pub fn client_config(ca_pem: &str) -> Result<ClientConfig, TlsError> {
     client_config_as(ca_pem, None)
 }
 
-/// For a gateway that shows this certificate. Its own dates are not looked at.
+/// Builds the TLS configuration of a gateway that shows this certificate. Its own dates are not looked at.
 pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
     let config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?

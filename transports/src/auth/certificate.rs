@@ -37,11 +37,11 @@ impl GatewayKey {
 /// The facts that a node needs about a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CertificateKey {
-    /// SHA-256 of its SubjectPublicKeyInfo.
+    /// SHA-256 of the certificate's SubjectPublicKeyInfo.
     pub sha256: [u8; SHA256_BYTES],
     /// The certificate's expiry time; `None` if it never expires.
     pub ends_at: Option<WallTime>,
-    /// By which other services know it.
+    /// The thumbprints by which other services know the certificate.
     pub thumbprints: Thumbprints,
 }
 
@@ -61,7 +61,7 @@ impl Thumbprints {
         Self { sha1, sha256: sha256(certificate) }
     }
 
-    /// Is it one of them? One of zeros is a placeholder, which stands for no certificate.
+    /// Is `thumbprint` one of these thumbprints? One of zeros is a placeholder, which stands for no certificate.
     pub fn has(&self, thumbprint: &[u8]) -> bool {
         thumbprint.iter().any(|byte| *byte != 0) && (thumbprint == self.sha1 || thumbprint == self.sha256)
     }
@@ -91,10 +91,10 @@ pub enum CertificateError {
         "the chain has {bytes} bytes, the limit is {CERTIFICATE_CHAIN_BYTES_MAX}: the gateway's own certificate is enough"
     )]
     ChainTooLarge {
-        /// Of all of them.
+        /// Size of the whole chain, in bytes.
         bytes: usize,
     },
-    /// Not PEM, or no certificate in it.
+    /// The text is not PEM, or has no certificate.
     #[error("this is not the PEM text of a certificate: {message}")]
     Pem {
         /// Description of the PEM error.
@@ -170,7 +170,7 @@ pub(crate) fn check_chain(chain: &[CertificateDer<'_>]) -> Result<(), Certificat
     if bytes > CERTIFICATE_CHAIN_BYTES_MAX { Err(CertificateError::ChainTooLarge { bytes }) } else { Ok(()) }
 }
 
-/// In hexadecimal.
+/// Formats bytes as hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     use fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {

@@ -48,7 +48,7 @@ pub enum CredentialsError {
         /// The underlying read error.
         source: SmallFileError,
     },
-    /// Not what a credentials file looks like.
+    /// The text is not a credentials file.
     #[error("these are not gateway credentials: {message}; make new ones with `twinctl gateway add`")]
     Format {
         /// Description of the format error.
@@ -92,7 +92,7 @@ pub enum CredentialsError {
     OtherGateway {
         /// The gateway that the credentials name now.
         found: GatewayId,
-        /// The gateway that they named before.
+        /// The gateway that the credentials named before.
         expected: GatewayId,
     },
     /// A file's content is invalid.

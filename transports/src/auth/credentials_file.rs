@@ -53,7 +53,7 @@ impl Credentials {
             .map_err(|error| CredentialsError::File { path: path.to_owned(), source: error.into() })
     }
 
-    /// As their files are now, where they came from files; `None`: they hold what these are. Files that cannot be used are an error (also
+    /// Rereads the credentials, if they came from files; `None`: they are unchanged. Files that cannot be used are an error (also
     /// while they are written), and so is one that is another gateway's now.
     pub fn renewed(&self) -> Result<Option<Self>, CredentialsError> {
         let now = match (&self.file, self.identity.certificate().and_then(ClientCertificate::files)) {

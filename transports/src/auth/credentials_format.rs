@@ -14,10 +14,11 @@ use crate::tls::client_config;
 
 /// Version of the file's format where it holds a secret.
 pub(super) const FORMAT_VERSION: u32 = 1;
-/// Version where it names a certificate's files: a release that knows secrets only refuses it by its version.
+/// Format version of a file that names a certificate's files: a release that knows secrets only refuses it by its
+/// version.
 pub(super) const FORMAT_VERSION_CERTIFICATE: u32 = 2;
 
-/// The file as it is written: with a secret, or with the names of a certificate's files.
+/// The format of a credentials file: with a secret, or with the names of a certificate's files.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CredentialsFile {
@@ -36,7 +37,8 @@ pub struct CredentialsFile {
 }
 
 impl CredentialsFile {
-    /// For a gateway with a certificate of its own: it is to lie beside this file as `NAME.crt`, and its key as `NAME.key`.
+    /// Creates the file of a gateway with a certificate of its own, which is to lie beside this file as `NAME.crt`, and its
+    /// key as `NAME.key`.
     pub fn of_certificate(
         site: SiteId,
         name: GatewayName,
@@ -104,12 +106,12 @@ impl CredentialsFile {
 }
 
 impl Credentials {
-    /// From the file's text. Names of a certificate's files are as seen from the current directory.
+    /// Parses the text of a credentials file. Names of a certificate's files are as seen from the current directory.
     pub fn from_json(text: &str) -> Result<Self, CredentialsError> {
         CredentialsFile::read(text)?.into_credentials(ClientCertificate::load)
     }
 
-    /// From the file's text, with a certificate that is not in files.
+    /// Parses the text of a credentials file, with a certificate that is not in files.
     pub fn from_json_with(text: &str, certificate: ClientCertificate) -> Result<Self, CredentialsError> {
         CredentialsFile::read(text)?.into_credentials(|_, _| Ok(certificate))
     }

@@ -1,4 +1,5 @@
-//! As much of DER and X.509 as leads to a certificate's key and its end. What a certificate is was checked by webpki before.
+//! Parses enough of DER and X.509 to find a certificate's key and expiry. What a certificate is was checked by webpki
+//! before.
 
 use twin_core::numbers::WallTime;
 
@@ -43,7 +44,7 @@ pub(super) fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
 /// When a certificate ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CertificateExpiry {
-    /// Then.
+    /// The certificate expires at this time.
     At(WallTime),
     /// The certificate declares that it never expires.
     Never,

@@ -65,13 +65,14 @@ impl fmt::Debug for ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// From PEM texts. Its dates are not looked at: a gateway may boot in 1970.
+    /// Parses a certificate and its key from PEM texts. Its dates are not looked at: a gateway may boot in 1970.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, CredentialsError> {
         Self::made(chain_from(certificate)?, key_from(key)?)
             .map_err(|error| CredentialsError::Key { message: error.to_string() })
     }
 
-    /// From files. An error names the one that it is about: where the two do not go together, the key's.
+    /// Loads a certificate and its key from files. An error names the one that it is about: where the two do not go
+    /// together, the key's.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
         let in_file = |path: &Path| {
             let path = path.to_owned();
@@ -86,7 +87,7 @@ impl ClientCertificate {
         Ok(Self { files: Some((certificate.to_owned(), key.to_owned())), ..made })
     }
 
-    /// If they go together.
+    /// Pairs a certificate chain with its key, if they go together.
     fn made(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, TlsError> {
         let made = Self { chain: chain.into(), key: Arc::new(key), files: None };
         certified(&made)?;

@@ -22,7 +22,7 @@ pub fn export(connection: &quinn::Connection) -> Result<[u8; EXPORTER_BYTES], Ex
     Ok(out)
 }
 
-/// As [`export`], for TLS on a byte stream.
+/// Exports the channel binding like [`export`], for TLS on a byte stream.
 pub(crate) fn export_tls<Data>(session: &rustls::ConnectionCommon<Data>) -> Result<[u8; EXPORTER_BYTES], ExportError> {
     session.export_keying_material([0; EXPORTER_BYTES], EXPORTER_LABEL, Some(&[])).map_err(|_| ExportError)
 }

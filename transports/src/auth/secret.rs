@@ -26,7 +26,7 @@ impl GatewaySecret {
         random_array(entropy).map(Self)
     }
 
-    /// From its bytes.
+    /// Creates a secret from its bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SecretError> {
         bytes.try_into().map(Self).map_err(|_| SecretError(bytes.len()))
     }

@@ -98,7 +98,8 @@ frames! {
 }
 
 impl Frame {
-    /// May it hold a value of any depth? Then the depth is looked at before it is sent: the other side would end the session.
+    /// May the frame hold a value of any depth? Then the depth is looked at before it is sent: the other side would end the
+    /// session.
     fn carries_payload(&self) -> bool {
         matches!(self, Self::Call(_) | Self::CallResult(_) | Self::EventBatch(_))
     }
@@ -189,11 +190,11 @@ pub fn decode(bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
 pub enum UplinkFrame {
     /// A batch of state messages, its reports as they came.
     State(IncomingBatch),
-    /// Any other kind.
+    /// A frame of any other kind.
     Other(Frame),
 }
 
-/// As [`decode`], for the streams on which batches come up.
+/// Decodes like [`decode`], for the streams on which batches come up.
 pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
     // A batch's reader keeps the bounds that the skim keeps for serde.
     let (kind, body_at) = head(bytes)?;
@@ -205,7 +206,7 @@ pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
     Ok(Some(UplinkFrame::State(batch)))
 }
 
-/// As [`decode`], for the stream of readings: views are the frame's own bytes, not copies.
+/// Decodes like [`decode`], for the stream of readings: views are the frame's own bytes, not copies.
 pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
     // Their readers keep the bounds that the skim keeps for serde.
     let (kind, body_at) = head(bytes)?;

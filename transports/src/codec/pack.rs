@@ -132,7 +132,7 @@ pub fn map(out: &mut impl BufMut, length: usize) {
     }
 }
 
-/// Any value.
+/// Writes any value.
 pub fn value(out: &mut impl BufMut, value: &Value) {
     match value {
         Value::Null => nil(out),

@@ -18,7 +18,7 @@ pub struct FrameReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// Over a stream; frames are at most `limit_bytes` long, without their length prefix.
+    /// Wraps a stream; frames are at most `limit_bytes` long, without their length prefix.
     pub fn new(stream: R, limit_bytes: usize) -> Self {
         Self { stream, buffer: BytesMut::new(), limit_bytes, skipped: 0, bytes: 0, last_frame_bytes: 0 }
     }
@@ -58,7 +58,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.next_as(|bytes| decode(bytes)).await
     }
 
-    /// As [`next`](Self::next), on the stream of readings: see [`decode_reading`].
+    /// Reads a frame like [`next`](Self::next), on the stream of readings: see [`decode_reading`].
     pub async fn next_reading(&mut self) -> Result<Option<Frame>, FrameError> {
         self.next_as(decode_reading).await
     }

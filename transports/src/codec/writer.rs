@@ -18,7 +18,7 @@ pub struct FrameWriter<W> {
 }
 
 impl<W: AsyncWrite + Unpin> FrameWriter<W> {
-    /// Over a stream; frames are at most `limit_bytes` long, without their length prefix.
+    /// Wraps a stream; frames are at most `limit_bytes` long, without their length prefix.
     pub fn new(stream: W, limit_bytes: usize) -> Self {
         Self { stream, buffer: BytesMut::new(), peak_bytes: 0, limit_bytes }
     }

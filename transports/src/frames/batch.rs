@@ -25,7 +25,7 @@ record! {
         pub twins: Vec<TwinId>,
         /// Added to the table of paths.
         pub paths: Vec<Path>,
-        /// At most [`crate::limits::BATCH_MESSAGES_MAX`].
+        /// The messages, at most [`crate::limits::BATCH_MESSAGES_MAX`].
         pub messages: Vec<StateMessage>,
         /// Trace context of the batch, if it is sampled (W3C traceparent).
         pub trace: Option<String> = None,
@@ -38,7 +38,7 @@ record! {
     pub struct StateMessage {
         /// Index into the table of twin ids.
         pub twin: u32,
-        /// The stay that stamped it.
+        /// The stay that stamped the message.
         pub stay: Stay,
         /// First number covered.
         pub first: Seq,
@@ -93,7 +93,7 @@ record! {
         pub reset: bool,
         /// Added to the table of twin ids.
         pub twins: Vec<TwinId>,
-        /// At most [`crate::limits::BATCH_MESSAGES_MAX`].
+        /// The messages, at most [`crate::limits::BATCH_MESSAGES_MAX`].
         pub messages: Vec<EventMessage>,
         /// Trace context of the batch, if it is sampled (W3C traceparent).
         pub trace: Option<String> = None,
@@ -106,7 +106,7 @@ record! {
     pub struct EventMessage {
         /// Index into the table of twin ids.
         pub twin: u32,
-        /// The boot that numbered it.
+        /// The boot that numbered the event.
         pub boot: Boot,
         /// Number per (outbox, boot, twin).
         pub seq: Seq,

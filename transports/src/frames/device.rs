@@ -14,9 +14,9 @@ record! {
     pub struct Attach {
         /// Chosen by the gateway.
         pub request: u64,
-        /// At most [`crate::limits::ATTACH_ITEMS_MAX`].
+        /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
         pub items: Vec<AttachItem>,
-        /// Alarms wait for it: a share of the node's budgets is kept for them.
+        /// Whether alarms wait for this attach: a share of the node's budgets is kept for them.
         pub urgent: bool = false,
     }
 }
@@ -31,18 +31,18 @@ record! {
         pub stay: Stay,
         /// The last attachment number the gateway saw for it; 0: none.
         pub saw: AttachmentNo,
-        /// The `desired.$version` it knows; 0: nothing. The node sends what is newer.
+        /// The `desired.$version` that the gateway knows; 0: nothing. The node sends what is newer.
         pub knows: Version,
     }
 }
 
 record! {
-    /// Node to gateway.
+    /// The results of an attach request, from node to gateway.
     #[derive(Clone, Debug, PartialEq)]
     pub struct AttachResults {
         /// The request answered.
         pub request: u64,
-        /// In the order of the items.
+        /// The results, in the order of the items.
         pub results: Vec<Result<AttachmentNo, Refusal>>,
     }
 }
@@ -52,7 +52,7 @@ record! {
     /// that does not get one. Earlier releases skip it, and learn of a loss from the refusal of their next message.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Roamed {
-        /// At most [`crate::limits::ATTACH_ITEMS_MAX`].
+        /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
         pub items: Vec<RoamedTwin>,
     }
 }
@@ -82,12 +82,12 @@ record! {
 }
 
 record! {
-    /// Node to gateway.
+    /// The results of a detach request, from node to gateway.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DetachResults {
         /// The request answered.
         pub request: u64,
-        /// In the order of the items.
+        /// The results, in the order of the items.
         pub results: Vec<Result<(), Refusal>>,
     }
 }
@@ -117,7 +117,7 @@ record! {
     /// hello says that it takes them.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DesiredMany {
-        /// At most [`crate::limits::DESIRED_ITEMS_MAX`].
+        /// The items, at most [`crate::limits::DESIRED_ITEMS_MAX`].
         pub items: Vec<Desired>,
     }
 }
@@ -126,7 +126,7 @@ record! {
     /// Gateway to node: these are in the application's hands ("delivered").
     #[derive(Clone, Debug, PartialEq)]
     pub struct DesiredReceived {
-        /// At most [`crate::limits::ATTACH_ITEMS_MAX`].
+        /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
         pub items: Vec<(TwinId, Version)>,
     }
 }

@@ -9,7 +9,7 @@ record! {
     /// battery.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
     pub struct Health {
-        /// For how long the oldest message has been in the outbox, in this run of the gateway, in milliseconds.
+        /// Time for which the oldest message has been in the outbox, in this run of the gateway, in milliseconds.
         pub oldest_message_ms: Option<u64> = None,
         /// Load average of the last minute, in hundredths of a CPU.
         pub load_hundredths: Option<u32> = None,
@@ -17,19 +17,19 @@ record! {
         pub cpus: Option<u16> = None,
         /// Round trip to the node, in microseconds, as QUIC measures it.
         pub round_trip_us: Option<u32> = None,
-        /// Packets sent on this connection...
+        /// Packets sent on this connection.
         pub packets_sent: Option<u64> = None,
-        /// ...and those of them that were lost.
+        /// Packets of this connection that were lost.
         pub packets_lost: Option<u64> = None,
         /// Signal of the box's own uplink, in dBm.
         pub rssi_dbm: Option<i16> = None,
         /// Charge of the box's battery or UPS.
         pub battery_percent: Option<u8> = None,
-        /// Does it run on it now?
+        /// Whether the box runs on its battery now.
         pub on_battery: Option<bool> = None,
-        /// Devices that have waited for more than five seconds as another gateway serves them...
+        /// Devices that have waited for more than five seconds as another gateway serves them.
         pub devices_elsewhere: Option<u16> = None,
-        /// ...and as the node does not know them.
+        /// Devices that have waited for more than five seconds as the node does not know them.
         pub devices_unregistered: Option<u16> = None,
     }
 }
@@ -49,7 +49,7 @@ pub struct HealthError {
 }
 
 impl Health {
-    /// Is each value one that it can have?
+    /// Checks that each value is within its bounds.
     pub fn check(&self) -> Result<(), HealthError> {
         let bounds = [
             ("rssi_dbm", self.rssi_dbm.map(i64::from), i64::from(RSSI_DBM_MIN), i64::from(RSSI_DBM_MAX)),

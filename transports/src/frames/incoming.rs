@@ -28,7 +28,7 @@ pub struct IncomingBatch {
     pub twins: Vec<TwinId>,
     /// Added to the table of paths.
     pub paths: Vec<Path>,
-    /// At most [`BATCH_MESSAGES_MAX`].
+    /// The messages, at most [`BATCH_MESSAGES_MAX`].
     pub messages: Vec<IncomingMessage>,
     /// Trace context of the batch, if it is sampled (W3C traceparent).
     pub trace: Option<String>,
@@ -39,7 +39,7 @@ pub struct IncomingBatch {
 pub struct IncomingMessage {
     /// Index into the table of twin ids.
     pub twin: u32,
-    /// The stay that stamped it.
+    /// The stay that stamped the message.
     pub stay: Stay,
     /// First number covered.
     pub first: Seq,
@@ -54,7 +54,7 @@ pub struct IncomingMessage {
 pub enum IncomingBody {
     /// The array inside [`WireBody::Report`].
     Report(PackedOps),
-    /// Any other.
+    /// A body of any other kind.
     Other(WireBody),
 }
 

@@ -6,7 +6,7 @@ record! {
     /// Asks whether the other side is there.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Ping {
-        /// Of the side that asks.
+        /// The stamp of the side that asks.
         pub stamp: u64,
     }
 }
@@ -15,7 +15,7 @@ record! {
     /// The answer to a `Ping`.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Pong {
-        /// That of the [`Ping`].
+        /// The stamp of the [`Ping`].
         pub stamp: u64,
     }
 }

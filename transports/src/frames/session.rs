@@ -43,11 +43,11 @@ record! {
     pub struct Hello {
         /// [`PROTOCOL_VERSION`] of the gateway.
         pub protocol: u32,
-        /// The site it wants to speak for: its own.
+        /// The site that the gateway wants to speak for: its own.
         pub site: SiteId,
         /// The gateway's name in the site.
         pub name: GatewayName,
-        /// Product key of its credentials.
+        /// Product key of the gateway's credentials.
         pub product_key: String,
         /// 16 random bytes, new for each connection.
         pub nonce: [u8; 16],
@@ -115,11 +115,11 @@ record! {
     /// Totals up to which the streams of a session may be used before the node has said more.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct FirstCredit {
-        /// Of a [`StreamClass::State`] stream.
+        /// Credit of a [`StreamClass::State`] stream.
         pub state: u64,
-        /// Of a [`StreamClass::Telemetry`] stream.
+        /// Credit of a [`StreamClass::Telemetry`] stream.
         pub telemetry: u64,
-        /// Of a [`StreamClass::Alarms`] stream: a share that is kept for it.
+        /// Credit of a [`StreamClass::Alarms`] stream: a share that is kept for it.
         pub alarms: u64,
     }
 }
@@ -140,7 +140,7 @@ record! {
     pub struct Refused {
         /// Stable code, see [`crate::refuse::SessionRefusal`].
         pub code: String,
-        /// For people.
+        /// The explanation for people.
         pub message: String,
         /// When trying again makes sense; `None`: not without a change on the gateway's side.
         pub retry_after_ms: Option<u64>,
@@ -155,7 +155,7 @@ record! {
     pub struct Notice {
         /// Stable code, such as `credential-conflict`.
         pub code: String,
-        /// For people.
+        /// The explanation for people.
         pub message: String,
     }
 }
@@ -178,7 +178,7 @@ record! {
         pub dead_letters: u64,
         /// Devices attached.
         pub devices: u64,
-        /// How its box and its link are.
+        /// Health of the gateway's box and link.
         pub health: Health = Health::default(),
     }
 }

@@ -19,7 +19,7 @@ record! {
         pub pinned: Option<GatewayName> = None,
         /// The site's gateways with LAN addresses, in the order in which they claim the uplink.
         pub neighbours: Vec<Neighbour> = Vec::new(),
-        /// All of them started a moment ago, as after a power cut.
+        /// Whether all these gateways started a moment ago, as after a power cut.
         pub all_young: bool = false,
         /// The node takes a [`Release`].
         pub takes_release: bool = false,
@@ -63,7 +63,7 @@ record! {
     /// Gateway to node, on control: I want to hold the uplink. The answer is an [`Uplink`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Claim {
-        /// The epoch that it is to end.
+        /// The epoch that the claim is to end.
         pub epoch: u64,
         /// How many of its neighbours reach the gateway. (An earlier release counts those that it reaches.)
         pub reached_by: u32,
@@ -94,7 +94,7 @@ record! {
     /// The holder's answer that it still holds the uplink.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAnswer {
-        /// That of the question.
+        /// The epoch of the question.
         pub epoch: u64,
         /// How many of its neighbours reach the holder, counted as in a [`Claim`].
         pub reached_by: u32,
@@ -121,23 +121,24 @@ record! {
 }
 
 record! {
-    /// The answer.
+    /// A neighbour's answer to a question on the LAN.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NeighbourAnswer {
         /// The answering gateway.
         pub name: GatewayName,
-        /// For how long it has had no link of its own to the node, in milliseconds; `None`: it has one.
+        /// Time for which the gateway has had no link of its own to the node, in milliseconds; `None`: it has one.
         pub away_ms: Option<u64>,
         /// The uplink's state as the answering gateway knows it, for gateways that cannot hear it from the node.
         pub uplink: Uplink,
         /// Rises with each link that it has to the node, its own or through another gateway: those who go on an older one move to this.
         pub link: u64 = 0,
-        /// Whether it reached the asker when it asked back; `None`: it did not try, as an earlier release never does.
+        /// Whether the neighbour reached the asker when it asked back; `None`: it did not try, as an earlier release
+        /// never does.
         pub reaches_asker: Option<bool> = None,
-        /// When its next heartbeat goes to the node on a link of its own, in milliseconds: those who go through it send theirs just before, so that
-        /// all share a packet.
+        /// Time until the neighbour's next heartbeat goes to the node on a link of its own, in milliseconds: those who go through it send theirs
+        /// just before, so that all share a packet.
         pub beats_in_ms: Option<u64> = None,
-        /// As many go through it as can.
+        /// Whether the gateway relays as many neighbours as it can.
         pub is_full: bool = false,
         /// The gateway has no link of its own, and passes relay requests on to the gateway that it goes through itself.
         pub passes_on: bool = false,

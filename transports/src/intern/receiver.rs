@@ -61,7 +61,7 @@ pub enum InternError {
 pub enum ReceivedBody {
     /// A report, checked.
     Report(PackedReport),
-    /// Any other of the twin-state class, or that alarms are lost.
+    /// Any other body of the twin-state class, or the note that alarms are lost.
     Other(StateBody),
     /// An alarm.
     Alarm(Box<Alarm>),
@@ -78,7 +78,7 @@ impl From<StateBody> for ReceivedBody {
 pub struct ReceivedState {
     /// The twin.
     pub twin: TwinId,
-    /// The stay that stamped it.
+    /// The stay that stamped the message.
     pub stay: Stay,
     /// First number covered.
     pub first: Seq,

@@ -40,7 +40,7 @@ pub struct BatchMessageStamp<'a> {
     pub slot: u32,
     /// The twin.
     pub twin: &'a TwinId,
-    /// The stay that stamped it; of an event only the boot counts.
+    /// The stay that stamped the message; of an event only the boot counts.
     pub stay: Stay,
     /// First number covered.
     pub first: Seq,
@@ -61,7 +61,8 @@ pub struct BatchEncoder {
     twins: usize,
     /// How much of the dictionary the stream's table of paths begins with.
     defined: usize,
-    /// Paths after those. **Invariant:** while there are any, no more of the dictionary can be defined.
+    /// Paths that follow the dictionary's in the stream's table. **Invariant:** while there are any, no more of the
+    /// dictionary can be defined.
     extra: HashMap<Path, u32>,
     weight_bytes: usize,
     reset: bool,
@@ -77,7 +78,8 @@ struct InternAdditions {
 }
 
 impl BatchEncoder {
-    /// For a new stream of this class: [`StreamClass::State`], [`StreamClass::Alarms`] or [`StreamClass::Telemetry`].
+    /// Creates the encoder for a new stream of this class: [`StreamClass::State`], [`StreamClass::Alarms`] or
+    /// [`StreamClass::Telemetry`].
     pub fn new(class: StreamClass) -> Self {
         Self {
             class,
@@ -101,7 +103,7 @@ impl BatchEncoder {
         self.count
     }
 
-    /// No messages yet?
+    /// Does the batch have no messages yet?
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -258,7 +260,7 @@ pub struct EncodedBatch<'a> {
 }
 
 impl EncodedBatch<'_> {
-    /// Messages in it.
+    /// The number of messages in the batch.
     pub fn len(&self) -> usize {
         self.splicer.count
     }

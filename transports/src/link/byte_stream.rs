@@ -23,7 +23,7 @@ impl fmt::Debug for dyn ByteStream {
     }
 }
 
-/// Any of them.
+/// A boxed byte stream of any kind.
 pub(crate) type BoxedStream = Box<dyn ByteStream>;
 
 /// Traffic and round-trip measurements of a byte stream.
@@ -47,7 +47,7 @@ impl TrafficMeter {
         }
     }
 
-    /// Now, as a stamp that the other side gives back.
+    /// The current time, as a stamp that the other side gives back.
     pub(super) fn stamp(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
@@ -92,12 +92,12 @@ const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 /// A byte stream that notes what passes.
 pub(super) struct MeteredStream {
     stream: BoxedStream,
-    /// Was read before, and comes first.
+    /// Bytes that were read before, and come first.
     ahead: BytesMut,
     traffic: Arc<TrafficMeter>,
     /// The stream accepts no more writes for now.
     is_full: bool,
-    /// Something was written.
+    /// Whether anything was written.
     has_begun: bool,
 }
 

@@ -45,7 +45,7 @@ impl RelayLink {
         &self.0.link
     }
 
-    /// How many others it carries.
+    /// The number of other gateways that this link carries.
     pub fn passengers(&self) -> u32 {
         *self.0.passengers.borrow()
     }
@@ -74,7 +74,7 @@ impl RelayLink {
 }
 
 impl RelayPermit {
-    /// The link that carries it.
+    /// The link that carries the relayed stream.
     pub fn link(&self) -> &Link {
         self.0.link()
     }

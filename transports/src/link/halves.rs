@@ -11,23 +11,23 @@ use super::byte_stream::BoxedStream;
 /// The sending half of a stream.
 #[derive(Debug)]
 pub enum SendStream {
-    /// Of a QUIC connection.
+    /// A stream of a QUIC connection.
     Quic(quinn::SendStream),
-    /// Of a link over a byte stream.
+    /// A stream of a link over a byte stream.
     Stream(WriteHalf<BoxedStream>),
 }
 
 /// The receiving half of a stream.
 #[derive(Debug)]
 pub enum RecvStream {
-    /// Of a QUIC connection.
+    /// A stream of a QUIC connection.
     Quic(quinn::RecvStream),
-    /// Of a link over a byte stream.
+    /// A stream of a link over a byte stream.
     Stream(ReadHalf<BoxedStream>),
 }
 
 impl SendStream {
-    /// Nothing more will be written. The other side reads what was, and then the end.
+    /// Ends the stream for writing. The other side reads what was, and then the end.
     pub async fn finish(&mut self) -> io::Result<()> {
         self.shutdown().await
     }

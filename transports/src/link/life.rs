@@ -32,7 +32,7 @@ impl LinkState {
         }
     }
 
-    /// This side closes the link. The other side hears the refusal, if there is one.
+    /// Closes the link from this side. The other side hears the refusal, if there is one.
     pub(super) fn close(&self, refused: Option<Refused>) {
         *self.refused.lock() = refused;
         drop(self.error.set(LinkError::Lost("closed by this side".into())));
@@ -52,7 +52,7 @@ impl LinkState {
         self.error.get().cloned()
     }
 
-    /// Resolves when it is over.
+    /// Waits until the link is over.
     pub(super) async fn ended(&self) -> LinkError {
         self.ended.cancelled().await;
         self.error().unwrap_or_else(|| LinkError::Lost("the link is gone".into()))
@@ -69,12 +69,12 @@ impl LinkState {
         self.refused.lock().take()
     }
 
-    /// Resolves when nothing of it is left.
+    /// Waits until nothing of the link is left.
     pub(super) async fn gone(&self) {
         self.gone.cancelled().await;
     }
 
-    /// For the task that moves the bytes: however it ends, the link is over.
+    /// Returns a guard for the task that moves the bytes: however it ends, the link is over.
     pub(super) fn gone_when_dropped(self: &Arc<Self>) -> LinkGoneGuard {
         LinkGoneGuard { life: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
     }

@@ -56,7 +56,7 @@ pub enum LinkRoute {
     Direct,
     /// TCP, where QUIC does not get through.
     Tcp,
-    /// On the link of this gateway of the same site.
+    /// Relayed on the link of this gateway of the same site.
     Via(GatewayName),
 }
 
@@ -98,7 +98,7 @@ pub struct PathStats {
 pub struct PacketCounts {
     /// Sent.
     pub sent: u64,
-    /// Of them, lost.
+    /// Packets that were lost.
     pub lost: u64,
 }
 
@@ -195,7 +195,7 @@ impl Link {
         }
     }
 
-    /// Ends it for a reason that the gateway hears, also if it never reads the frame that said so.
+    /// Ends the link for a reason that the gateway hears, also if it never reads the frame that said so.
     pub fn refuse(&self, refusal: &SessionRefusal) {
         match self {
             Self::Quic(connection) => {
@@ -218,7 +218,7 @@ impl Link {
         }
     }
 
-    /// Did the gateway end it by [`Self::close_as_stale`]?
+    /// Did the gateway end the link by [`Self::close_as_stale`]?
     pub fn was_left_as_stale(&self) -> bool {
         match self {
             Self::Quic(connection) => {
@@ -302,7 +302,7 @@ impl Link {
         }
     }
 
-    /// On the node: the gateway on whose link it came.
+    /// The gateway that relays this link, as the node sees it.
     pub(crate) fn carried_by(&self) -> Option<&GatewayId> {
         match self {
             Self::Quic(_) => None,

@@ -27,7 +27,7 @@ pub enum HandshakeFailure {
     /// The other side does not take the certificate that this one showed.
     #[error("the other side does not take the certificate: {0}")]
     Refused(io::Error),
-    /// This side does not take the other's.
+    /// This side does not take the other side's certificate.
     #[error("the other side's certificate is not taken: {0}")]
     NotTrusted(io::Error),
     /// The TLS session gives no channel binding.

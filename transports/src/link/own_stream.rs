@@ -21,7 +21,7 @@ use crate::limits::{
 
 /// The channels and state needed to serve the link's own stream.
 pub(super) struct LinkControlStream {
-    /// On the node it comes when the gateway has opened it.
+    /// Delivers the stream; on the node, once the gateway has opened it.
     pub(super) stream: oneshot::Receiver<BoxedStream>,
     pub(super) outgoing: mpsc::Receiver<LinkControlMessage>,
     pub(super) incoming: mpsc::Sender<Bytes>,

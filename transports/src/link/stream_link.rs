@@ -39,7 +39,7 @@ struct StreamLinkInner {
     peer: LinkPeer,
     is_node: bool,
     life: Arc<LinkState>,
-    /// TLS, until its only stream is taken.
+    /// The TLS connection, until its only stream is taken.
     tls: Mutex<Option<BoxedStream>>,
     multiplexer: OnceLock<Multiplexer>,
 }
@@ -169,7 +169,7 @@ impl StreamLink {
         self.0.life.close(refused);
     }
 
-    /// Before the welcome the link is over with its only stream, whose error says more.
+    /// Waits until the link is closed. Before the welcome the link is over with its only stream, whose error says more.
     pub(super) async fn closed(&self) -> LinkError {
         if self.0.multiplexer.get().is_none() {
             return self.0.life.error().unwrap_or_else(|| LinkError::Lost("the connection ended".into()));

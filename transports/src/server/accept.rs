@@ -44,7 +44,7 @@ pub enum ServerError {
     /// The socket has no address.
     #[error("the socket tells no address: {0}")]
     Address(std::io::Error),
-    /// No randomness.
+    /// The system gave no random bytes.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
 }
@@ -55,7 +55,7 @@ pub struct GatewayServer<B: SessionBackend> {
     backend: Arc<B>,
     endpoint: Endpoint,
     arrivals: tokio::sync::Mutex<ConnectionSources>,
-    /// To them, from sessions.
+    /// Hands relayed connections from sessions to the accept loop.
     carried: mpsc::Sender<IncomingConnection>,
     verifier: ProofVerifier,
     handle: ServerHandle,
@@ -64,7 +64,7 @@ pub struct GatewayServer<B: SessionBackend> {
 
 /// The slots that a connection occupies.
 pub(super) struct ConnectionSlots {
-    /// Until it has authenticated.
+    /// Held until the connection has authenticated.
     pub(super) unauthenticated: HandshakeSlot,
     _all: OwnedSemaphorePermit,
 }
@@ -159,7 +159,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         self.options.handshake_timeout
     }
 
-    /// Accepts until the handle stops it.
+    /// Accepts connections until the handle stops the server.
     pub async fn run(self) {
         let stopped = self.handle.stopped.clone();
         let _on_any_way_out = stopped.drop_guard();

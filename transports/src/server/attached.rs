@@ -41,7 +41,7 @@ struct AttachedTwin {
     attaching: u32,
     sent: Version,
     dirty: bool,
-    /// Ticket of its place in the queue.
+    /// Ticket of the twin's place in the queue.
     queued: Option<u64>,
     /// Ticket of the fetch under way; a reply with another ticket is stale.
     fetching: Option<u64>,
@@ -75,7 +75,7 @@ impl AttachedTwins {
         self.entries.get(twin).is_some_and(|entry| entry.stay.is_some())
     }
 
-    /// Before the attach is submitted, so that a change right after its commit is not missed.
+    /// Registers a twin before its attach is submitted, so that a change right after its commit is not missed.
     pub(super) fn begin_attach(&mut self, twin: &TwinId) -> Result<(), TooManyAttachedTwins> {
         if self.entries.len() >= self.max && !self.entries.contains_key(twin) {
             return Err(TooManyAttachedTwins);
@@ -106,7 +106,7 @@ impl AttachedTwins {
         self.queue_if_due(twin)
     }
 
-    /// The gateway no longer serves it. Another stay than the attached one changes nothing.
+    /// Notes that the gateway no longer serves the twin. Another stay than the attached one changes nothing.
     pub(super) fn detach(&mut self, twin: &TwinId, stay: Stay) {
         if self.entries.get(twin).is_some_and(|entry| entry.stay == Some(stay)) {
             self.lost(twin);

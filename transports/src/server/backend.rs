@@ -52,7 +52,7 @@ pub struct VerifiedHello {
     pub agent: String,
     /// The gateway's remote address, for display.
     pub peer: String,
-    /// The way that it comes by.
+    /// The route by which the gateway is connected.
     pub way: LinkRoute,
     /// The LAN address that the gateway announces for other gateways of its site.
     pub lan: Option<String>,
@@ -142,7 +142,8 @@ pub trait SessionBackend: Send + Sync + 'static {
     /// `Busy` at once. The commands that one session submits for one twin are carried out in the order of these calls.
     fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle);
 
-    /// As [`SessionBackend::submit`], for what alarms wait for: it may use the share of the budgets that is kept for them.
+    /// Submits, like [`SessionBackend::submit`], a command that alarms wait for: it may use the share of the budgets that
+    /// is kept for them.
     fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit(twin, command, bytes, reply);
     }
@@ -175,7 +176,7 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, claim);
     }
 
-    /// The holder of its store's uplink stops. [`Downlink::uplink`] answers it.
+    /// Called when the holder of a store's uplink stops. [`Downlink::uplink`] answers it.
     fn uplink_released(&self, gateway: &GatewayId, release: Release) {
         let _ = (gateway, release);
     }
@@ -208,7 +209,7 @@ pub type WatchGuard = Box<dyn Send + Sync>;
 pub struct CallPayloadLimits {
     /// Largest, in bytes of JSON.
     pub bytes_max: usize,
-    /// As they were written, also where no value stands for them.
+    /// Whether any JSON text is taken as written, also one that no value stands for.
     pub any_json: bool,
 }
 
@@ -219,9 +220,9 @@ pub trait Downlink: Send + Sync {
     /// through it.
     fn desired_changed(&self, twin: &TwinId);
 
-    /// As [`Downlink::desired_changed`], with what changed: `desired` became `version`, which is one above what it was, by these
-    /// operations. Called in the order of the commits. A session that knows the version before sends them as they are; any other
-    /// takes it for the note that it is.
+    /// Notes a change like [`Downlink::desired_changed`], with what changed: `desired` became `version`, which is one above what
+    /// it was, by these operations. Called in the order of the commits. A session that knows the version before sends them as
+    /// they are; any other takes it for the note that it is.
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         let _ = (version, ops);
         self.desired_changed(twin);

@@ -11,7 +11,7 @@ use twin_core::refusal::Refusal;
 pub(super) trait AnswerSink: Send + Sync + 'static {
     /// The answer to command `index`.
     fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>);
-    /// All are settled; called once, after the last `settle`.
+    /// Called once, after the last `settle`.
     fn finish(&self);
 }
 
@@ -38,7 +38,7 @@ impl<G: AnswerSink> AnswerCollector<G> {
         self.gather.settle(index, result);
     }
 
-    /// No more commands.
+    /// Notes that no more commands will be added.
     pub(super) fn seal(&self) {
         self.close_one();
     }

@@ -105,7 +105,8 @@ impl StreamCredit {
         if granter.is_starved() { CreditCheck::Starves } else { CreditCheck::Credit(total) }
     }
 
-    /// While nothing is under way no answer brings credit: looks for it until there is some. Ends with its receiver.
+    /// Looks for credit until there is some, since no answer brings any while nothing is under way. Ends with its
+    /// receiver.
     pub(super) async fn watch<T>(&self, credits: mpsc::WeakSender<T>, say: impl Fn(u64) -> T) {
         loop {
             self.starved.notified().await;

@@ -33,7 +33,7 @@ pub(super) struct DesiredDeltaRef<'a> {
 /// Deltas that go in one frame.
 #[derive(Debug, Default)]
 pub(super) struct DeltaFrame {
-    /// Each encoded as a `Desired`.
+    /// The deltas, each encoded as a `Desired`.
     items: BytesMut,
     count: usize,
     is_many: bool,

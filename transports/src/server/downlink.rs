@@ -95,7 +95,8 @@ impl SessionDownlink {
         *self.owner.lock() = grant.owner;
     }
 
-    /// There may be a fetch to make. The permit of `notify_one` is kept if nobody waits just now.
+    /// Wakes the downlink, as there may be a fetch to make. The permit of `notify_one` is kept if nobody waits just
+    /// now.
     pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
@@ -118,7 +119,7 @@ impl SessionDownlink {
         (frame, are_more)
     }
 
-    /// Puts a delta behind those that wait. `false`: it is too large as it is.
+    /// Queues a delta. `false`: it is too large as it is.
     fn push(&self, twin: &TwinId, from: Version, to: Version, snapshot: bool, ops: &[Op]) -> bool {
         let owner = *self.owner.lock();
         let mut deltas = self.deltas.lock();
@@ -134,7 +135,7 @@ impl SessionDownlink {
         pushed
     }
 
-    /// As many fetches as may be under way besides those that are.
+    /// Waits for fetches, and returns as many as may start besides those under way.
     async fn next_fetches(&self) -> Vec<DesiredFetch> {
         loop {
             let under_way = self.fetching.load(Ordering::Acquire);

@@ -1,4 +1,4 @@
-//! From a connection to a verified hello.
+//! The handshake, which takes a connection to a verified hello.
 
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
@@ -153,7 +153,7 @@ impl ProofVerifier {
     }
 }
 
-/// Is the key of the certificate that TLS showed the gateway's? Gives it, and when the certificate ends.
+/// Checks that the certificate shown in TLS has the gateway's key. Returns the key, and when the certificate ends.
 ///
 /// A gateway that is unknown, revoked or has a secret gets the words of one that has another certificate, so that nobody learns which
 /// gateways exist. They name the key that was shown, which the client knows.

@@ -16,9 +16,10 @@ pub type OnTraceparent = fn(&tracing::Span, &str);
 pub struct ServerOptions {
     /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
-    /// Does it listen there on TCP as well, for gateways that QUIC does not get through to?
+    /// Whether the server listens on TCP as well, for gateways that QUIC does not get through to.
     pub tcp: bool,
-    /// From [`NodeCertificates::quic_server_config`](crate::tls::NodeCertificates::quic_server_config).
+    /// TLS configuration, from
+    /// [`NodeCertificates::quic_server_config`](crate::tls::NodeCertificates::quic_server_config).
     pub tls: rustls::ServerConfig,
     /// Lets gateways of an earlier process with the same key connect anew at once; none: after their idle timeout.
     pub reset_key: Option<ResetKey>,
@@ -26,20 +27,21 @@ pub struct ServerOptions {
     pub entropy: Arc<dyn Entropy>,
     /// Connections that have not authenticated yet; beyond, new ones are refused.
     pub unauthenticated_max: usize,
-    /// All connections; beyond, new ones are refused.
+    /// The limit of connections; beyond it, new ones are refused.
     pub connections_max: usize,
     /// How long a handshake may take.
     pub handshake_timeout: Duration,
     /// The heartbeat interval that gateways are asked for.
     pub heartbeat_interval: Duration,
-    /// Does it serve gateways from the start, or as of [`ServerHandle::serve_gateways`](super::ServerHandle::serve_gateways)?
+    /// Whether the server serves gateways from the start, or as of
+    /// [`ServerHandle::serve_gateways`](super::ServerHandle::serve_gateways).
     pub serves_gateways: bool,
     /// Links sampled batches to the node's tracing.
     pub on_traceparent: Option<OnTraceparent>,
 }
 
 impl ServerOptions {
-    /// With the usual bounds.
+    /// Creates options with the default bounds.
     pub fn new(addr: SocketAddr, tls: rustls::ServerConfig) -> Self {
         Self {
             addr,

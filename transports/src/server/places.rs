@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::source::source;
 
-/// The places. Cheap to clone.
+/// The slots for connections that have not authenticated yet. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct HandshakeSlots(Arc<HandshakeSlotsInner>);
 
@@ -61,7 +61,7 @@ impl HandshakeSlots {
 }
 
 impl HandshakeSlot {
-    /// Is it one of so many that the next connections may find none?
+    /// Are so many slots taken that the next connections may find none?
     pub(super) fn is_crowded(&self) -> bool {
         self.places.are_crowded()
     }

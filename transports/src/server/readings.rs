@@ -105,9 +105,9 @@ struct AnsweredRead {
 }
 
 struct PendingViews {
-    /// In the order of the request.
+    /// The results, in the order of the request.
     results: Vec<Option<ViewResult>>,
-    /// Of views so far.
+    /// Bytes of the views so far.
     bytes: usize,
     permit: OwnedSemaphorePermit,
 }
@@ -164,7 +164,7 @@ impl AnswerSink for ViewAnswerSink {
 #[derive(Debug, Default)]
 pub(super) struct QueuedViewBytes(AtomicUsize);
 
-/// So many of them; given back when dropped.
+/// A number of queued view bytes, given back when dropped.
 #[derive(Debug, Default)]
 struct QueuedViewBytesGuard(Option<(Arc<QueuedViewBytes>, usize)>);
 
@@ -218,7 +218,7 @@ async fn write_answers(
     let _already_gone = writer.into_inner().finish().await;
 }
 
-/// How many of them go into one frame.
+/// Returns how many of the results go into one frame.
 fn fitting(results: &[ViewResult]) -> usize {
     let mut bytes = 0;
     results

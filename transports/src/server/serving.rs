@@ -38,7 +38,7 @@ struct ServingState {
     endpoint: Option<Endpoint>,
     /// Cancelled when the period is over.
     period: CancellationToken,
-    /// How many sessions ended with it.
+    /// The number of sessions that ended with the period.
     sessions_ended: u64,
 }
 
@@ -81,7 +81,7 @@ impl ServingSwitch {
         self.state.lock().endpoint = None;
     }
 
-    /// Does nothing where it is so already, or the server stops. `true`: it was switched.
+    /// Switches serving on or off. Does nothing where it is so already, or the server stops. `true`: it was switched.
     pub(super) fn set(&self, serves: bool) -> bool {
         let is_new = self.switch(serves);
         self.takes_over.send_replace(false);

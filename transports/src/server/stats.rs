@@ -61,17 +61,17 @@ pub struct TransportStats {
     pub connections_open: Gauge,
     /// Gateways' connections by TCP, authenticated or not.
     pub tcp_connections: Counter,
-    /// Of them, those open now.
+    /// TCP connections that are open now.
     pub tcp_connections_open: Gauge,
     /// Links that came on those of other gateways, authenticated or not.
     pub carried_links: Counter,
-    /// Of them, those open now.
+    /// Relayed links that are open now.
     pub carried_links_open: Gauge,
     /// The clients that ended handshakes because the node's certificate is not from a CA that they trust.
     pub distrust: DistrustingAddresses,
     /// Sessions opened.
     pub sessions: Counter,
-    /// Of them, those that were opened by a certificate.
+    /// Sessions that were opened by a certificate.
     pub sessions_by_certificate: Counter,
     /// Sessions open now.
     pub sessions_open: Gauge,
@@ -87,9 +87,9 @@ pub struct TransportStats {
     pub frames_unsendable: Counter,
     /// Batches received, of all classes.
     pub batches: Counter,
-    /// Messages in them.
+    /// Messages in the received batches.
     pub messages: Counter,
-    /// Alarms in them.
+    /// Alarms in the received batches.
     pub alarms: Counter,
     /// Messages that had been taken before: sent again, or replayed.
     pub messages_duplicate: Counter,

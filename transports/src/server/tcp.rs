@@ -30,7 +30,7 @@ use crate::tls::ALPN;
 
 /// A TCP connection that another listener of the port has accepted, as its first words name the gateways' protocol.
 pub struct GatewayTcpConnection {
-    /// These words.
+    /// The TLS client hello that was read.
     pub hello: Accepted,
     /// The connection.
     pub stream: std::net::TcpStream,
@@ -50,7 +50,7 @@ pub(super) struct IncomingConnection {
     pub(super) carried: Option<RelayOrigin>,
 }
 
-/// On whose link a byte stream came.
+/// The gateway on whose link a relayed byte stream came.
 pub(super) struct RelayOrigin {
     pub(super) by: GatewayId,
     pub(super) _place: RelayPermit,
@@ -69,7 +69,7 @@ pub(super) struct ConnectionSources {
     /// `None`: another listener has the port, or gateways come by UDP only.
     listener: Option<TcpListener>,
     handed_over: mpsc::Receiver<GatewayTcpConnection>,
-    /// From the sessions of those who carry others.
+    /// Connections from the sessions of gateways that relay others.
     carried: mpsc::Receiver<IncomingConnection>,
 }
 
@@ -82,7 +82,7 @@ impl ConnectionSources {
         Self { listener, handed_over, carried }
     }
 
-    /// The next one.
+    /// Waits for the next connection.
     pub(super) async fn next(&mut self) -> IncomingConnection {
         loop {
             let arrived = tokio::select! {

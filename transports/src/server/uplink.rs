@@ -270,7 +270,7 @@ type OpenBatch = (Vec<(u32, Refusal)>, Option<BatchPermit>);
 /// The permit and credit that a batch holds until it is answered.
 struct BatchPermit {
     permit: OwnedSemaphorePermit,
-    /// Of the stream's credit.
+    /// The batch's cost in the stream's credit.
     cost: u64,
 }
 

@@ -29,7 +29,7 @@ impl UplinkNotices {
         self.wake.notify_one();
     }
 
-    /// Does the gateway still hold it?
+    /// Queues the question whether the gateway still holds the uplink.
     pub(super) fn ask(&self, asked: HolderAsked) {
         self.waiting.lock().question = Some(asked);
         self.wake.notify_one();

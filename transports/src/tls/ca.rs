@@ -35,7 +35,7 @@ pub enum MissingCaPolicy {
 
 /// The record of which CA is a directory's own. It is kept apart from the CA's files, which look just as valid when they are another node's.
 pub trait OwnCaRecord: Send + Sync {
-    /// SHA-256 of its public key, in hexadecimal; `None`: the directory has none yet.
+    /// SHA-256 of the CA's public key, in hexadecimal; `None`: the directory has none yet.
     fn known(&self) -> Result<Option<String>, TlsError>;
     /// Durably records the CA with this fingerprint as the directory's own.
     fn remember(&self, sha256: &str) -> Result<(), TlsError>;
@@ -177,7 +177,7 @@ fn read_key(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<KeyPa
     })
 }
 
-/// Without a word of what stands in the file, which may be most of a key.
+/// Describes a PEM error without quoting the file, which may be most of a key.
 fn in_words(error: &pem::Error, what: &str) -> String {
     match error {
         pem::Error::NoItemsFound => format!("there is no {what} in PEM form in it"),

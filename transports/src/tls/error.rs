@@ -17,7 +17,7 @@ pub enum TlsError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// `ca.pem` without its key.
+    /// `ca.pem` is there, but its key is not.
     #[error(
         "{path} is missing or empty but ca.pem is there: restore it from a backup, or, if it is lost, remove ca.pem too and start once with \
          --new-ca (every gateway then needs new credentials)"
@@ -123,7 +123,7 @@ pub enum TlsError {
     KeySealed {
         /// The key's file.
         path: PathBuf,
-        /// Why it is not opened.
+        /// The reason why the key does not open.
         why: UnsealError,
     },
     /// A certificate and key that do not go together, or are none.
@@ -140,13 +140,13 @@ pub enum TlsError {
         /// The expected path of the CA's file.
         path: PathBuf,
     },
-    /// No randomness.
+    /// The system gave no random bytes.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
     /// A certificate could not be made.
     #[error("making a certificate: {0}")]
     Make(#[from] rcgen::Error),
-    /// Not PEM, or no certificate in it.
+    /// The text is not PEM, or has no certificate.
     #[error("the CA is not a PEM certificate: {message}")]
     Pem {
         /// Description of the PEM error.

@@ -93,7 +93,7 @@ impl NodeCertificates {
     }
 }
 
-/// Both sides of TLS between nodes.
+/// The client and server sides of TLS between nodes.
 #[derive(Clone)]
 pub struct PeerTls {
     certificate: CertificateDer<'static>,

@@ -36,7 +36,7 @@ impl fmt::Debug for CaKeyCipher {
 /// Why a sealed key is not opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsealError {
-    /// There is no key to open it with.
+    /// The key is sealed, and no state key was given.
     #[error(
         "is sealed, and no state key was given: give the one that it was sealed with (--state-key-file FILE, TWIND_STATE_KEY in the \
          environment, or the systemd credential state.key), or, if that is lost, put back a ca.key that is not sealed, or move it and \
@@ -49,21 +49,21 @@ pub enum UnsealError {
          if need be"
     )]
     KeyWrong,
-    /// By a newer release.
+    /// The key was sealed by a newer release.
     #[error("is sealed in format {0:?}, this release reads {VERSION}: start the release that wrote it")]
     Newer(String),
-    /// Not what was written.
+    /// The sealed key is damaged.
     #[error("is sealed and damaged: put it back from a backup (`twind restore` writes it)")]
     Damaged,
 }
 
 impl CaKeyCipher {
-    /// With what derives a key of its own for each salt, from the operator's.
+    /// Creates the cipher from a function that derives a key for each salt from the operator's key.
     pub fn new(derive: impl Fn(&[u8]) -> [u8; KEY_BYTES] + Send + Sync + 'static) -> Self {
         Self(Arc::new(derive))
     }
 
-    /// The text as it is written.
+    /// Encrypts a PEM key into the text that is stored.
     pub fn seal(&self, pem: &str) -> Result<String, EntropyError> {
         let salt: [u8; SALT_BYTES] = random_array(&SystemEntropy::new())?;
         let key = (self.0)(&salt);
@@ -111,7 +111,7 @@ fn is_version(text: &str) -> bool {
     text.len() <= 3 && text.bytes().all(|digit| digit.is_ascii_digit())
 }
 
-/// Is it written so?
+/// Is the text a sealed key?
 pub(super) fn is_sealed(text: &str) -> bool {
     text.split_ascii_whitespace().next() == Some(NAME)
 }
@@ -127,7 +127,7 @@ fn cipher(key: &[u8; KEY_BYTES]) -> LessSafeKey {
     }
 }
 
-/// The only one under its key.
+/// A fixed nonce, which is safe since each key seals only once.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; NONCE_LEN])
 }

@@ -14,9 +14,9 @@ pub const CLAIM_TURN: Duration = Duration::from_millis(300);
 pub const YOUNG_FOR: Duration = Duration::from_secs(60);
 /// A pinned gateway takes the uplink over from one that works when its own session has lasted this long.
 pub const PINNED_AFTER: Duration = Duration::from_secs(60);
-/// Pause after a claim that was not granted; twice as long after each further two...
+/// Pause after a claim that was not granted; twice as long after each further two.
 pub const CLAIM_AGAIN_MIN: Duration = Duration::from_secs(1);
-/// ...up to this.
+/// Longest pause after a claim that was not granted.
 pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
 
 /// The holder's status as heard on the LAN.
@@ -29,7 +29,7 @@ pub enum HolderStatus {
     Linked,
     /// The holder has had no link for this long.
     Away(Duration),
-    /// Nothing, for this long.
+    /// The holder has been silent for this long.
     Silent(Duration),
 }
 
@@ -38,7 +38,7 @@ pub enum HolderStatus {
 pub struct OpenSessionInfo {
     /// The session is relayed by another gateway.
     pub is_carried: bool,
-    /// For how long the gateway has had sessions without a break.
+    /// Time for which the gateway has had sessions without a break.
     pub open_for: Duration,
 }
 
@@ -53,11 +53,11 @@ pub struct UplinkKnowledge<'a> {
     pub known_for: Duration,
     /// How the holder is, if it is another.
     pub holder: HolderStatus,
-    /// For how long the node has not been reached through the holder, though that answers on the LAN.
+    /// Time for which the node has not been reached through the holder, though that answers on the LAN.
     pub not_carried_for: Option<Duration>,
     /// The gateway's open session, if any.
     pub session: Option<OpenSessionInfo>,
-    /// How long it has been running.
+    /// Time for which the gateway has been running.
     pub up_for: Duration,
     /// Number of failed claims to end this epoch, and the time since the last one.
     pub claimed: Option<(u32, Duration)>,
@@ -68,9 +68,9 @@ pub struct UplinkKnowledge<'a> {
 pub enum WantedRoute<'a> {
     /// The gateway's own link to the node.
     Own,
-    /// Through this one.
+    /// The route through this neighbour.
     Through(&'a Neighbour),
-    /// The one that it has: more will be known in a moment.
+    /// The current route: more will be known in a moment.
     Same,
 }
 
@@ -83,7 +83,7 @@ impl<'a> UplinkKnowledge<'a> {
         self.uplink.pinned.as_ref() == Some(self.me)
     }
 
-    /// The way that its session shall take.
+    /// The route that the gateway's session shall take.
     pub fn way(&self) -> WantedRoute<'a> {
         if !self.uplink.one || self.other_holder().is_none() {
             return if self.stays_for().is_zero() { WantedRoute::Own } else { WantedRoute::Same };
@@ -101,7 +101,8 @@ impl<'a> UplinkKnowledge<'a> {
         }
     }
 
-    /// For how long it still goes through a holder that has given the uplink back: only who claims it next needs a link of its own.
+    /// The time for which the gateway still goes through a holder that has given the uplink back: only who claims it next needs a
+    /// link of its own.
     pub fn stays_for(&self) -> Duration {
         let is_carried = self.session.is_some_and(|session| session.is_carried);
         if is_carried && self.uplink.one && self.uplink.holder.is_none() {
@@ -111,7 +112,7 @@ impl<'a> UplinkKnowledge<'a> {
         }
     }
 
-    /// In how long it claims the uplink, if nothing changes; `None`: it does not.
+    /// The time until the gateway claims the uplink, if nothing changes; `None`: it does not.
     pub fn claims_in(&self) -> Option<Duration> {
         let session = self.session.filter(|session| !session.is_carried && self.uplink.one)?;
         if self.uplink.holder.as_ref() == Some(self.me) {
@@ -141,7 +142,8 @@ impl<'a> UplinkKnowledge<'a> {
         Some(due.max(rest))
     }
 
-    /// How long it lets others claim first. After a power cut all are young, and none has to come last.
+    /// The time for which the gateway lets others claim first. After a power cut all are young, and none has to come
+    /// last.
     fn turn(&self) -> Duration {
         let neighbours = &self.uplink.neighbours;
         let others = neighbours.iter().filter(|neighbour| Some(&neighbour.name) != self.uplink.holder.as_ref());

@@ -10,11 +10,11 @@ use crate::frames::uplink::{Claim, HolderAnswer, Uplink};
 pub const HOLDER_ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 /// A node that has begun to lead within this time has not heard all gateways yet: the holder may be on its way.
 pub const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
-/// So many changes of a site's holder need no pause between them.
+/// The number of changes of a site's holder that need no pause between them.
 const QUICK_CHANGES: u32 = 4;
-/// The pause before the next one; it doubles with each...
+/// First pause before a further change of holder; it doubles with each.
 const CALM_MIN: Duration = Duration::from_secs(1);
-/// ...up to this. After twice as long without a change all is forgotten.
+/// Longest pause between changes of holder. After twice as long without a change all is forgotten.
 const CALM_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Why a gateway holds the uplink. The words are shown.
@@ -22,16 +22,16 @@ const CALM_MAX: Duration = Duration::from_secs(5 * 60);
 pub enum GrantReason {
     /// No gateway held the uplink.
     Free,
-    /// The operator wants it.
+    /// The operator pinned the gateway.
     Pinned,
-    /// The one before did not answer.
+    /// The previous holder did not answer.
     HolderSilent,
     /// More of the others reach it than the one before.
     ReachedByMore,
 }
 
 impl GrantReason {
-    /// As it is shown.
+    /// The reason's name, as it is shown.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Free => "free",
@@ -45,7 +45,7 @@ impl GrantReason {
 /// The node's decision on a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimDecision {
-    /// Nothing: the claimant hears how things are.
+    /// The claim is refused: the claimant hears how things are.
     Refused,
     /// The holder is asked first.
     AskHolder,
@@ -108,7 +108,7 @@ pub struct HolderChanges {
 }
 
 impl HolderChanges {
-    /// May it change now? What the operator has just asked for always may.
+    /// May the holder change now? What the operator has just asked for always may.
     pub fn may_change(&self, is_pinned: bool, now: Duration) -> bool {
         (is_pinned && self.pin_is_new) || self.since(now) >= self.pause()
     }
