@@ -45,7 +45,7 @@ pub enum TwinField {
     CloudToDeviceMessageCount,
     /// Always false: edge devices are not served.
     IotEdge,
-    /// Something of a section.
+    /// A part of a section.
     Section(SectionKind, SectionPart),
     /// How far the device has followed a property of `desired`: the state's name. Missing where none is desired.
     Convergence(Path),
@@ -141,7 +141,7 @@ pub(crate) fn field(collection: Collection, segments: &[FieldPathSegment]) -> Re
     }
 }
 
-/// Without the name of what is asked: `devices.deviceId` is `deviceId`.
+/// Strips the collection's name from a path: `devices.deviceId` is `deviceId`.
 fn below_collection(collection: Collection, segments: &[FieldPathSegment]) -> &[FieldPathSegment] {
     let strip = |segments: &[FieldPathSegment], name: &str| is_first(segments, name) && segments.len() > 1;
     let Some(below) = segments.get(1..).filter(|_| strip(segments, "devices")) else { return segments };
@@ -157,7 +157,7 @@ fn is_first(segments: &[FieldPathSegment], name: &str) -> bool {
     matches!(segments, [FieldPathSegment::Key(key), ..] if key.eq_ignore_ascii_case(name))
 }
 
-/// Is it this one key?
+/// Is the path exactly this one key?
 fn is_key(segments: &[FieldPathSegment], name: &str) -> bool {
     segments.len() == 1 && is_first(segments, name)
 }
@@ -219,7 +219,7 @@ fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String
 }
 
 impl TwinField {
-    /// Is its value a time, as text?
+    /// Is the field's value a time, as text?
     pub(crate) fn is_time(&self) -> bool {
         matches!(self, Self::LastActivityTime | Self::Section(_, SectionPart::ChangedAt(_)))
     }

@@ -23,7 +23,7 @@ pub(crate) const GROUP_BYTES: usize = 160;
 pub struct GroupAggregator<'q> {
     question: &'q ParsedQuery,
     pub(crate) items: &'q [SelectItem],
-    /// By what their members have in common, in a form in which equal values are equal bytes.
+    /// The groups by what their members have in common, in a form in which equal values are equal bytes.
     pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
     pub(crate) bytes: usize,
     key: Vec<u8>,
@@ -43,7 +43,7 @@ pub(crate) enum AggregateState {
     /// Nothing to count.
     Common,
     Count(i64),
-    /// Of numbers; all else is passed over. Whole numbers are added exactly.
+    /// A sum of numbers; all else is passed over. Whole numbers are added exactly.
     Sum {
         whole: i128,
         rest: f64,
@@ -54,7 +54,7 @@ pub(crate) enum AggregateState {
 }
 
 impl<'q> GroupAggregator<'q> {
-    /// For a question that [`ResultShape::Groups`](crate::ResultShape::Groups).
+    /// Creates the aggregator for a question whose result is [`ResultShape::Groups`](crate::ResultShape::Groups).
     pub fn new(question: &'q ParsedQuery) -> Self {
         let items = match &question.selection {
             Selection::Whole => &[][..],
@@ -177,7 +177,7 @@ impl AggregateState {
         }
     }
 
-    /// Returns how much memory it takes more.
+    /// Adds a value, and returns the additional memory that it takes.
     pub(crate) fn add(&mut self, function: AggregateFunction, scalar: Scalar<'_>) -> usize {
         if let Scalar::Time(at) = scalar {
             // As it is kept, and compares all the same.

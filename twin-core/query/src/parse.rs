@@ -1,4 +1,4 @@
-//! From tokens to a question. Each clause is read by a function of its own; depth is bounded, since the stack is.
+//! Parses tokens into a question. Each clause is read by a function of its own; depth is bounded, since the stack is.
 
 mod conditions;
 mod items;
@@ -153,7 +153,7 @@ impl QueryParser {
         matches!(self.peek(), QueryToken::Name(segments) if is_word(segments, word))
     }
 
-    /// Passes this word, if it comes next.
+    /// Consumes this keyword, if it comes next.
     fn keyword(&mut self, word: &str) -> bool {
         let is_next = self.is_keyword(word);
         self.at += usize::from(is_next);

@@ -101,7 +101,7 @@ impl GroupAggregator<'_> {
 }
 
 impl AggregateState {
-    /// Returns how much memory it takes more.
+    /// Adds another node's part, and returns the additional memory that it takes.
     fn add_part(
         &mut self,
         function: Option<AggregateFunction>,

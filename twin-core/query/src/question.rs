@@ -73,7 +73,7 @@ pub(crate) enum OrderBy {
 pub enum ResultShape {
     /// The twins for which the condition holds, whole.
     Twins,
-    /// Some fields of each.
+    /// Selected fields of each twin.
     Fields,
     /// A row for each group: see [`GroupAggregator`](crate::GroupAggregator).
     Groups,

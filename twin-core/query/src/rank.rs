@@ -41,7 +41,7 @@ fn kind(scalar: Scalar<'_>) -> u8 {
 pub struct TopRows<T> {
     orders: Vec<SortOrder>,
     limit: usize,
-    /// The last of those that are kept is on top.
+    /// The rows kept, with the one that ranks last on top.
     kept: BinaryHeap<RankedRow<T>>,
     seen: u64,
     bytes: usize,
@@ -50,7 +50,7 @@ pub struct TopRows<T> {
 #[derive(Debug)]
 struct RankedRow<T> {
     keys: Vec<SortKey>,
-    /// Of equal ones the first that came is the first.
+    /// The order of arrival, which decides between equal rows.
     number: u64,
     bytes: usize,
     row: T,
@@ -87,7 +87,7 @@ impl<T> PartialEq for RankedRow<T> {
 impl<T> Eq for RankedRow<T> {}
 
 impl<T> TopRows<T> {
-    /// For the rows of a question that has an order and a `TOP`.
+    /// Creates the ranking for a question that has an order and a `TOP`.
     pub fn new(question: &ParsedQuery) -> Self {
         let limit = question.top.unwrap_or(usize::MAX);
         Self { orders: question.order_by.clone(), limit, kept: BinaryHeap::new(), seen: 0, bytes: 0 }

@@ -10,13 +10,13 @@ use twin_core::value::Value;
 /// The twins that have to be looked at. The condition may hold for fewer of them, and for no others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanScope {
-    /// All.
+    /// All twins.
     All,
     /// Twins of a site.
     Site(String),
-    /// Twins whose ids begin so.
+    /// The twins whose ids begin with this prefix.
     Prefix(String),
-    /// These, in the order of their ids.
+    /// These twins, in the order of their ids.
     Twins(BTreeSet<String>),
 }
 

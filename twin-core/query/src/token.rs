@@ -1,4 +1,4 @@
-//! From text to tokens.
+//! Splits a question's text into tokens.
 
 use twin_core::path::Path;
 use twin_core::value::Number;
@@ -20,9 +20,9 @@ pub(crate) enum QueryToken {
 /// A segment of a dotted path.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum FieldPathSegment {
-    /// As it is written, or in double brackets.
+    /// A key, written plainly or in double brackets.
     Key(String),
-    /// Behind `convergence.`: `/price`.
+    /// A pointer behind `convergence.`, such as `/price`.
     Pointer(Path),
 }
 

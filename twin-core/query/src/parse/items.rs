@@ -53,7 +53,7 @@ impl QueryParser {
         Ok(SelectItem { name, source })
     }
 
-    /// Behind the bracket that opens.
+    /// Parses an aggregate, from behind its opening bracket.
     fn aggregate(
         &mut self,
         segments: &[FieldPathSegment],
