@@ -17,13 +17,13 @@ use crate::refusal::Refusal;
 use crate::rules::{check_name, check_payload};
 use crate::value::Value;
 
-/// How bad it is.
+/// The severity of an alarm.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Severity {
     /// Good to know, such as that an earlier alarm is over.
     #[serde(rename = "i")]
     Info,
-    /// An operator should look at it.
+    /// An operator should look at the alarm.
     #[default]
     #[serde(rename = "w")]
     Warning,
@@ -36,7 +36,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// All of them, the least first.
+    /// All severities, the least first.
     pub const ALL: [Self; 4] = [Self::Info, Self::Warning, Self::Major, Self::Critical];
 
     /// The severity's name in documents and events.
@@ -62,7 +62,7 @@ crate::record! {
     pub struct Alarm {
         /// The alarm's name, such as `freezer-too-warm`. At most [`NAME_BYTES_MAX`](crate::limits::NAME_BYTES_MAX) bytes.
         pub name: String,
-        /// How bad it is.
+        /// The alarm's severity.
         pub severity: Severity,
         /// When, by the gateway's clock: data, which may be wrong.
         pub raised_at: WallTime,
@@ -97,7 +97,7 @@ crate::record! {
         pub number: AlarmNo,
         /// The gateway that raised the alarm.
         pub gateway: GatewayId,
-        /// When the twin took it, by the node's clock.
+        /// Time at which the twin took the alarm, by the node's clock.
         pub taken_at: WallTime,
         /// The alarm as the gateway sent it.
         pub alarm: Alarm,
@@ -123,7 +123,7 @@ crate::record! {
 }
 
 impl Alarms {
-    /// Takes one; as many of the oldest go as it needs. `base`: what the numbers of this life start above.
+    /// Adds an alarm, and evicts as many of the oldest as needed. `base`: what the numbers of this life start above.
     pub(crate) fn take(&mut self, base: u64, gateway: GatewayId, taken_at: WallTime, alarm: Alarm) -> &TakenAlarm {
         self.last = self.last.max(AlarmNo::new(base)).next();
         self.kept.push_back(TakenAlarm { number: self.last, gateway, taken_at, alarm });
@@ -155,12 +155,12 @@ impl Alarms {
         self.kept.iter().rev().take_while(|taken| taken.taken_at >= since).find(is_open)
     }
 
-    /// Was there none in this life? Then there is no row.
+    /// Was there no alarm in this life? Then there is no row.
     pub fn is_empty(&self) -> bool {
         self.last.get() == 0
     }
 
-    /// As they are in a new lineage: the next number is above all that the older one may have given out.
+    /// Raises the numbers for a new lineage: the next number is above all that the older one may have given out.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         if !self.is_empty() {
             self.last = AlarmNo::new(raise.number(self.last.get()));

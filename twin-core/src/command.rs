@@ -40,7 +40,7 @@ pub enum ChangeKind {
 }
 
 impl ChangeKind {
-    /// As [`ChangeKind::Again`].
+    /// Wraps the change in [`ChangeKind::Again`].
     #[must_use]
     pub fn again(self) -> Self {
         Self::Again(Box::new(self))
@@ -50,7 +50,7 @@ impl ChangeKind {
 /// `If-Match` / `If-None-Match` of a write, against the steering etag (tags and desired).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Precondition {
-    /// None given.
+    /// No precondition.
     #[default]
     None,
     /// `If-Match: *`: the twin must exist.
@@ -133,7 +133,7 @@ pub enum TwinCommand {
         /// Condition.
         precondition: Precondition,
     },
-    /// As [`TwinCommand::Steer`], answered with [`CommandAnswer::Steered`]: for bulk work as well.
+    /// Steers like [`TwinCommand::Steer`], answered with [`CommandAnswer::Steered`]: for bulk work as well.
     SteerBriefly {
         /// Change of tags.
         tags: Option<SectionChange>,
@@ -174,7 +174,7 @@ pub enum TwinCommand {
         /// Condition.
         precondition: Precondition,
     },
-    /// As [`TwinCommand::Delete`], together with what lets the device in.
+    /// Deletes like [`TwinCommand::Delete`], together with what lets the device in.
     Deregister {
         /// Condition.
         precondition: Precondition,
@@ -246,7 +246,7 @@ pub enum TwinCommand {
     Event {
         /// The gateway that sent the event. The stay is not used.
         sender: MessageSender,
-        /// The boot that numbered it.
+        /// The boot that numbered the event.
         boot: Boot,
         /// The event's sequence number.
         seq: Seq,
@@ -286,7 +286,7 @@ pub enum TwinCommand {
     CloseCall {
         /// The number of the call to close.
         call: CallNo,
-        /// How it ended, for a call that had an idempotency key.
+        /// The call's outcome, if it had an idempotency key.
         end: MethodCallOutcome,
     },
 }
@@ -362,7 +362,7 @@ pub enum CommandAnswer {
     },
     /// The outcome of a [`TwinCommand::ChangeBoth`].
     BothChanged {
-        /// The whole twin after it.
+        /// The whole twin after the change.
         view: TwinView,
         /// The twin's [state version](TwinView::state_version) before the change.
         before: u64,
@@ -413,7 +413,7 @@ impl TwinCommand {
         }
     }
 
-    /// As [`TwinCommand::bare`], to be changed.
+    /// Borrows [`TwinCommand::bare`] mutably.
     pub fn bare_mut(&mut self) -> &mut Self {
         match self {
             Self::By(authored) => &mut authored.command,
@@ -421,7 +421,7 @@ impl TwinCommand {
         }
     }
 
-    /// Does it change nothing, whatever it meets? Then it needs no room in the log.
+    /// Is the command read-only, whatever the twin's state? Then it needs no room in the log.
     pub fn is_read(&self) -> bool {
         if let Self::InSite { command, .. } = self {
             return command.is_read();
@@ -429,7 +429,7 @@ impl TwinCommand {
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
     }
 
-    /// Does it show that the device is alive?
+    /// Does the command show that the device is alive?
     pub fn is_of_device(&self) -> bool {
         matches!(
             self,
@@ -451,7 +451,7 @@ impl TwinCommand {
         )
     }
 
-    /// Does it say what lets the device in?
+    /// Does the command say what lets the device in?
     pub fn registers(&self) -> bool {
         match self.bare() {
             Self::PutBriefly { credentials, .. } => credentials.is_some(),

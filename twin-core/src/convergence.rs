@@ -34,13 +34,13 @@ crate::record! {
 /// State of one property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Convergence {
-    /// Not yet at the gateway.
+    /// The gateway does not have the value yet.
     Pending,
-    /// At the gateway.
+    /// The gateway has the value.
     Delivered,
-    /// The device has it.
+    /// The device has the value.
     Applied,
-    /// The device refuses it.
+    /// The device refuses the value.
     Rejected {
         /// Why, for people.
         reason: String,
@@ -62,7 +62,7 @@ impl Convergence {
     }
 }
 
-/// All that convergence is derived from.
+/// The inputs from which convergence is derived.
 #[derive(Clone, Debug)]
 pub struct ConvergenceInputs<'a> {
     /// The `desired` section.

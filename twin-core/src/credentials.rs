@@ -14,7 +14,7 @@ pub enum AuthenticationMethod {
     /// The key that the cluster derives for it.
     #[default]
     DerivedKey,
-    /// Keys that it had elsewhere, any of them.
+    /// Any of the keys that the device had elsewhere.
     Keys(Vec<Vec<u8>>),
     /// A certificate with this SHA-256 of its public key.
     Certificate([u8; 32]),
@@ -44,7 +44,7 @@ impl AuthenticationMethod {
         }
     }
 
-    /// Is it a certificate, however that is known?
+    /// Is the method a certificate, known in whichever way?
     pub fn is_certificate(&self) -> bool {
         matches!(self, Self::Certificate(_) | Self::Thumbprints(_))
     }
@@ -70,6 +70,6 @@ impl From<AuthenticationMethod> for DeviceCredentials {
 pub struct CredentialRegistration {
     /// The life of the device in which they hold.
     pub incarnation: Incarnation,
-    /// In place of all that it had.
+    /// The credentials that replace all of the device's earlier ones.
     pub credentials: DeviceCredentials,
 }

@@ -26,7 +26,7 @@ use crate::section::{Node, Object, Section, Versioned};
 pub struct Tombstone {
     /// The path of the removed property.
     pub path: Path,
-    /// The version that removed it.
+    /// The version that removed the property.
     pub version: Version,
 }
 
@@ -66,13 +66,13 @@ impl Desired {
         self.floor
     }
 
-    /// As it is in a new lineage: versions of older ones are all below the floor.
+    /// Raises the section for a new lineage: versions of older ones are all below the floor.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         self.section.raise(raise);
         self.forget();
     }
 
-    /// Nothing is remembered of what was: all versions below this one get a snapshot.
+    /// Forgets all earlier changes: all versions below this one get a snapshot.
     fn forget(&mut self) {
         self.floor = self.section.version();
         self.graves.clear();
@@ -137,7 +137,7 @@ impl Desired {
         }
     }
 
-    /// Something new stands here: it and its ancestors stand, and nothing that lay below can.
+    /// Removes the graves at, above and below a path where something new stands.
     fn fill_graves(&mut self, path: &Path) {
         self.graves.retain(|grave| !path.covers(&grave.path) && !grave.path.covers(path));
     }

@@ -18,7 +18,7 @@ pub struct EventNo {
     pub n: u64,
 }
 
-/// Something that happened to a twin.
+/// An event of a twin.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinEvent {
     /// The twin that the event is about.
@@ -61,14 +61,14 @@ pub enum TwinEventKind {
     Reported {
         /// The new version of `reported`.
         version: Version,
-        /// By these operations. They are taken apart by who shows them: most observers follow something else.
+        /// The report's operations. They are unpacked only to be shown: most observers follow something else.
         ops: PackedReport,
     },
     /// `desired` changed: the gateway of the current attachment has something to fetch.
     Desired {
         /// The new version of `desired`.
         version: Version,
-        /// By these operations.
+        /// The operations of the change.
         ops: Vec<Op>,
         /// The gateway that has it to fetch, if one is attached.
         gateway: Option<GatewayId>,
@@ -77,7 +77,7 @@ pub enum TwinEventKind {
     Tags {
         /// The new version of `tags`.
         version: Version,
-        /// By these operations.
+        /// The operations of the change.
         ops: Vec<Op>,
     },
     /// `desired` was received by the gateway up to this version.
@@ -115,7 +115,7 @@ pub enum TwinEventKind {
     },
     /// An alarm.
     Alarm {
-        /// As the twin took it.
+        /// The alarm as the twin took it.
         alarm: Box<TakenAlarm>,
     },
     /// An event of the device.

@@ -29,9 +29,9 @@ pub struct FleetStep {
 pub enum FleetWork {
     /// RFC 7396 merge patches.
     Merge {
-        /// Of `tags`.
+        /// Merge patch of `tags`.
         tags: Option<Value>,
-        /// Of `desired`.
+        /// Merge patch of `desired`.
         desired: Option<Value>,
     },
     /// Sets back what an earlier change set, where nothing else was set since.
@@ -55,9 +55,9 @@ crate::record! {
     pub struct Touched {
         /// The property's path in its section.
         pub path: Path,
-        /// State in which the change left it.
+        /// State in which the change left the property.
         pub left: PropertyAfterChange,
-        /// How to set it back; `None`: it was so before.
+        /// The way to set the property back; `None`: it was so before.
         pub before: Option<Before> = None,
     }
 }
@@ -94,7 +94,7 @@ impl Touched {
 }
 
 impl FleetWork {
-    /// Bytes that it weighs for admission, about.
+    /// Approximate size of the work for admission, in bytes.
     pub fn size_bytes(&self) -> usize {
         let value = |value: &Option<Value>| value.as_ref().map_or(0, crate::json::compact_len);
         match self {

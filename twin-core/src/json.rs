@@ -16,7 +16,7 @@ pub use text::JsonText;
 /// Why a text is not taken as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// Not UTF-8.
+    /// The input is not UTF-8.
     #[error("{what} is not UTF-8: the byte at offset {at} begins no character")]
     Utf8 {
         /// Names the input being parsed.
@@ -24,7 +24,7 @@ pub enum JsonError {
         /// Offset of the first wrong byte.
         at: usize,
     },
-    /// Not JSON.
+    /// The input is not JSON.
     #[error("{what} is not JSON: {message} at line {line}, column {column}")]
     Syntax {
         /// Names the input being parsed.
@@ -54,7 +54,7 @@ pub enum JsonError {
         what: &'static str,
         /// The integer, shortened if it is long.
         literal: String,
-        /// JSON pointer to it within the text.
+        /// JSON pointer to the integer within the text.
         pointer: String,
     },
     /// A member comes twice in an object: which one counts is everyone's guess (RFC 8259, section 4).
@@ -62,7 +62,7 @@ pub enum JsonError {
     Duplicate {
         /// Names the input being parsed.
         what: &'static str,
-        /// JSON pointer to it within the text.
+        /// JSON pointer to the member within the text.
         pointer: String,
     },
     /// A number that no double can hold.
@@ -72,7 +72,7 @@ pub enum JsonError {
         what: &'static str,
         /// The number, shortened if it is long.
         literal: String,
-        /// JSON pointer to it within the text.
+        /// JSON pointer to the number within the text.
         pointer: String,
     },
 }

@@ -44,7 +44,8 @@ pub const PAYLOAD_BYTES_MAX: usize = 32 * 1024;
 pub const EVENT_BYTES_MAX: usize = 640 * 1024;
 /// Largest payload of a method call to such a device, and of its answer. Azure IoT Hub's bound.
 pub const CALL_BYTES_MAX: usize = 128 * 1024;
-/// How old it may be what a twin's rows say of when its device was heard. Whoever reports says it with each report.
+/// Greatest age of the time at which a twin's rows say that its device was heard. Whoever reports says it with each
+/// report.
 pub const HEARD_EVERY: Duration = Duration::from_secs(600);
 /// Longest text that a hub keeps of a device: the id of its model, and the reason for its status.
 pub const NOTE_BYTES_MAX: usize = 512;
@@ -79,9 +80,9 @@ pub const HISTORY_BYTES_MAX: usize = 4 * 1024;
 pub const HISTORY_SHORT_VALUES_BYTES_MAX: usize = 256;
 /// Stored bytes of the names of the properties that are left out then.
 pub const HISTORY_SHORT_NAMES_BYTES_MAX: usize = 256;
-/// One part in so many of each budget between a gateway and the disk is kept for alarms, or comes on top for them: the outbox's
-/// bytes, a session's credit, the bytes admitted to a node, its dirty rows, its log, its reserve of disk. An alarm of usual size has
-/// 200 bytes, so the smallest of these shares holds hundreds.
+/// Divisor that gives the share of each budget between a gateway and the disk that is kept for alarms, or comes on top for them: the
+/// outbox's bytes, a session's credit, the bytes admitted to a node, its dirty rows, its log, its reserve of disk. An alarm of usual
+/// size has 200 bytes, so the smallest of these shares holds hundreds.
 pub const ALARM_RESERVE_PART: u64 = 16;
 /// Method calls of one twin that wait for an answer.
 pub const OPEN_CALLS_MAX: usize = 8;

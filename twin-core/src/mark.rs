@@ -23,7 +23,7 @@ crate::record! {
         pub outbox: OutboxId,
         /// The last stay that attached; boot 0: none ever did.
         pub stay: Stay,
-        /// The number it attached under; 0: none.
+        /// The attachment number of that stay; 0: none.
         pub attachment: AttachmentNo,
         /// Twin-state messages of the stay seen up to here.
         pub state: Seq,
@@ -31,7 +31,7 @@ crate::record! {
         pub alarm: Seq = Seq::default(),
         /// The outbox that numbers the gateway's events.
         pub event_outbox: OutboxId = OutboxId([0; 16]),
-        /// The boot that numbers them.
+        /// The boot that numbers the gateway's events.
         pub event_boot: Boot = Boot::default(),
         /// Events of that boot seen up to here; `None`: the twin may have forgotten, the next event shows.
         pub events: Option<Seq> = Some(Seq::default()),
@@ -45,9 +45,9 @@ crate::record! {
 pub enum SequencePosition {
     /// Next: apply it, the mark moves to its end.
     Next,
-    /// All of it was seen.
+    /// All of the message was seen before.
     Duplicate,
-    /// Numbers are missing before it.
+    /// Numbers are missing before the message.
     Gap {
         /// Resend from here.
         next: Seq,

@@ -48,7 +48,7 @@ pub struct MsgpackReader<'a> {
 }
 
 impl<'a> MsgpackReader<'a> {
-    /// At the beginning.
+    /// Creates a reader at the start of the bytes.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
@@ -63,7 +63,7 @@ impl<'a> MsgpackReader<'a> {
         &self.bytes[self.at..]
     }
 
-    /// Is nothing left?
+    /// Have all bytes been read?
     pub fn is_at_end(&self) -> bool {
         self.at == self.bytes.len()
     }

@@ -41,7 +41,7 @@ pub struct RequestFingerprint(pub u64, pub u64);
 pub struct IdempotentChange {
     /// The key.
     pub key: IdempotencyKey,
-    /// Of the change.
+    /// Fingerprint of the change.
     pub fingerprint: RequestFingerprint,
     /// [`TwinCommand::Put`], [`TwinCommand::Steer`], [`TwinCommand::SteerBriefly`] or [`TwinCommand::CallMethod`].
     pub change: TwinCommand,
@@ -52,11 +52,11 @@ pub struct IdempotentChange {
 pub struct IdempotentOutcome {
     /// The change created the twin.
     pub created: bool,
-    /// Version of the whole twin after it.
+    /// Version of the whole twin after the change.
     pub version: u64,
-    /// Version of desired after it.
+    /// Version of `desired` after the change.
     pub desired_version: Version,
-    /// The steering etag after it, without quotes.
+    /// The steering etag after the change, without quotes.
     pub steering_etag: String,
 }
 
@@ -74,16 +74,16 @@ pub struct IdempotentAnswer {
 /// A reading of the owner's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnerTime {
-    /// Owner whose clock it is.
+    /// The owner whose clock these times are of.
     pub owner: OwnerClock,
-    /// Since when nobody else owns the twin, by this clock.
+    /// The time since which nobody else owns the twin, by the owner's clock.
     pub begun: Duration,
-    /// Now, by the same clock.
+    /// The current time, by the owner's clock.
     pub now: Duration,
 }
 
 impl OwnerTime {
-    /// For how long is remembered what an owner made at `made_at_ms` of its clock; at least.
+    /// The minimum age of a record that an owner made at `made_at_ms` of its clock.
     pub(crate) fn age_of(self, owner: OwnerClock, made_at_ms: u64) -> Duration {
         let since = if owner == self.owner { Duration::from_millis(made_at_ms) } else { self.begun };
         self.now.saturating_sub(since)
@@ -106,12 +106,12 @@ record! {
     /// A [`CallAnswer`] in a row.
     #[derive(Clone, Debug, PartialEq)]
     struct StoredAnswer {
-        /// For earlier releases, which know no others: [`STATUS_UNKNOWN`] in place of one that does not fit.
+        /// The status for earlier releases, which know no others: [`STATUS_UNKNOWN`] in place of one that does not fit.
         status: u16,
-        /// Null where no value stands for it.
+        /// The payload; null where no value stands for it.
         payload: Value,
         is_cut: bool = false,
-        /// The status, where it is another.
+        /// The true status, where it differs from `status`.
         signed_status: Option<i32> = None,
         /// The payload as the device wrote it, where its value would be written otherwise.
         text: Option<String> = None,
@@ -161,19 +161,19 @@ record! {
     pub struct KeyRecord {
         /// The key.
         pub key: IdempotencyKey,
-        /// Of the change.
+        /// Fingerprint of the change.
         pub fingerprint: RequestFingerprint,
         /// The change created the twin.
         pub created: bool,
-        /// Version of the whole twin after it.
+        /// Version of the whole twin after the change.
         pub version: u64,
-        /// Version of tags after it.
+        /// Version of `tags` after the change.
         pub tags_version: Version,
-        /// Version of desired after it.
+        /// Version of `desired` after the change.
         pub desired_version: Version,
         /// Owner whose clock says when the record was made. Up to release 0.1 cell and lineage are always 1.
         pub owner: OwnerClock,
-        /// When it was made, in milliseconds.
+        /// Time at which the record was made, in milliseconds.
         pub made_at_ms: u64,
         /// The method call, if the key was used for one.
         pub call: Option<KnownCall> = None,
@@ -181,7 +181,7 @@ record! {
 }
 
 impl KeyRecord {
-    /// For how long it was remembered, at least.
+    /// The minimum age of the record.
     pub(crate) fn age(&self, time: OwnerTime) -> Duration {
         time.age_of(self.owner, self.made_at_ms)
     }

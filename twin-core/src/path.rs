@@ -22,7 +22,7 @@ impl Path {
         Self::default()
     }
 
-    /// From keys.
+    /// Builds a path from keys.
     pub fn from_keys<K: Into<Box<str>>>(keys: impl IntoIterator<Item = K>) -> Self {
         Self(keys.into_iter().map(Into::into).collect())
     }
@@ -42,12 +42,12 @@ impl Path {
         &self.0
     }
 
-    /// Is it the section itself?
+    /// Is this the path of the section itself?
     pub fn is_root(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Is `below` the same place, or inside it?
+    /// Is `below` this path, or inside it?
     pub fn covers(&self, below: &Self) -> bool {
         below.0.starts_with(&self.0)
     }

@@ -10,17 +10,17 @@ use crate::value::Value;
 /// A payload. In frames and rows it stands as a [`Value`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Payload {
-    /// None was given. Who knows nothing of that takes it for `null`.
+    /// No payload was given. A program that does not know this case takes it for `null`.
     #[default]
     Empty,
-    /// As programs of gateways have it.
+    /// A parsed value, as programs of gateways have it.
     Value(Value),
-    /// As its author wrote it.
+    /// JSON text as its author wrote it.
     Text(JsonText),
 }
 
 impl Payload {
-    /// As a value.
+    /// Converts the payload to a value.
     ///
     /// # Errors
     /// A text that no value stands for: a member comes twice, or a number would become another.
@@ -32,7 +32,7 @@ impl Payload {
         }
     }
 
-    /// As JSON in one line.
+    /// Renders the payload as one line of JSON.
     pub fn to_text(&self) -> String {
         match self {
             Self::Empty => "null".to_owned(),
@@ -50,7 +50,7 @@ impl Payload {
         }
     }
 
-    /// Was none given?
+    /// Was no payload given?
     pub const fn is_empty(&self) -> bool {
         matches!(self, Self::Empty)
     }

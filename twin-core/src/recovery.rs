@@ -43,7 +43,7 @@ pub fn short_version(version: u64) -> u32 {
     (short % (1 << 31)) as u32
 }
 
-/// By how much counters are raised: a whole number of [`LINEAGE_SPAN`]s, at least one.
+/// The amount by which counters are raised: a whole number of [`LINEAGE_SPAN`]s, at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CounterRaise(u64);
 

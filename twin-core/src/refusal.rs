@@ -17,7 +17,7 @@ pub struct RuleViolation {
     pub code: String,
     /// JSON pointer to what is wrong, from the document's root (`/desired/a/b`) where the section is known.
     pub pointer: String,
-    /// For people; names the value and the bound.
+    /// The explanation for people; names the value and the bound.
     pub message: String,
     /// The limit that was broken, if it is a number.
     pub limit: Option<u64>,
@@ -34,7 +34,7 @@ pub enum Refusal {
         /// The id asked for.
         twin: String,
     },
-    /// Nothing at that path.
+    /// Nothing stands at the path.
     #[error("there is nothing at {pointer}")]
     PathNotFound {
         /// JSON pointer.
@@ -54,7 +54,7 @@ pub enum Refusal {
     TooLarge {
         /// Names the thing that is too large, such as `desired`.
         what: String,
-        /// JSON pointer to it.
+        /// JSON pointer to the part that is too large.
         pointer: String,
         /// The actual size, in bytes.
         size_bytes: u64,
@@ -100,7 +100,7 @@ pub enum Refusal {
     StaleBoot {
         /// The boot in the hello.
         boot: Boot,
-        /// The committed one.
+        /// The boot that is committed.
         committed: Boot,
     },
     /// Another gateway has a session with these credentials, and its site's policy is to let no second one in.
@@ -205,7 +205,7 @@ pub enum Refusal {
         /// Describes the key's earlier use: "change 7 of twin a".
         used_for: String,
     },
-    /// As many idempotency keys are remembered as can be, and the oldest is too young to be forgotten.
+    /// The limit of remembered idempotency keys is reached, and the oldest is too young to be forgotten.
     #[error(
         "{keys} idempotency keys of {of} are remembered, which is the limit, each for at least {minutes} minutes from its use; the \
          oldest makes room in {retry_after_ms} ms: try again then, do more in one request, or send this one without a key",

@@ -17,7 +17,7 @@ use crate::value::Value;
 /// Why bytes are no report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
-    /// Not of the form above.
+    /// The bytes do not have the form of a report.
     #[error("a report's operations cannot be read: {0}")]
     Malformed(#[from] Malformed),
     /// An index that no path was added under.
@@ -86,7 +86,7 @@ impl EffectiveOps {
     /// Operations of the longest report that this can speak of.
     pub(crate) const OPS_MAX: usize = u64::BITS as usize;
 
-    /// None had.
+    /// Did no operation have an effect?
     pub fn is_none(self) -> bool {
         self.0 == 0
     }
@@ -124,7 +124,7 @@ impl PackedReport {
         Self::over(paths, read)
     }
 
-    /// Over the table that the paths are in.
+    /// Builds a report from operations and the table that their paths are in.
     pub fn over(paths: Arc<[Path]>, PackedOps { ops, highest }: PackedOps) -> Result<Self, ReportError> {
         match highest {
             Some(index) if index >= paths.len() as u64 => Err(ReportError::UnknownPath { index, known: paths.len() }),
@@ -177,7 +177,7 @@ impl PackedReport {
         std::iter::from_fn(move || Some(cursor.next_op()?.0))
     }
 
-    /// Paths in its table.
+    /// The number of paths in the report's table.
     #[cfg(test)]
     pub(crate) fn table_paths(&self) -> usize {
         self.paths.len()

@@ -28,7 +28,7 @@ pub(crate) const FORMAT: u8 = 1;
 pub enum RowKind {
     /// Does the twin exist, and where.
     Home,
-    /// All that a report writes.
+    /// The row with all that a report writes.
     Hot,
     /// Tags, progress of desired, calls.
     Head,
@@ -41,7 +41,7 @@ pub enum RowKind {
 }
 
 impl RowKind {
-    /// All of them.
+    /// All kinds of rows.
     pub const ALL: [Self; 6] = [Self::Home, Self::Hot, Self::Head, Self::Desired, Self::Marks, Self::Alarms];
 
     /// The kind's name, for messages.
@@ -71,31 +71,31 @@ pub type RowImages = SmallVec<[(RowKind, Option<Bytes>); 1]>;
 pub struct ChangedRows(u8);
 
 impl ChangedRows {
-    /// None.
+    /// The empty set.
     pub const NONE: Self = Self(0);
     /// Every row.
     pub const ALL: Self = Self(0b11_1111);
     /// The rows of a new life: all but alarms, which it has none of. (Rows of the life before went with it.)
     pub const BORN: Self = Self(0b1_1111);
 
-    /// Adds one.
+    /// Adds a kind of row.
     pub fn insert(&mut self, kind: RowKind) {
         self.0 |= 1 << kind as u8;
     }
 
-    /// This set and one more.
+    /// Returns this set with one more kind of row.
     #[must_use]
     pub fn with(mut self, kind: RowKind) -> Self {
         self.insert(kind);
         self
     }
 
-    /// Is it in?
+    /// Is this kind of row in the set?
     pub fn contains(self, kind: RowKind) -> bool {
         self.0 & (1 << kind as u8) != 0
     }
 
-    /// Is none in?
+    /// Is the set empty?
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
@@ -181,7 +181,7 @@ record! {
         pub call: CallNo,
         /// The method.
         pub method: String,
-        /// The gateway it went to.
+        /// The gateway that the call went to.
         pub gateway: GatewayId,
     }
 }
@@ -222,7 +222,7 @@ record! {
 /// A row that this release cannot read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
-    /// Nothing in it.
+    /// The row is empty.
     #[error("the {row} row is empty: restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Empty {
         /// The kind of the empty row.
@@ -236,7 +236,7 @@ pub enum RowError {
         /// The format found.
         found: u8,
     },
-    /// Not a record of its kind.
+    /// The row is not a record of its kind.
     #[error("the {row} row is damaged ({source}): restore a backup with `twind restore --from FILE --data-dir DIR`")]
     Damaged {
         /// The kind of the damaged row.

@@ -169,7 +169,7 @@ pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     check_ops_unbounded(ops, kind)
 }
 
-/// As [`check_ops`], for operations translated from a body whose size is bounded already.
+/// Checks, like [`check_ops`], operations translated from a body whose size is bounded already.
 pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     ops.iter().try_for_each(|op| {
         let depth = op.path().keys().len();
@@ -226,7 +226,7 @@ pub fn check_payload(payload: &Value, what: &'static str) -> Result<(), Refusal>
     check_payload_within(payload, what, PAYLOAD_BYTES_MAX)
 }
 
-/// As [`check_payload`], with another bound in bytes.
+/// Checks a payload like [`check_payload`], with another bound in bytes.
 pub fn check_payload_within(payload: &Value, what: &'static str, bytes_max: usize) -> Result<(), Refusal> {
     fn check(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
         // An empty array or object is a level too: a reader of the payload counts it before seeing that it is empty.

@@ -65,7 +65,7 @@ impl<S: Stamp> Section<S> {
         self.version
     }
 
-    /// When it last changed.
+    /// The time of the section's last change.
     pub fn updated(&self) -> WallTime {
         self.updated
     }

@@ -35,7 +35,7 @@ use both::DesiredAndReportedChange;
 use device::StateMessageContent;
 use life::ExistingTwin;
 
-/// Everything known about one id, whether its twin exists or not.
+/// The state of one twin id, whether its twin exists or not.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Twin {
     id: TwinId,
@@ -60,11 +60,11 @@ pub struct StepContext {
 /// The result of a step: the answer, the changed rows and the events.
 #[derive(Debug, PartialEq)]
 pub struct StepResult {
-    /// For the caller, once what changed is committed.
+    /// The answer for the caller, once what changed is committed.
     pub answer: Result<CommandAnswer, Refusal>,
     /// Rows to be committed: [`Twin::encode`] makes them.
     pub changed: ChangedRows,
-    /// For observers and gateways, once it is committed.
+    /// Events for observers and gateways, once the change is committed.
     pub events: Vec<TwinEvent>,
     /// After a delete: what the home slot's floor must be raised to in the same commit.
     pub delete_floor: Option<Floor>,
@@ -125,7 +125,7 @@ impl Twin {
         &self.id
     }
 
-    /// Does it exist?
+    /// Does the twin exist?
     pub fn exists(&self) -> bool {
         self.life.is_some()
     }

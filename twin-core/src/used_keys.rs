@@ -20,13 +20,13 @@ record! {
     pub struct UsedKey {
         /// The key.
         pub key: IdempotencyKey,
-        /// Of the change.
+        /// Fingerprint of the change.
         pub fingerprint: RequestFingerprint,
         /// The change made something new.
         pub created: bool,
         /// Owner whose clock says since when the key is remembered.
         pub owner: OwnerClock,
-        /// Since when, in milliseconds.
+        /// Time since which the key is remembered, in milliseconds.
         pub made_at_ms: u64,
     }
 }
@@ -36,7 +36,7 @@ record! {
 pub struct KeyedChange {
     /// The key.
     pub key: IdempotencyKey,
-    /// Of the change.
+    /// Fingerprint of the change.
     pub fingerprint: RequestFingerprint,
 }
 
@@ -46,7 +46,7 @@ pub struct KeyedChange {
 pub struct UsedKeys(Vec<UsedKey>);
 
 impl UsedKeys {
-    /// Is this key among them?
+    /// Has this key been used?
     pub fn holds(&self, key: &IdempotencyKey) -> bool {
         self.0.iter().any(|used| used.key == *key)
     }

@@ -56,7 +56,7 @@ impl Value {
         Self::Object(Members::new())
     }
 
-    /// The members, if it is an object.
+    /// The members, if the value is an object.
     pub fn as_object(&self) -> Option<&Members> {
         match self {
             Self::Object(members) => Some(members),
@@ -64,7 +64,7 @@ impl Value {
         }
     }
 
-    /// The text, if it is a string.
+    /// The text, if the value is a string.
     pub fn as_str(&self) -> Option<&str> {
         match self {
             Self::String(text) => Some(text),
@@ -161,7 +161,7 @@ pub(crate) struct ValueVisitor {
 pub(crate) const MEMBER_TWICE: &str = "a member comes twice in an object";
 
 impl ValueVisitor {
-    /// For texts that people and their programs write: a member that comes twice is a mistake of theirs.
+    /// The visitor for texts that people and their programs write: a member that comes twice is a mistake of theirs.
     pub(crate) const STRICT: Self = Self { depth: 0, is_strict: true };
 
     fn below<E: de::Error>(self) -> Result<Self, E> {

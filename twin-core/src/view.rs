@@ -34,7 +34,7 @@ pub use fields::{Scalar, StoredTwin};
 pub(crate) use pack::{ViewFields, pack};
 use stored::{StoredSection, StoredSectionKind};
 
-/// For whom a view is.
+/// The reader for whom a view is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Audience {
     /// Shown everything.
@@ -46,7 +46,7 @@ pub enum Audience {
 /// Bytes that are no view.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
-    /// Not of the form above.
+    /// The bytes do not have the form of a view.
     #[error("a twin's view cannot be read: {0}")]
     Malformed(#[from] Malformed),
     /// A text that is not UTF-8.
@@ -58,7 +58,7 @@ pub enum ViewError {
     /// Deeper than anything we read.
     #[error("a twin's view nests deeper than {NESTING_MAX} levels")]
     Nesting,
-    /// A record in it is none.
+    /// A record in the view cannot be decoded.
     #[error("a twin's view holds something that cannot be read: {0}")]
     Record(String),
 }
@@ -100,7 +100,7 @@ pub struct Office {
 }
 
 impl TwinView {
-    /// From its bytes, which are not looked at yet.
+    /// Wraps packed bytes, which are not checked yet.
     pub fn new(packed: Bytes) -> Self {
         Self { packed }
     }
@@ -115,7 +115,7 @@ impl TwinView {
         Self { packed: Bytes::copy_from_slice(&self.packed) }
     }
 
-    /// For reading more than one thing: what stands where is looked for once.
+    /// Opens the view for several reads, so that its parts are located only once.
     pub fn open(&self) -> Result<OpenView<'_>, ViewError> {
         Ok(OpenView(self.parts()?))
     }
@@ -184,12 +184,12 @@ impl TwinView {
         Ok(Version::new(self.parts()?.acked))
     }
 
-    /// All of `reported`, plain.
+    /// Returns the whole of `reported` as a plain value.
     pub fn reported(&self) -> Result<Value, ViewError> {
         self.parts()?.reported.to_value()
     }
 
-    /// All of `desired`, plain.
+    /// Returns the whole of `desired` as a plain value.
     pub fn desired(&self) -> Result<Value, ViewError> {
         self.parts()?.desired.to_value()
     }
@@ -276,7 +276,7 @@ impl<'a> ViewParts<'a> {
         record(self.rejections)
     }
 
-    /// At the site of the back office's part, and the tags.
+    /// Returns a reader at the site in the back office's part, and the tags.
     fn office(&self) -> Result<Option<(MsgpackReader<'a>, StoredSection<'a>)>, ViewError> {
         let mut reader = self.office;
         match reader.next_item()? {

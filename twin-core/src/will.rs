@@ -13,7 +13,7 @@ record! {
     /// A will as its device left it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Will {
-        /// Attachment that left it.
+        /// Attachment that left the will.
         pub attachment: AttachmentNo,
         /// Silence after which the device is gone, in milliseconds.
         pub silence_ms: u64,
@@ -66,6 +66,6 @@ impl WillChange {
 pub enum StoredWillUpdate {
     /// The device now has this will.
     Is(Box<Will>),
-    /// None.
+    /// No will is stored any more.
     Gone,
 }

@@ -42,7 +42,7 @@ pub trait OwningCell: Send + Sync + 'static {
     /// The permit that commands hold from their admission to their answers.
     type Admission: Clone + Send + 'static;
 
-    /// Everything of an id that is created now starts above this.
+    /// The floor above which all numbers of a twin created now start.
     fn floor(&self, twin: &TwinId) -> Floor;
 
     /// Reads the owner's clock. Asked for changes with an idempotency key only.

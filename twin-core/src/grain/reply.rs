@@ -7,7 +7,7 @@ use crate::refusal::Refusal;
 
 /// A receiver of answers to commands, each under an index. Called from any thread; must not block.
 pub trait AnswerReceiver: Send + Sync + 'static {
-    /// The answer to one of them; called exactly once for each.
+    /// Receives the answer to a command; called exactly once for each.
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>);
 }
 

@@ -21,7 +21,7 @@ pub type GrainGuard = ArcMutexGuard<RawMutex, GrainState>;
 /// An active grain's state: the loaded twin and its latest commit.
 #[derive(Default)]
 pub struct GrainState {
-    /// `None` until it is loaded.
+    /// The twin; `None` until it is loaded.
     twin: Option<Twin>,
     last_activity: WallTime,
     /// The last commit that this grain asked for.
@@ -69,18 +69,18 @@ impl Grain {
         self.0.lock().twin.is_some()
     }
 
-    /// Is it the same grain, and not only one of the same twin?
+    /// Is `other` the same grain, and not only one of the same twin?
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Is everything applied that it did, with no turn under way? Where no command waits, either, it may go: the next activation reads all
-    /// of it.
+    /// Are all the grain's commits applied, with no turn under way? Where no command waits, either, it may go: the next activation reads
+    /// all of it.
     pub fn is_applied(&self, is_applied: impl FnOnce(CommitTicket) -> bool) -> bool {
         self.0.try_lock().is_some_and(|seat| is_applied(seat.newest))
     }
 
-    /// A step of it panicked: the grain must be replaced.
+    /// Did a step of the grain panic? Then it must be replaced.
     pub fn is_broken(&self) -> bool {
         // If the seat is taken, a turn is under way, which may yet end.
         self.0.try_lock().is_some_and(|seat| seat.is_broken)

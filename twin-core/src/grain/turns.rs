@@ -20,25 +20,25 @@ use crate::refusal::Refusal;
 /// Commands that have their seats, and wait for their turns.
 pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); SEATED_MAX]>;
 
-/// Most of them.
+/// Most commands that hold their seats at once.
 pub const SEATED_MAX: usize = 16;
 
 /// The turns of a batch. A batch only ever *tries* seats ([`Grain::try_sit`](super::Grain::try_sit)), so that two batches
 /// cannot wait for each other; and all are held until what changed is given to the owner, which keeps the order of each twin's
 /// changes.
 pub struct TurnBatch<'a, O: OwningCell> {
-    /// And whether the turn changed something.
+    /// The seats, each with whether its turn changed something.
     seats: Vec<(GrainGuard, bool)>,
     outcomes: TurnOutcomes<'a, O>,
 }
 
 impl<'a, O: OwningCell> TurnBatch<'a, O> {
-    /// No turns yet.
+    /// Creates a batch without turns.
     pub fn new(owner: &'a Arc<O>, now: WallTime) -> Self {
         Self { seats: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
     }
 
-    /// No seats are held. Where some are, a seat that could not be taken may be one of them.
+    /// Does the batch hold no seats? Where some are, a seat that could not be taken may be one of them.
     pub fn is_empty(&self) -> bool {
         self.seats.is_empty()
     }
@@ -119,7 +119,7 @@ struct TurnOutcomes<'a, O: OwningCell> {
     admissions: SmallVec<[O::Admission; 1]>,
     spans: Vec<Span>,
     changes: Vec<TwinCommit>,
-    /// Of the changed rows, of events that are kept, and the most that changed histories may have.
+    /// Bytes of the changed rows, of events that are kept, and the most that changed histories may have.
     bytes: usize,
     /// Answers to what changed something.
     changed: SmallVec<[ReadyAnswer; 1]>,

@@ -34,7 +34,7 @@ impl JsonText {
         &self.0
     }
 
-    /// How deep its arrays and objects nest.
+    /// The depth to which the text's arrays and objects nest.
     pub fn levels(&self) -> usize {
         scan::levels(self.0.as_bytes())
     }

@@ -9,7 +9,7 @@ crate::record! {
     /// At most [`MARKS_MAX`] marks together with the current one, which the hot row holds.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Marks {
-        /// In no order.
+        /// The marks, in no order.
         others: Vec<Mark>,
         /// A mark was evicted in this life: an unknown gateway may be one that was known.
         evicted: bool = false,
@@ -43,7 +43,7 @@ impl Marks {
         }
     }
 
-    /// As they are in a new lineage.
+    /// Raises the marks for a new lineage.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         self.others.iter_mut().for_each(|mark| raise.mark(mark));
     }

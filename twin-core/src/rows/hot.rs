@@ -12,8 +12,8 @@ use crate::msgpack::{Malformed, MsgpackReader};
 use crate::numbers::AttachmentNo;
 use crate::section::PackedReported;
 
-/// All that a report writes. Stored as `[attachment, attached, mark, reported]`; what a newer release adds at the end is
-/// skipped.
+/// The row that holds all that a report writes. Stored as `[attachment, attached, mark, reported]`; what a newer release
+/// adds at the end is skipped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotRow {
     /// The latest attachment; before the first of a life, what numbers start above.
@@ -27,13 +27,13 @@ pub struct HotRow {
 }
 
 impl HotRow {
-    /// As it is stored. `reported` shares the row's memory from then on.
+    /// Encodes the row for storage. `reported` shares the row's memory from then on.
     pub fn encode(&mut self) -> Bytes {
         let head = HotHead::new(self.attachment, self.attached, self.mark.as_ref());
         self.reported.row(&head)
     }
 
-    /// From its stored form. `reported` shares the row's memory.
+    /// Decodes a stored row. `reported` shares the row's memory.
     pub fn decode(row: &Bytes) -> Result<Self, RowError> {
         match row.first() {
             None => Err(RowError::Empty { row: RowKind::Hot }),

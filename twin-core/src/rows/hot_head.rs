@@ -36,7 +36,7 @@ impl HotHead {
         head
     }
 
-    /// As [`Mark`] serializes.
+    /// Writes a mark as [`Mark`] serializes.
     fn mark(&mut self, mark: &Mark) {
         let Mark { gateway, outbox, stay, attachment, state, alarm, event_outbox, event_boot, events, recovered } =
             mark;
@@ -68,7 +68,7 @@ impl HotHead {
         self.0.extend_from_slice(id);
     }
 
-    /// In its shortest form.
+    /// Writes an unsigned integer in its shortest form.
     fn unsigned(&mut self, value: u64) {
         match value {
             0..=0x7f => self.0.push(value as u8),

@@ -29,7 +29,7 @@ impl<S: Stamp> Section<S> {
         Ok(effective)
     }
 
-    /// As [`Section::apply`], where what is set to what it is already counts as set.
+    /// Applies operations like [`Section::apply`], but a value set to what it already is counts as set.
     pub fn apply_again(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         let set_leaves = ops.iter().flat_map(|op| match op {
             Op::Replace { path, value: value @ Value::Object(_) } => ops_of_patch_at(path, value.clone()),
@@ -65,7 +65,8 @@ impl<S: Stamp> Section<S> {
         Op::Replace { path: Path::root(), value }
     }
 
-    /// No outcome can break a bound, even if nothing that stands is replaced: saves the copy that undoes a refusal.
+    /// Do the operations keep every bound, even if nothing that stands is replaced? That saves the copy that undoes a
+    /// refusal.
     fn certainly_fits(&self, ops: &[Op]) -> bool {
         let mut size_bytes = self.size_bytes;
         let mut nodes = self.nodes;
@@ -184,7 +185,7 @@ impl<S: Stamp> Section<S> {
     }
 }
 
-/// Does it set a value that is no object?
+/// Does the operation set a value that is no object?
 fn sets_leaf(op: &Op) -> bool {
     matches!(op, Op::Set { value, .. } if !matches!(value, Value::Object(_)))
 }

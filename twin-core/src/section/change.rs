@@ -44,7 +44,7 @@ impl<S: Stamp> Section<S> {
         Ok(ops)
     }
 
-    /// All that stands on the way to a path is objects.
+    /// Checks that only objects stand on the way to a path.
     fn check_way(&self, at: &Path) -> Result<(), RuleViolation> {
         let Some((leaf, value)) = self.leaf_on_way(at) else { return Ok(()) };
         let name = S::KIND.name();

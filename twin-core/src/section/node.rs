@@ -13,7 +13,7 @@ pub enum Node<S: Stamp> {
     Leaf {
         /// The leaf's value.
         value: Value,
-        /// The change that set it.
+        /// The change that set the value.
         stamp: S,
     },
     /// An object, maybe empty.
@@ -34,7 +34,7 @@ impl<S: Stamp> Object<S> {
         Self { members: BTreeMap::new(), stamp: S::new(version, now), born: S::birth(version) }
     }
 
-    /// All of a plain object, born and changed now. Nulls count as absent.
+    /// Builds an object from plain members, all born and changed now. Nulls count as absent.
     pub(crate) fn from_members(members: Members, version: Version, now: WallTime) -> Self {
         let mut object = Self::new(version, now);
         object.members.extend(
@@ -56,7 +56,7 @@ impl<S: Stamp> Object<S> {
         self.stamp
     }
 
-    /// Since when an object stands here without a break.
+    /// The stamp since which an object has stood here without a break.
     pub fn born(&self) -> S::Birth {
         self.born
     }

@@ -85,7 +85,7 @@ impl<'a> CanonicalScalar<'a> {
         }
     }
 
-    /// Of a float and another number.
+    /// Compares a float and another number by value.
     fn equals_by_value(self, stored: &[u8]) -> Result<bool, NeedsTree> {
         let number = |item| match item {
             MsgpackToken::Integer(integer) => Some(Number::Integer(integer)),
@@ -191,7 +191,7 @@ enum MemberEffect<'a> {
 struct InPlaceMerge<'a, 'o> {
     ops: PendingOps<'a>,
     root: &'a [u8],
-    /// So many bytes of it are copied, or replaced.
+    /// The number of stored bytes that are copied, or replaced.
     copied: usize,
     /// `None`: only to see whether anything changes.
     out: Option<&'o mut Vec<u8>>,

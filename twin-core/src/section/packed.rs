@@ -59,7 +59,7 @@ impl PartialEq for PackedReported {
 /// The result of merging a report directly into the stored bytes.
 #[derive(Debug, PartialEq)]
 pub enum OverwriteOutcome {
-    /// All of it stood there already.
+    /// All values stood there already.
     Unchanged,
     /// The section at its next version, and the operations of the report that had an effect.
     Changed(PackedReported, EffectiveOps),
@@ -73,8 +73,8 @@ impl PackedReported {
         Self::from(&Reported::new(version, now))
     }
 
-    /// From its stored form, `[version, updated, root]`, which is checked, by building the tree if need be. Returns how many
-    /// bytes it took, too.
+    /// Reads the section from its stored form, `[version, updated, root]`, which is checked, by building the tree if need
+    /// be. Returns how many bytes it took, too.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         use serde::de::Error as _;
         let wrong = |error: Malformed| rmp_serde::decode::Error::custom(format_args!("stored reported: {error}"));
@@ -91,7 +91,7 @@ impl PackedReported {
         Ok((Self { version, updated, root: PackedRoot::Kept(root) }, reader.at()))
     }
 
-    /// Appends its stored form.
+    /// Appends the section's stored form.
     pub fn write(&self, out: &mut Vec<u8>) {
         write_head(out, self.version, self.updated);
         out.extend_from_slice(self.root.bytes());
@@ -131,7 +131,7 @@ impl PackedReported {
         self.version
     }
 
-    /// When it last changed.
+    /// The time of the section's last change.
     pub fn updated(&self) -> WallTime {
         self.updated
     }
@@ -141,7 +141,7 @@ impl PackedReported {
         self.version = Version::new(by.number(self.version.get()));
     }
 
-    /// Bytes of its stored form.
+    /// Size of the stored form, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.root.bytes().len()
     }
@@ -153,7 +153,7 @@ impl PackedReported {
         self.root.bytes().iter().step_by(64).map(|byte| usize::from(*byte)).sum::<usize>() + usize::from(is_shared)
     }
 
-    /// As a tree.
+    /// Unpacks the section into a tree.
     pub fn to_section(&self) -> Reported {
         let mut stored = Vec::with_capacity(self.size_bytes() + SECTION_HEAD_BYTES_MAX);
         self.write(&mut stored);

@@ -1,4 +1,4 @@
-//! All versions of a section raised: see [`crate::recovery`].
+//! Raises all versions of a section: see [`crate::recovery`].
 
 use super::Section;
 use super::node::{Node, Object};

@@ -92,7 +92,7 @@ impl Base {
     }
 }
 
-/// Nothing per node: `tags`.
+/// The stamp of `tags`, which keeps nothing per node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Unstamped;
 
@@ -124,7 +124,7 @@ impl Stamp for Unstamped {
 /// A time per node: `reported`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Timed {
-    /// When it last changed.
+    /// Time of the node's last change.
     pub at: WallTime,
 }
 

@@ -72,13 +72,14 @@ impl ExistingTwin {
         .fold(0, u64::max)
     }
 
-    /// When its device reported last; zero: it never did. (A section that nobody wrote has the time of its life's beginning.)
+    /// The time of the device's last report; zero: it never did. (A section that nobody wrote has the time of its life's
+    /// beginning.)
     pub(super) fn reported_at(&self) -> WallTime {
         let is_reported = self.hot.reported.version().get() > self.head.incarnation.get();
         if is_reported { self.hot.reported.updated() } else { WallTime::default() }
     }
 
-    /// When its device was last heard, as far as the rows say; zero: never.
+    /// The time at which the device was last heard, as far as the rows say; zero: never.
     pub(super) fn heard_at(&self) -> WallTime {
         self.reported_at().max(self.head.heard_at)
     }
@@ -93,7 +94,7 @@ impl ExistingTwin {
         }
     }
 
-    /// The site that it is in.
+    /// The twin's site.
     pub(super) fn site(&self) -> &SiteId {
         &self.head.site
     }

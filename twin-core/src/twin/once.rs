@@ -106,7 +106,8 @@ impl ExistingTwin {
         Err(Refusal::KeysUsedUp { keys: IDEMPOTENCY_KEYS_MAX as u64, of, retry_after_ms })
     }
 
-    /// In place of the oldest if there are too many, which [`ExistingTwin::check_room_for_key`] allowed.
+    /// Records an idempotency key, in place of the oldest if there are too many, which
+    /// [`ExistingTwin::check_room_for_key`] allowed.
     fn remember(
         &mut self,
         key: IdempotencyKey,

@@ -45,7 +45,7 @@ impl Twin {
         }
     }
 
-    /// Also: was the twin created? The answer is the caller's to fill in.
+    /// Carries out a put, and also returns whether the twin was created. The answer is the caller's to fill in.
     pub(super) fn put(
         &mut self,
         site: Option<SiteId>,
@@ -132,7 +132,7 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
-    /// What became of the twin, in brief.
+    /// Builds the answer to steering: the twin's versions and etag.
     pub(super) fn steered(&self, created: bool) -> CommandAnswer {
         CommandAnswer::Steered {
             created,
@@ -142,7 +142,7 @@ impl ExistingTwin {
         }
     }
 
-    /// Both sections or none; the answer is the caller's to fill in.
+    /// Changes `tags` and `desired`, both or neither; the answer is the caller's to fill in.
     pub(super) fn steer(
         &mut self,
         tags: Option<SectionChange>,

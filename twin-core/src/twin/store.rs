@@ -1,4 +1,4 @@
-//! To rows and back.
+//! Encodes a twin as rows, and loads it from them.
 
 use super::Twin;
 use super::life::ExistingTwin;
@@ -9,7 +9,7 @@ use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, Ro
 use bytes::Bytes;
 
 impl Twin {
-    /// From its rows. Without a home row the twin does not exist: that row decides.
+    /// Loads a twin from its rows. Without a home row the twin does not exist: that row decides.
     pub fn load(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
         let Some(home) = rows.get(RowKind::Home) else {
             return Ok(Self::absent(id));

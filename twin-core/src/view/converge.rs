@@ -17,7 +17,7 @@ pub(super) struct PropertyConvergence {
     /// JSON pointer.
     pub(super) pointer: Box<str>,
     pub(super) version: Version,
-    /// When it was set.
+    /// Time at which the property was set.
     pub(super) set_at: WallTime,
     pub(super) state: Convergence,
 }
@@ -90,17 +90,17 @@ pub(super) fn state_at(parts: &PackedConvergenceInputs<'_>, at: &Path) -> Result
     Ok(Some(derive(&rejections, Some(at), version, same, parts.acked, parts.delivered)))
 }
 
-/// All that the state of a property is derived from.
+/// The inputs from which a property's state is derived.
 pub(super) struct PackedConvergenceInputs<'a> {
     pub(super) desired: StoredSection<'a>,
     pub(super) reported: StoredSection<'a>,
     pub(super) delivered: Version,
     pub(super) acked: Version,
-    /// As they are stored.
+    /// The rejections, as they are stored.
     pub(super) rejections: &'a [u8],
 }
 
-/// As [`ConvergenceInputs::to_json`](crate::convergence::ConvergenceInputs::to_json).
+/// Renders the properties like [`ConvergenceInputs::to_json`](crate::convergence::ConvergenceInputs::to_json).
 pub(super) fn to_value(properties: Vec<PropertyConvergence>) -> Value {
     let entry = |PropertyConvergence { pointer, version, state, .. }: PropertyConvergence| {
         let mut entry = Members::new();

@@ -46,7 +46,7 @@ pub enum Scalar<'a> {
 struct HeadRowPrefix<'a> {
     site: &'a str,
     incarnation: Incarnation,
-    /// At the tags.
+    /// A reader at the tags.
     rest: MsgpackReader<'a>,
     /// Fields of the row, with those before.
     fields: usize,
@@ -251,7 +251,7 @@ impl<'a> StoredTwin<'a> {
 /// Bytes of a view beside its sections, about.
 const ROOM_BYTES: usize = 192;
 
-/// A section as bytes behind their length.
+/// Appends a section as bytes behind their length.
 fn put_section(out: &mut Vec<u8>, section: &[u8]) {
     out.push(0xc6);
     out.extend_from_slice(&(section.len() as u32).to_be_bytes());

@@ -262,7 +262,7 @@ fn comma(out: &mut Vec<u8>, behind: usize) {
     }
 }
 
-/// As documents show a number from 0 up.
+/// Writes an unsigned number as documents show it.
 fn number(out: &mut Vec<u8>, raw: u64) {
     json(out, &i64::try_from(raw).unwrap_or(i64::MAX));
 }

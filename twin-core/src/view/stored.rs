@@ -1,4 +1,4 @@
-//! A section where it lies: `[version, updated, root]`, see `section/encode.rs`.
+//! Reads a section in place, in its stored form: `[version, updated, root]`, see `section/encode.rs`.
 
 use std::cmp::Ordering;
 
@@ -15,15 +15,15 @@ pub(super) enum StoredSectionKind {
     Reported,
 }
 
-/// A section where it lies.
+/// A section that is read in place, in its stored form.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StoredSection<'a> {
     pub(super) kind: StoredSectionKind,
     pub(super) version: Version,
     pub(super) updated: WallTime,
-    /// At the root object.
+    /// A reader at the root object.
     pub(super) root: MsgpackReader<'a>,
-    /// All of it.
+    /// The bytes of the whole section.
     pub(super) whole: &'a [u8],
 }
 
@@ -39,7 +39,7 @@ pub(super) struct LastChange {
 pub(super) enum EnteredNode {
     /// A leaf, whose value comes next, followed by `behind` values that only a newer release knows.
     Leaf { changed: LastChange, behind: usize },
-    /// So many pairs of key and node come next.
+    /// An object, whose `members` pairs of key and node come next.
     Object { changed: LastChange, members: usize },
 }
 
@@ -83,7 +83,7 @@ impl<'a> StoredSection<'a> {
         }
     }
 
-    /// At the node of these keys; `None`: nothing stands there. Paths do not go into arrays.
+    /// Returns a reader at the node of these keys; `None`: nothing stands there. Paths do not go into arrays.
     pub(super) fn node(&self, at: &[Box<str>]) -> Result<Option<MsgpackReader<'a>>, ViewError> {
         let mut reader = self.root;
         for wanted in at {
