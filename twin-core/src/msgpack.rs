@@ -47,6 +47,24 @@ pub struct MsgpackReader<'a> {
     at: usize,
 }
 
+/// Bytes of a scalar by its marker; 0 where the marker does not say. A table, since a branch on the types of a document's values is mispredicted.
+const SCALAR_BYTES: [u8; 256] = {
+    let (mut table, mut marker) = ([0; 256], 0);
+    while marker < table.len() {
+        table[marker] = match marker as u8 {
+            0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => 1,
+            text @ 0xa0..=0xbf => 1 + (text & 0x1f),
+            0xcc | 0xd0 => 2,
+            0xcd | 0xd1 => 3,
+            0xca | 0xce | 0xd2 => 5,
+            0xcb | 0xcf | 0xd3 => 9,
+            _ => 0,
+        };
+        marker += 1;
+    }
+    table
+};
+
 impl<'a> MsgpackReader<'a> {
     /// Creates a reader at the start of the bytes.
     pub fn new(bytes: &'a [u8]) -> Self {
@@ -233,25 +251,29 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// Bytes of the scalar that comes next, where its first bytes show it: nearly always.
+    /// Bytes of the scalar at an offset, where its first bytes show it: nearly always.
     #[inline]
-    fn scalar_bytes(&self) -> Option<usize> {
-        Some(match self.bytes.get(self.at)? {
-            0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => 1,
-            marker @ 0xa0..=0xbf => 1 + usize::from(marker & 0x1f),
-            0xcc | 0xd0 => 2,
-            0xcd | 0xd1 => 3,
-            0xca | 0xce | 0xd2 => 5,
-            0xcb | 0xcf | 0xd3 => 9,
-            0xd9 => 2 + self.bytes.get(self.at + 1).map_or(0, |length| usize::from(*length)),
-            _ => return None,
-        })
+    fn scalar_bytes(&self, at: usize) -> Option<usize> {
+        let marker = *self.bytes.get(at)?;
+        match SCALAR_BYTES[usize::from(marker)] {
+            0 if marker == 0xd9 => Some(2 + self.bytes.get(at + 1).map_or(0, |length| usize::from(*length))),
+            0 => None,
+            length => Some(usize::from(length)),
+        }
+    }
+
+    /// Bytes of the array of two scalars that comes next, if one does: a stored leaf with its stamp.
+    #[inline]
+    fn pair_bytes(&self) -> Option<usize> {
+        self.bytes.get(self.at).filter(|marker| **marker == 0x92)?;
+        let first = 1 + self.scalar_bytes(self.at + 1)?;
+        Some(first + self.scalar_bytes(self.at + first)?)
     }
 
     /// Passes one value with all inside it, and returns its bytes.
     #[inline]
     pub fn raw(&mut self) -> Result<&'a [u8], Malformed> {
-        match self.scalar_bytes() {
+        match self.scalar_bytes(self.at).or_else(|| self.pair_bytes()) {
             Some(length) => self.take(length),
             None => self.raw_walk(),
         }
@@ -262,7 +284,7 @@ impl<'a> MsgpackReader<'a> {
         let mut left: usize = 1;
         while left > 0 {
             left -= 1;
-            if let Some(length) = self.scalar_bytes() {
+            if let Some(length) = self.scalar_bytes(self.at) {
                 self.take(length)?;
                 continue;
             }

@@ -121,7 +121,9 @@ impl<'a> StoredSection<'a> {
 /// Passes members, which stand in the order of their keys, up to the node of this one.
 fn find(reader: &mut MsgpackReader<'_>, members: usize, wanted: &str) -> Result<bool, ViewError> {
     for _ in 0..members {
-        match reader.text()?.cmp(wanted.as_bytes()) {
+        let (key, wanted) = (reader.text()?, wanted.as_bytes());
+        // Most keys differ in their first byte, which saves a call.
+        match key.first().cmp(&wanted.first()).then_with(|| key.cmp(wanted)) {
             Ordering::Less => {
                 reader.raw()?;
             }
