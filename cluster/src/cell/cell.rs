@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::{out_of, owner_changed};
-use twin_consensus::{CommitCallback, GroupHost, LeaderEpoch, LeaderHandle};
+use twin_consensus::{CommitCallback, LeaderEpoch, LeaderHandle, LeadershipHooks};
 use twin_core::command::TwinCommand;
 use twin_core::event::{EventNo, TwinEvent};
 use twin_core::grain::{OwningCell as _, ReplyHandle};
@@ -406,7 +406,7 @@ impl BudgetClass {
 /// A command's weight besides its payload: its queue slot, closures, row overhead.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
 
-impl GroupHost for Cell {
+impl LeadershipHooks for Cell {
     fn begin(&self, lead: LeaderHandle) {
         let (floors, lineage) = match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?))) {
             Ok(read) => read,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use twin_consensus::refusals::owner_changed;
-use twin_consensus::{FOUNDING_REPLICA, GroupHost, LeaderEpoch, LeaderHandle, WriteGuard};
+use twin_consensus::{FOUNDING_REPLICA, LeaderEpoch, LeaderHandle, LeadershipHooks, WriteGuard};
 use twin_core::clock::Clock;
 use twin_core::event::TwinEvent;
 use twin_core::ids::SiteId;
@@ -373,7 +373,7 @@ pub(crate) fn unreadable(error: impl std::fmt::Display) -> Refusal {
     Refusal::Unavailable { message: format!("the directory cannot be read: {error}"), retry_after_ms: 10_000 }
 }
 
-impl GroupHost for Directory {
+impl LeadershipHooks for Directory {
     fn begin(&self, lead: LeaderHandle) {
         self.learn_lineage();
         self.look_for_cells();

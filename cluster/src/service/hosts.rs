@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use twin_consensus::{GroupHost, LeaderEpoch, LeaderHandle};
+use twin_consensus::{LeaderEpoch, LeaderHandle, LeadershipHooks};
 use twin_core::event::TwinEvent;
 
 use crate::cell::Cell;
@@ -72,7 +72,7 @@ impl GroupHosts {
     }
 }
 
-impl GroupHost for GroupHosts {
+impl LeadershipHooks for GroupHosts {
     /// **Invariant:** nothing that began here under an earlier term goes on under a later one: another leader may have committed in
     /// between. Sessions are opened anew, so that what they send carries the present term, and observers have to read anew.
     fn begin(&self, lead: LeaderHandle) {

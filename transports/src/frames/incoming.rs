@@ -60,7 +60,7 @@ pub enum IncomingBody {
 
 /// Reads the body of a frame of this kind, without its kind; says how many bytes it took, too.
 pub(crate) fn read(body: &Bytes) -> Result<(IncomingBatch, usize), FrameError> {
-    BodyDecoder { bytes: body }
+    FrameBodyDecoder { bytes: body }
         .batch()
         .map_err(|wrong| FrameError::malformed(format!("body of kind {STATE_BATCH_KIND}: {wrong}")))
 }
@@ -79,11 +79,11 @@ enum BatchDecodeError {
     TooMany(usize),
 }
 
-struct BodyDecoder<'a> {
+struct FrameBodyDecoder<'a> {
     bytes: &'a Bytes,
 }
 
-impl<'a> BodyDecoder<'a> {
+impl<'a> FrameBodyDecoder<'a> {
     fn batch(&self) -> Result<(IncomingBatch, usize), BatchDecodeError> {
         let mut reader = MsgpackReader::new(self.bytes);
         let fields = fields(&mut reader, 5, "StateBatch")?;

@@ -23,7 +23,7 @@ use super::readings::QueuedViewBytes;
 use super::serving::ServingSwitch;
 use super::session::{ServerSession, SessionCloseGuard, farewell, run_session};
 use super::stats::TransportStats;
-use super::tcp::{ConnectionSources, GatewayTcpConnection, IncomingConnection, bind};
+use super::tcp::{GatewayTcpConnection, IncomingConnection, StreamListeners, bind};
 use crate::auth::GatewayKey;
 use crate::codec::{FrameReader, FrameWriter};
 use crate::endpoint::EndpointError;
@@ -54,7 +54,7 @@ pub struct GatewayServer<B: SessionBackend> {
     options: ServerOptions,
     backend: Arc<B>,
     endpoint: Endpoint,
-    arrivals: tokio::sync::Mutex<ConnectionSources>,
+    arrivals: tokio::sync::Mutex<StreamListeners>,
     /// Hands relayed connections from sessions to the accept loop.
     carried: mpsc::Sender<IncomingConnection>,
     verifier: ProofVerifier,
@@ -137,7 +137,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         serving.bound(endpoint.clone());
         let (handed_over, arriving) = mpsc::channel(HANDED_OVER_MAX);
         let (carried, carried_arriving) = mpsc::channel(HANDED_OVER_MAX);
-        let arrivals = ConnectionSources::new(tcp, arriving, carried_arriving).into();
+        let arrivals = StreamListeners::new(tcp, arriving, carried_arriving).into();
         let handle = ServerHandle { local_addr, stats, serving, handed_over, stop, stopped: CancellationToken::new() };
         Ok(Self { options, backend, endpoint, arrivals, carried, verifier, handle, views_waiting: Arc::default() })
     }

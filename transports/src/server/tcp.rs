@@ -65,7 +65,7 @@ impl IncomingConnection {
 }
 
 /// The sources of incoming byte-stream connections.
-pub(super) struct ConnectionSources {
+pub(super) struct StreamListeners {
     /// `None`: another listener has the port, or gateways come by UDP only.
     listener: Option<TcpListener>,
     handed_over: mpsc::Receiver<GatewayTcpConnection>,
@@ -73,7 +73,7 @@ pub(super) struct ConnectionSources {
     carried: mpsc::Receiver<IncomingConnection>,
 }
 
-impl ConnectionSources {
+impl StreamListeners {
     pub(super) fn new(
         listener: Option<TcpListener>,
         handed_over: mpsc::Receiver<GatewayTcpConnection>,

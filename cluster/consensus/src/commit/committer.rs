@@ -32,7 +32,7 @@ use twin_storage::consensus::{CommittedLeaderId, Raft, TypeConfig};
 use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, LogBudget, RowChange, StorageBudgets};
 
 use super::chain::TermChain;
-use super::lead::{CommitCallback, CommitterHandle, CommitterRequest, GroupHost, LeaderEpoch, LeaderHandle};
+use super::lead::{CommitCallback, CommitterHandle, CommitterRequest, LeaderEpoch, LeaderHandle, LeadershipHooks};
 use super::pace::ProposalPacer;
 use super::planted::PlantedBug;
 use super::reads::ReadConfirmer;
@@ -96,7 +96,7 @@ enum EpochEndReason {
     Stopped,
 }
 
-impl<H: GroupHost> Committer<H> {
+impl<H: LeadershipHooks> Committer<H> {
     /// Starts the task; it ends with `stop`.
     pub(crate) fn start(
         raft: Raft,

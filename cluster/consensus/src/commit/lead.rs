@@ -42,7 +42,7 @@ pub(crate) enum CommitterRequest {
 }
 
 /// Computes on the group's state: learns when it may, and when it must forget everything.
-pub trait GroupHost: Send + Sync + 'static {
+pub trait LeadershipHooks: Send + Sync + 'static {
     /// The barrier of a new epoch is applied: state may be read and computed on, and given to the committer.
     fn begin(&self, lead: LeaderHandle);
 
@@ -67,7 +67,7 @@ pub struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    /// Commits a change, of which the [`GroupHost`] hears first, and then `done`.
+    /// Commits a change, of which the [`LeadershipHooks`] hears first, and then `done`.
     pub fn commit(&self, rows: Vec<RowChange>, events: Vec<TwinEvent>, done: CommitCallback) -> CommitTicket {
         self.committer.commit(self.epoch, rows, events, done)
     }

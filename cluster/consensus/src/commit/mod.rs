@@ -9,6 +9,6 @@ mod reads;
 mod stall;
 
 pub(crate) use committer::Committer;
-pub use lead::{CommitCallback, CommitPermit, GroupHost, LeaderEpoch, LeaderHandle, WriteGuard};
+pub use lead::{CommitCallback, CommitPermit, LeaderEpoch, LeaderHandle, LeadershipHooks, WriteGuard};
 pub use planted::PlantedBug;
 pub use reads::read_index;

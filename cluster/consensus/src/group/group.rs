@@ -13,7 +13,7 @@ use twin_storage::{GroupStores as GroupFiles, StorageBudgets};
 
 use super::log_keeper::LogPurger;
 use super::ticks::tick_while_the_core_hears;
-use crate::commit::{Committer, GroupHost, PlantedBug};
+use crate::commit::{Committer, LeadershipHooks, PlantedBug};
 use crate::counters::CommitCounters;
 use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS, SNAPSHOT_TIMEOUT_MS};
 use crate::peers::{GroupPeers, ReplicaClientFactory};
@@ -67,7 +67,7 @@ pub struct RaftGroup {
 
 impl RaftGroup {
     /// Starts the replica and its committer.
-    pub async fn start<H: GroupHost>(options: GroupOptions<H>) -> Result<Self, GroupError> {
+    pub async fn start<H: LeadershipHooks>(options: GroupOptions<H>) -> Result<Self, GroupError> {
         let GroupOptions { files, budgets, name, host, counters, planted, replica, founders, peers } = options;
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
         let config = Arc::new(config(&name, peers.is_some()).validate().map_err(|error| failed(&error))?);

@@ -154,7 +154,7 @@ pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), Htt
 
 /// Whether a read is answered in full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadOutcome {
+pub(crate) enum ConditionalRead {
     /// With the representation.
     Full,
     /// With 304: the caller has it.
@@ -162,7 +162,7 @@ pub(crate) enum ReadOutcome {
 }
 
 /// Compares a read's conditions with the representation's ETag header.
-pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ReadOutcome, HttpProblem> {
+pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ConditionalRead, HttpProblem> {
     let current = etag.trim_matches('"');
     if let Some(EtagCondition::Tags(tags)) = condition(request.headers(), &header::IF_MATCH)?
         && !tags.iter().any(|tag| !tag.weak && steering_part(&tag.opaque) == steering_part(current))
@@ -176,7 +176,7 @@ pub(crate) fn read_condition(request: &HttpRequest, etag: &str) -> Result<ReadOu
         Some(EtagCondition::Any) => true,
         Some(EtagCondition::Tags(tags)) => tags.iter().any(|tag| tag.opaque == current),
     };
-    Ok(if has_it { ReadOutcome::NotModified } else { ReadOutcome::Full })
+    Ok(if has_it { ConditionalRead::NotModified } else { ConditionalRead::Full })
 }
 
 #[cfg(test)]
@@ -234,12 +234,12 @@ mod tests {
     fn a_read_compares_the_whole_representation() {
         let tag = etag("s1", b"one");
         let outcome = |headers: &[(&'static str, &str)]| read_condition(&request(headers), &tag).ok();
-        assert_eq!(outcome(&[("if-none-match", &tag)]), Some(ReadOutcome::NotModified));
-        assert_eq!(outcome(&[("if-none-match", &format!("W/{tag}"))]), Some(ReadOutcome::NotModified));
-        assert_eq!(outcome(&[("if-none-match", "*")]), Some(ReadOutcome::NotModified));
-        assert_eq!(outcome(&[("if-none-match", &etag("s1", b"two"))]), Some(ReadOutcome::Full));
-        assert_eq!(outcome(&[("if-none-match", "\"s1\"")]), Some(ReadOutcome::Full));
-        assert_eq!(outcome(&[("if-match", &etag("s1", b"two"))]), Some(ReadOutcome::Full));
+        assert_eq!(outcome(&[("if-none-match", &tag)]), Some(ConditionalRead::NotModified));
+        assert_eq!(outcome(&[("if-none-match", &format!("W/{tag}"))]), Some(ConditionalRead::NotModified));
+        assert_eq!(outcome(&[("if-none-match", "*")]), Some(ConditionalRead::NotModified));
+        assert_eq!(outcome(&[("if-none-match", &etag("s1", b"two"))]), Some(ConditionalRead::Full));
+        assert_eq!(outcome(&[("if-none-match", "\"s1\"")]), Some(ConditionalRead::Full));
+        assert_eq!(outcome(&[("if-match", &etag("s1", b"two"))]), Some(ConditionalRead::Full));
         assert_eq!(outcome(&[("if-match", &etag("s2", b"one"))]), None);
     }
 }

@@ -13,7 +13,7 @@ use twin_core::view::{OpenView, ViewError};
 use utoipa::ToSchema;
 
 use super::body::JSON;
-use super::conditional::{ReadOutcome, etag, read_condition};
+use super::conditional::{ConditionalRead, etag, read_condition};
 use super::problem::HttpProblem;
 
 /// Bytes of a twin's JSON beside its sections, about.
@@ -221,14 +221,14 @@ pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>
     let etag = etag(steering, &bytes);
     let outcome = read_condition(request, &etag)?;
     let status = match outcome {
-        ReadOutcome::NotModified => StatusCode::NOT_MODIFIED,
-        ReadOutcome::Full => StatusCode::OK,
+        ConditionalRead::NotModified => StatusCode::NOT_MODIFIED,
+        ConditionalRead::Full => StatusCode::OK,
     };
     let mut response = HttpResponse::build(status);
     response.insert_header((header::ETAG, etag)).insert_header((header::CACHE_CONTROL, "no-cache"));
     Ok(match outcome {
-        ReadOutcome::NotModified => response.finish(),
-        ReadOutcome::Full => response.content_type(JSON).body(bytes),
+        ConditionalRead::NotModified => response.finish(),
+        ConditionalRead::Full => response.content_type(JSON).body(bytes),
     })
 }
 

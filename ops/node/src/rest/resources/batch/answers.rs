@@ -11,12 +11,12 @@ use twin_core::refusal::Refusal;
 use super::pace::ChunkPermit;
 
 /// An answer with the index of its item.
-pub(super) type IndexedAnswer = (u64, Result<CommandAnswer, Refusal>);
+pub(super) type BatchItemAnswer = (u64, Result<CommandAnswer, Refusal>);
 
 /// The answers that the batch has not looked at yet: at most as many as its window has items.
 #[derive(Debug, Default)]
 pub(super) struct BatchAnswerQueue {
-    queue: Mutex<Vec<IndexedAnswer>>,
+    queue: Mutex<Vec<BatchItemAnswer>>,
     /// An answer says that the next command would not fare better at the moment.
     pressure: AtomicBool,
     some: Notify,
@@ -29,7 +29,7 @@ impl BatchAnswerQueue {
     }
 
     /// Takes what is there; `into` is empty.
-    pub(super) fn take(&self, into: &mut Vec<IndexedAnswer>) {
+    pub(super) fn take(&self, into: &mut Vec<BatchItemAnswer>) {
         std::mem::swap(&mut *self.queue.lock(), into);
     }
 
@@ -38,7 +38,7 @@ impl BatchAnswerQueue {
         self.some.notified().await;
     }
 
-    fn put(&self, answered: &mut Vec<IndexedAnswer>) {
+    fn put(&self, answered: &mut Vec<BatchItemAnswer>) {
         let was_empty = {
             let mut queue = self.queue.lock();
             let was_empty = queue.is_empty();
@@ -58,7 +58,7 @@ impl BatchAnswerQueue {
 pub(super) struct ItemChunk {
     items: Vec<u64>,
     open: AtomicUsize,
-    gathered: Mutex<(Vec<IndexedAnswer>, Option<ChunkPermit>)>,
+    gathered: Mutex<(Vec<BatchItemAnswer>, Option<ChunkPermit>)>,
     answers: Arc<BatchAnswerQueue>,
 }
 

@@ -18,7 +18,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::StorageBudgets;
 use twin_transports::server::Submission;
 
-use super::answers::{BatchAnswerQueue, IndexedAnswer, ItemChunk};
+use super::answers::{BatchAnswerQueue, BatchItemAnswer, ItemChunk};
 use super::feed::BodyFeedEvent;
 use super::intake::{broken_body, late_line, stopping};
 use super::item;
@@ -89,7 +89,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
     results: Sender<Bytes>,
     answers: Arc<BatchAnswerQueue>,
     /// Empty but for a moment; kept for its memory.
-    taken: Vec<IndexedAnswer>,
+    taken: Vec<BatchItemAnswer>,
     lines: LineSplitter,
     form: BatchFraming,
     /// Members that were said to be ignored.

@@ -83,7 +83,7 @@ pub(crate) struct ChangeBody {
     /// The first hundred twins whose devices have not applied it. Not in the list of all changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(required = false)]
-    late: Option<Vec<LateBody>>,
+    late: Option<Vec<LateTwinBody>>,
     /// Up to 120 earlier counts, oldest first, each different from the one before. The active node has them in memory: they begin anew with
     /// another one. Not in the list of all changes.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -206,7 +206,7 @@ pub(crate) struct SiteBody {
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = LateTwin)]
-pub(crate) struct LateBody {
+pub(crate) struct LateTwinBody {
     device_id: String,
     site: String,
     /// Gateway that serves the device; null: none does, or the change calls a method.
@@ -285,7 +285,7 @@ impl ChangeBody {
 
     /// Adds the counts to the body.
     pub(super) fn counted(self, counts: &ChangeCounts, timeline: Vec<ChangeSample>, by_site: bool) -> Self {
-        let late = counts.late.iter().map(|late| LateBody {
+        let late = counts.late.iter().map(|late| LateTwinBody {
             device_id: late.twin.to_string(),
             site: late.site.to_string(),
             gateway: late.gateway.clone(),
