@@ -6,9 +6,7 @@ use super::tally::Tally;
 /// How far a wave is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WavePhase {
-    /// Twins of the wave are being changed.
-    BeingChanged,
-    /// All of them are, and the devices have time to answer.
+    /// The wave's twins are changed, and their devices have time to answer.
     Settling,
     /// That time is over.
     Settled,
@@ -33,7 +31,6 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
     }
     let (answered, concerned) = (wave.answered(), wave.concerned());
     let is_over = match moment {
-        WavePhase::BeingChanged => false,
         WavePhase::Settling => wave.open() == 0,
         WavePhase::Settled => true,
     };
@@ -95,7 +92,6 @@ mod tests {
 
     #[test]
     fn the_next_wave_waits_until_all_have_answered_or_their_time_is_over() {
-        assert_eq!(judge(&RULE, &wave(100, 0, 0), WavePhase::BeingChanged), RolloutDecision::Wait);
         assert_eq!(judge(&RULE, &wave(99, 0, 1), WavePhase::Settling), RolloutDecision::Wait);
         assert_eq!(judge(&RULE, &wave(100, 0, 0), WavePhase::Settling), RolloutDecision::Next);
         assert_eq!(judge(&RULE, &wave(50, 0, 1000), WavePhase::Settled), RolloutDecision::Next);
@@ -103,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_refusal_stops_it_at_any_time_once_enough_have_answered() {
-        for moment in [WavePhase::BeingChanged, WavePhase::Settling, WavePhase::Settled] {
+        for moment in [WavePhase::Settling, WavePhase::Settled] {
             assert!(is_pause(&judge(&RULE, &wave(48, 2, 100), moment), "2 of 50"), "{moment:?}");
         }
         assert_eq!(judge(&RULE, &wave(47, 2, 100), WavePhase::Settling), RolloutDecision::Wait);

@@ -30,7 +30,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const HOUR_MS: i64 = 3_600_000;
 
 /// A wall clock that can be put forward.
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct ClockAhead {
     clocks: SystemClock,
     by_ms: AtomicI64,
