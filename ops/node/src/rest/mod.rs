@@ -1,6 +1,6 @@
 //! The admin REST. A request passes the folders in this order:
 //!
-//! - [`connections`] accepts it, on threads of its own;
+//! - [`connections`] accepts it, on threads of its own, and gives it to the [`application`];
 //! - [`routing`] finds its route, checks its token, and sends it on where another node answers;
 //! - [`resources`] has the handlers, which read it and write the answer by [`request`];
 //! - [`all_cells`] puts together the answers of several cells.
@@ -8,6 +8,7 @@
 //! [`openapi`] describes it all. [`azure`] is the REST that Azure's SDKs speak, on a port of its own.
 
 mod all_cells;
+mod application;
 mod azure;
 mod connections;
 pub(crate) mod openapi;
@@ -31,12 +32,13 @@ use crate::metrics::Metrics;
 pub(crate) use resources::backup::BackupContext;
 pub(crate) use resources::batch::BatchPacer;
 
+pub(crate) use connections::forwarded::ForwardedStreams;
 pub(crate) use connections::server::{RestServer, RestTls, ServiceKind};
 pub(crate) use connections::starting::answering;
 pub(crate) use connections::strangers::AnonymousConnections;
 pub(crate) use resources::console_codes::ConsoleCodes;
 pub(crate) use resources::site_summary::SiteSummaries;
-pub(crate) use routing::forward::{ClusterRouting, ForwardedStreams, NodeRouting, SingleNodeRouting};
+pub(crate) use routing::forward::{ClusterRouting, NodeRouting, SingleNodeRouting};
 
 /// The state that the handlers work on.
 #[derive(Clone)]
@@ -90,4 +92,11 @@ pub(crate) struct RestState {
     pub(crate) clock: Arc<dyn Clock>,
     /// The node is stopping: event streams and batches end.
     pub(crate) closing: CancellationToken,
+}
+
+impl RestState {
+    /// Is this node the active one, which also knows who is connected?
+    fn is_active(&self) -> bool {
+        self.nodes.active() == routing::forward::ActiveNode::Here
+    }
 }

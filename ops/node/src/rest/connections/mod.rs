@@ -1,6 +1,7 @@
 //! Connections of the REST: its threads and listeners, and clients that have shown no token yet.
 
 pub(crate) mod entered;
+pub(crate) mod forwarded;
 pub(crate) mod server;
 pub(crate) mod starting;
 pub(crate) mod strangers;

@@ -12,11 +12,9 @@ use actix_server::{GracefulShutdownSignal, Server, ServerHandle};
 use actix_service::{IntoServiceFactory as _, ServiceFactory, ServiceFactoryExt as _, fn_service, map_config};
 use actix_tls::accept::TlsError;
 use actix_tls::accept::rustls_0_23::TlsStream;
-use actix_web::App;
-use actix_web::body::MessageBody;
-use actix_web::dev::{AppConfig, ServiceRequest, ServiceResponse};
+use actix_web::dev::AppConfig;
 use actix_web::rt::net::TcpStream;
-use actix_web::web::{Data, to};
+use actix_web::web::Data;
 use futures_util::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
@@ -25,7 +23,8 @@ use tokio_rustls::LazyConfigAcceptor;
 use twin_transports::server::{GatewayTcpConnection, ServerHandle as Gateways, is_for_gateways};
 
 use super::entered::TrackedStream;
-use super::starting::{self, StartupState};
+use super::forwarded::{self, ForwardedClientStream, ForwardedStreams, FromStandbyMarker};
+use super::starting::StartupState;
 use super::strangers::{AnonymousConnection, AnonymousConnections};
 use super::workers::HttpWorkers;
 use crate::limits::{
@@ -33,9 +32,7 @@ use crate::limits::{
     WORKERS,
 };
 use crate::rest::RestState;
-use crate::rest::azure::AzureRouterFactory;
-use crate::rest::routing::dispatch::RouterFactory;
-use crate::rest::routing::forward::{self, ForwardedClientStream, ForwardedStreams, FromStandbyMarker};
+use crate::rest::application::application;
 
 /// The running REST.
 #[derive(Debug)]
@@ -165,8 +162,8 @@ async fn serve(
         .shutdown_timeout(STOP_TIMEOUT.as_secs())
         .disable_signals();
     let stopping = builder.graceful_shutdown_signal();
-    let forwarded = forward::serve::<true>(of_standbys, serves.clone(), stopping.clone(), workers.clone());
-    let azure = forward::serve::<false>(of_azure, serves.for_azure(), stopping.clone(), workers.clone());
+    let forwarded = forwarded::serve::<true>(of_standbys, serves.clone(), stopping.clone(), workers.clone());
+    let azure = forwarded::serve::<false>(of_azure, serves.for_azure(), stopping.clone(), workers.clone());
     let is_stopping = stopping.clone();
     let server = match tls {
         None => builder.listen("rest", listener, move || {
@@ -288,22 +285,4 @@ pub(crate) fn http<T: HttpConnection>(
             }
         })
         .finish(map_config(application, |()| AppConfig::default()))
-}
-
-fn application(
-    serves: ServiceKind,
-) -> App<
-    impl ServiceFactory<
-        ServiceRequest,
-        Config = (),
-        Response = ServiceResponse<impl MessageBody>,
-        Error = actix_web::Error,
-        InitError = (),
-    >,
-> {
-    match serves {
-        ServiceKind::Node(rest) => App::new().app_data(rest.clone()).default_service(RouterFactory::new(rest)),
-        ServiceKind::Azure(rest) => App::new().app_data(rest.clone()).default_service(AzureRouterFactory::new(rest)),
-        ServiceKind::Starting(starting) => App::new().app_data(starting).default_service(to(starting::answer)),
-    }
 }

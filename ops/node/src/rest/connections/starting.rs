@@ -3,19 +3,16 @@
 //! It stands in the REST's place, on the REST's socket, and knows no twins: `/healthz` says that the process lives, everything else is 503
 //! and says what the start waits for. Then the REST takes the socket over; who came in between is answered by it.
 
-use std::future::{Future, Ready, ready};
+use std::future::Future;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use actix_http::ConnectionType;
 use actix_web::web::Data;
-use actix_web::{HttpRequest, HttpResponse};
 use twin_storage::StorageBudgets;
 
 use super::server::{RestServer, RestTls, ServiceKind};
 use super::strangers::AnonymousConnections;
 use crate::limits::STARTING_QUIETLY;
-use crate::rest::resources::health::{alive, not_ready};
 
 /// The state available while a node starts.
 pub(crate) struct StartupState {
@@ -49,16 +46,4 @@ pub(crate) async fn answering<T>(
         server.stop().await;
     }
     done
-}
-
-/// The answer to whatever is asked.
-pub(crate) fn answer(request: HttpRequest, starting: Data<StartupState>) -> Ready<HttpResponse> {
-    let mut response = if request.path() == "/healthz" {
-        alive().unwrap_or_else(|problem| problem.response())
-    } else {
-        not_ready(&starting.budgets, "the node is starting").response()
-    };
-    // The REST that comes next has connections of its own.
-    response.head_mut().set_connection_type(ConnectionType::Close);
-    ready(response)
 }

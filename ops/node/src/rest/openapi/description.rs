@@ -12,10 +12,10 @@ use utoipa::openapi::{Ref, RefOr, Required, Response, ResponseBuilder};
 use utoipa::{Modify, OpenApi};
 use utoipa_swagger_ui::Config;
 
+use super::idempotency::AddIdempotencyKeys;
 use super::section_schema::{SECTION_INPUT, SectionInput, ValueInput};
 use crate::rest::request::body::JSON;
 use crate::rest::request::document;
-use crate::rest::request::once::AddIdempotencyKeys;
 use crate::rest::request::problem::{HttpProblem, PROBLEM_JSON, ProblemBody};
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_decode;

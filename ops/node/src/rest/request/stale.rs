@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{HeaderName, HeaderValue};
-use twin_cluster::{SiteView, TwinPage, TwinQuery};
+use twin_cluster::{TwinPage, TwinQuery};
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
@@ -18,8 +18,6 @@ use super::problem::HttpProblem;
 use super::query::QueryParameters;
 use crate::limits::FORWARD_RETRY_AFTER;
 use crate::rest::RestState;
-use crate::rest::resources::site_bodies::SiteBody;
-use crate::rest::routing::forward::ActiveNode;
 
 /// The query parameter that asks for it, and is answered by the node that is asked.
 pub(crate) const CONSISTENCY: &str = "consistency";
@@ -74,20 +72,16 @@ impl<'a> StaleReadSource<'a> {
 
     /// A twin of it, as clients see it.
     pub(crate) fn body<'d>(&self, document: &'d TwinDocument) -> TwinBody<'d> {
-        match self.rest.nodes.active() {
-            ActiveNode::Here => TwinBody::new(document, self.rest.cluster.is_connected(document)),
-            ActiveNode::There(_) | ActiveNode::Nowhere { .. } => TwinBody::of_standby(document),
+        if self.is_of_active() {
+            TwinBody::new(document, self.rest.cluster.is_connected(document))
+        } else {
+            TwinBody::of_standby(document)
         }
     }
 
     /// Is it that of the active node, which also knows who is connected?
     pub(crate) fn is_of_active(&self) -> bool {
-        self.rest.nodes.active() == ActiveNode::Here
-    }
-
-    /// A site of it.
-    pub(crate) fn site(&self, site: SiteView) -> SiteBody {
-        site_of_copy(self.rest, site)
+        self.rest.is_active()
     }
 
     /// Says how old it may be, if that is known.
@@ -97,14 +91,6 @@ impl<'a> StaleReadSource<'a> {
             response.headers_mut().insert(STALENESS, HeaderValue::from(age_ms));
         }
         response
-    }
-}
-
-/// A site of this node's copy, as clients see it.
-pub(crate) fn site_of_copy(rest: &RestState, site: SiteView) -> SiteBody {
-    match rest.nodes.active() {
-        ActiveNode::Here => SiteBody::from(site),
-        ActiveNode::There(_) | ActiveNode::Nowhere { .. } => SiteBody::of_standby(site),
     }
 }
 

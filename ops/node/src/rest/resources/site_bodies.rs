@@ -8,6 +8,7 @@ use twin_cluster::{
 use twin_transports::link::LinkRoute;
 use utoipa::ToSchema;
 
+use crate::rest::RestState;
 use crate::rest::request::document::time;
 
 /// The rule for which devices may have a twin in a site.
@@ -373,6 +374,11 @@ impl From<SiteView> for SiteBody {
 }
 
 impl SiteBody {
+    /// Builds the body of a site from this node's own copy.
+    pub(crate) fn of_copy(rest: &RestState, site: SiteView) -> Self {
+        if rest.is_active() { Self::from(site) } else { Self::of_standby(site) }
+    }
+
     /// Builds the body as a standby shows it, which has no gateways' sessions.
     pub(crate) fn of_standby(site: SiteView) -> Self {
         let mut body = Self::from(site);

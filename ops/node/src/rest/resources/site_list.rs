@@ -19,7 +19,7 @@ use crate::rest::request::body::JSON;
 use crate::rest::request::document::json;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
-use crate::rest::request::stale::{CONSISTENCY, StaleReadSource, site_of_copy};
+use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
 
 #[utoipa::path(
     get, path = "/api/v1/sites", tag = "sites", operation_id = "listSites", summary = "Sites with their gateways, by id",
@@ -64,7 +64,7 @@ fn cursor(text: &str) -> Result<SiteId, HttpProblem> {
 }
 
 fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item = SiteBody> {
-    page.sites.into_iter().map(move |site| if is_copy { site_of_copy(rest, site) } else { site.into() })
+    page.sites.into_iter().map(move |site| if is_copy { SiteBody::of_copy(rest, site) } else { site.into() })
 }
 
 /// The next part of an answer with all sites.

@@ -36,7 +36,7 @@ use crate::rest::routing::of_cell::cell_named;
 pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
     if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &copy.site(rest.cluster.site_of_copy(&id)?))?));
+        return Ok(copy.tell(json(StatusCode::OK, &SiteBody::of_copy(&rest, rest.cluster.site_of_copy(&id)?))?));
     }
     json(StatusCode::OK, &SiteBody::from(rest.cluster.site(&id).await?))
 }

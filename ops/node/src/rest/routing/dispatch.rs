@@ -17,7 +17,7 @@ use futures_util::future::LocalBoxFuture;
 use twin_cluster::tokens::TokenScope;
 
 use super::auth::admit;
-use super::forward::{ActiveNode, FromStandbyMarker, forward, forward_to_named};
+use super::forward::{ActiveNode, forward, forward_to_named};
 use super::guard::{ScopedRoute, guard};
 use super::of_cell::{names_cell, of_cell};
 use super::request_log::observe;
@@ -26,6 +26,7 @@ use super::site_tokens::confine;
 use crate::metrics::RouteMetrics;
 use crate::rest::RestState;
 use crate::rest::azure::{AzureRouter, AzureRouterFactory};
+use crate::rest::connections::forwarded::FromStandbyMarker;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::names;
 

@@ -18,9 +18,10 @@ use twin_core::numbers::CellId;
 
 use super::auth::admit;
 use super::dispatch::RoutedPath;
-use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, FromStandbyMarker, RemoteCellRouting};
+use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, RemoteCellRouting};
 use super::site_tokens::cell_of_token;
 use crate::rest::RestState;
+use crate::rest::connections::forwarded::FromStandbyMarker;
 use crate::rest::request::body::read_bytes;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::segments::{percent_decode, site_id, twin_id};

@@ -15,11 +15,12 @@ use utoipa::ToSchema;
 use crate::audit::{Kind, Line};
 use crate::limits::{AUDIT_PAGE_DEFAULT, AUDIT_PAGE_MAX, CURSOR_BYTES_MAX, FORWARD_RETRY_AFTER};
 use crate::rest::RestState;
+use crate::rest::connections::forwarded::FromStandbyMarker;
 use crate::rest::request::document::json;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::percent_encode;
-use crate::rest::routing::forward::{FromStandbyMarker, ask};
+use crate::rest::routing::forward::ask;
 use merge::{AuditCursors, NodeAuditPage, merge};
 
 /// The query parameter that says whose log; the node that is asked sees to it.

@@ -199,6 +199,6 @@ pub(crate) async fn ask_cell_once(
 
 /// The form in which another node wants this one's part of an answer; `None`: a client wants an answer.
 pub(crate) fn wanted_part(request: &HttpRequest) -> Option<&str> {
-    request.conn_data::<super::serve::FromStandbyMarker>()?;
+    request.conn_data::<crate::rest::connections::forwarded::FromStandbyMarker>()?;
     request.headers().get(PART_HEADER)?.to_str().ok()
 }

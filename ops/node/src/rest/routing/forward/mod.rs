@@ -2,7 +2,7 @@
 //! while they arrive, as fast as the slower side takes them, so batches, exports, backups and event streams work through any node.
 //!
 //! [`nodes`] is what this asks of the links between nodes, [`send`] the standby's side with [`connect`], [`heads`] and [`bodies`], and
-//! [`serve`] the active node's. [`ask`] asks any node for what only that one knows, and [`cell`] the node that leads a cell for its part of an answer. [`lead`] tells what is under way when the lead moves.
+//! [`forwarded`](crate::rest::connections::forwarded) the active node's. [`ask`] asks any node for what only that one knows, and [`cell`] the node that leads a cell for its part of an answer. [`lead`] tells what is under way when the lead moves.
 //!
 //! **Invariant:** a change without an idempotency key is sent on once. If its answer is lost, this node cannot know whether it took effect, and
 //! says so. A request takes one hop: what a standby sent on is answered or refused, never sent on again.
@@ -15,7 +15,6 @@ mod heads;
 mod lead;
 mod nodes;
 mod send;
-mod serve;
 #[cfg(test)]
 mod tests;
 
@@ -28,4 +27,3 @@ pub(crate) use nodes::{
     ActiveNode, AllCellsRouting, ClusterRouting, NodeRouting, RemoteCellRouting, SingleNodeRouting,
 };
 pub(crate) use send::{forward, forward_to_named};
-pub(crate) use serve::{ForwardedClientStream, ForwardedStreams, FromStandbyMarker, serve};

@@ -40,7 +40,7 @@ pub(crate) trait NodeRouting: Send + Sync {
     fn all(&self) -> Vec<ClusterMember>;
 
     /// Opens a stream to the REST of one of them, on behalf of a client at this address. What is sent over it arrives at
-    /// [`ForwardedStreams::serve`](super::ForwardedStreams::serve) there. `is_download`: for a backup or an export.
+    /// [`ForwardedStreams::serve`](crate::rest::ForwardedStreams::serve) there. `is_download`: for a backup or an export.
     fn open(
         &self,
         to: &ClusterMember,

@@ -24,7 +24,7 @@ use twin_cluster::membership::ClusterMember;
 
 use self::http::{Client, read_chunk, read_head, read_response};
 use super::nodes::{ActiveNode, ByteStream, NodeRouting};
-use super::serve::ForwardedStreams;
+use crate::rest::ForwardedStreams;
 use crate::{Node, NodeOptions};
 
 /// Bytes that the link buffers in each direction.

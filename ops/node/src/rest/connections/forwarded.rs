@@ -1,4 +1,4 @@
-//! The active node's side: streams that standbys open are served like the listener's connections, on the
+//! Streams that standbys open are served like the listener's connections, on the
 //! REST's own thread, which has little else to do. So are those that come to the port that MQTT shares with Azure's back offices.
 //!
 //! **Invariant:** whatever is held against an address (audit log, bounds of connections without a token) is held against the client's, not
@@ -16,12 +16,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use twin_cluster::peers::ByteStream;
 
-use super::nodes::ByteStream;
+use super::server::{HttpConnection, ServiceKind, http};
+use super::strangers::AnonymousConnection;
+use super::workers::HttpWorkers;
 use crate::limits::{FORWARDED_QUEUE_MAX, STOP_TIMEOUT};
-use crate::rest::connections::server::{HttpConnection, ServiceKind, http};
-use crate::rest::connections::strangers::AnonymousConnection;
-use crate::rest::connections::workers::HttpWorkers;
 
 /// A stream, and the client who came by it: on whose behalf a standby opened it, or its own.
 pub(crate) struct ForwardedClientStream {
