@@ -32,7 +32,7 @@ pub(crate) enum Change {
         /// The change.
         id: String,
     },
-    /// Have a change go on. Where its rule had stopped it, that no longer counts for the present wave.
+    /// Have a change go on. Where its rule had stopped it, that no longer counts for the waves so far.
     Resume {
         /// The change.
         id: String,

@@ -36,7 +36,7 @@ impl From<ChangeError> for HttpProblem {
 
 #[utoipa::path(
     get, path = "/api/v1/changes", tag = "changes", operation_id = "listChanges", summary = "Changes of many twins, the newest first",
-    responses((status = 200, description = "Those that have not ended, and the last hundred that have", body = ChangesBody)),
+    responses((status = 200, description = "Those that have not ended, and the last hundred or the last week's that have", body = ChangesBody)),
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
@@ -127,7 +127,7 @@ pub(crate) async fn pause(
 
 #[utoipa::path(
     post, path = "/api/v1/changes/{id}/resume", tag = "changes", operation_id = "resumeChange", summary = "Has a change go on",
-    description = "Where its rule had stopped it, the rule no longer counts for the present wave.",
+    description = "Where its rule had stopped it, the rule no longer counts for the waves so far.",
     params(("id" = String, Path, description = "The change's id", min_length = 1, max_length = 64, pattern = "^[A-Za-z0-9._-]+$")),
     responses(
         (status = 200, description = "It goes on", body = ChangeBody), (status = 404, description = "There is no such change"),
