@@ -1,5 +1,5 @@
 // Cells on the Cluster screen: who leads, who votes, and which would stop without a node.
-import { count, h, mark, section, table } from './parts.js';
+import { asked, counted, h, mark, section, table } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Cell} Cell @typedef {import('./types.d.ts').ClusterNode} ClusterNode */
 
@@ -16,5 +16,5 @@ export function cellsSection(cells, nodes) {
     return h('li', mark(kind), name + says);
   };
   return section('Cells: who leads, who votes', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>
-    [[cell.name, !cell.leader && h('small', 'no node leads it')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), count(cell.sites)])));
+    [[cell.name, !cell.leader && h('small', 'no node leads it')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), counted(cell.sites, asked(`cell = '${cell.name}'`))])));
 }

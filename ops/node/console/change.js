@@ -1,11 +1,32 @@
 // A change of many devices: how far it is, by store and by device; pause, resume, cancel and revert.
 import { Refusal, ask, get, may, path } from './node.js';
-import { asked, confirm, count, facts, h, link, many, mark, meter, notice, percent, say, section, state, table, to, when } from './parts.js';
-import { properties } from './progress.js';
+import { asked, confirm, count, counted, facts, h, link, many, mark, meter, notice, percent, say, section, state, table, to, when } from './parts.js';
+import { keys, properties } from './progress.js';
 import { timelineSection } from './timeline.js';
+import { devicesOf, loadTitles, storeLink } from './trouble.js';
 
 const STORES_SHOWN = 12;
 const LATE_SHOWN = 12;
+/** A longer question does not fit well into an address, and may be more than a node takes. */
+const QUESTION_CHARS_MAX = 2_000;
+
+/** @typedef {import('./types.d.ts').Change} Change @typedef {import('./types.d.ts').ChangeCounts} ChangeCounts */
+
+/** The states of a change's devices, in words. @type {Record<string, string>} */
+const PATCH_WORDS = {
+  applied: 'Have it', rejected: 'Refuse it', delivered: 'Have not answered yet', pending: 'Not at their gateways yet', waiting: 'Their turn comes later',
+  superseded: 'Changed by somebody since', gone: 'Gone',
+};
+/** The states where the change calls a method. @type {Record<string, string>} */
+const CALL_WORDS = {
+  applied: 'Carried it out', rejected: 'Refuse it', failed: 'Could not be called', unknown: 'Outcome unknown', pending: 'Being called', waiting: 'Not called yet', gone: 'Gone',
+};
+/** Lists of several states. Any other list is of the one state that names it. */
+const groups = new Map([
+  ['all', { says: 'All', of: Object.keys({ ...PATCH_WORDS, ...CALL_WORDS }) }],
+  ['left', { says: 'Not done', of: ['waiting', 'pending', 'delivered', 'rejected', 'failed', 'unknown'] }],
+  ['open', { says: 'No answer yet', of: ['pending', 'delivered'] }],
+]);
 
 /** What each state means for who waits. @type {Record<string, string>} */
 export const states = {
@@ -22,7 +43,7 @@ export const change = {
   every: data => (data && isOver(data) ? 30_000 : 3_000),
   async load({ id }) {
     try {
-      return await get(`${path`/changes/${id}`}?by=site`);
+      return (await Promise.all([get(`${path`/changes/${id}`}?by=site`), loadTitles()]))[0];
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -30,9 +51,12 @@ export const change = {
   },
   draw({ id, data, query, again }) {
     if (!data) return [h('h1', `No change is called ${id}`), notice('What to do', link(to('changes'), 'Look through all changes'))];
+    const only = query.get('only') ?? '', says = groups.get(only)?.says ?? Object.entries(wordsOf(data)).find(([state]) => state === only)?.[1];
+    if (says) return list(data, only, says, query.get('site') ?? undefined);
     const { counts, sites = [], late = [], waves, method } = data, { done, all } = reached(counts);
     const open = sites.map(one => ({ ...one, ...reached(one.counts) })).filter(one => one.done < one.all).sort((a, b) => b.all - b.done - a.all + a.done);
     const shown = query.has('all') ? open : open.slice(0, STORES_SHOWN);
+    const lateShown = query.has('all') ? late : late.slice(0, LATE_SHOWN);
     const lateTitle = method ? 'Devices that have not carried it out' : 'Devices that wait';
     const heading = !data.begunAt ? data.state === 'scheduled' && data.startAt ? `${id} begins ${when(data.startAt)}` : `${id}: ${states[data.state].toLowerCase()}`
       : all ? `${percent(done, all)} of ${many(all, 'device')} ${all === 1 ? 'has' : 'have'} ${method ? `carried out ${method.name}` : 'it'}` : 'No device is left of it';
@@ -46,38 +70,103 @@ export const change = {
         h('div',
           timelineSection(data, all),
           section('Stores that are not done', open.length ? table('Stores that are not done, most devices first', [['Store'], ['Why', 'wide'], ['Left', 'n']], shown.map(one =>
-            [[link(to('store', one.site), one.site), waves.length > 1 && h('small', `wave ${one.wave}`)], reason(one.counts), count(one.all - one.done)])) : h('p', { class: 'soft' }, 'None.'),
+            [[storeLink(one.site), waves.length > 1 && h('small', `wave ${one.wave}`)], reason(data, one), number(data, 'left', one)])) : h('p', { class: 'soft' }, 'None.'),
           open.length > shown.length && h('p', link(`${to('change', id)}?all`, `And ${count(open.length - shown.length)} more`))),
-          late.length > 0 && section(lateTitle, table(lateTitle, [['Device'], ['State'], [method ? 'Store' : 'Gateway', 'wide']], late.slice(0, query.has('all') ? late.length : LATE_SHOWN).map(one =>
-            [link(to('device', one.deviceId), one.deviceId), state(one.state, one.reason && `: ${one.reason}`), method ? one.site : one.gateway ?? 'none']))),
+          late.length > 0 && section(lateTitle, lateTable(lateTitle, lateShown, method),
+            late.length > lateShown.length && h('p', link(listAddress(id, 'left'), 'All that are not done'))),
         ),
-        h('div', section('Devices', facts(tally(data))), section('What they get', facts(given(data))))),
+        h('div', section('Devices', facts(Object.entries(wordsOf(data)).map(([state, says]) => [says, number(data, state)]))), section('What they get', facts(given(data))))),
     ];
   },
 };
 
-/** Why devices of a store lack it, the worst first. @param {import('./types.d.ts').ChangeCounts} counts */
-function reason({ waiting, pending, delivered, rejected, away, failed, unknown }) {
-  if (rejected) return `${count(rejected)} refuse it`;
-  if (failed) return `${count(failed)} could not be called`;
-  if (unknown) return `${count(unknown)} with an unknown outcome`;
-  if (pending && failed !== undefined) return `${count(pending)} being called`;
-  if (away) return `${count(away)} behind gateways that are away`;
+/** @typedef {{ site?: string, twins: number, counts: ChangeCounts }} Share A store's part of a change; without `site`, all of it. */
+
+const wordsOf = (/** @type {Change} */ change) => change.method ? CALL_WORDS : PATCH_WORDS;
+const statesOf = (/** @type {string} */ only) => groups.get(only)?.of ?? [only];
+/** @param {ChangeCounts} counts @param {string} only */
+const sum = (counts, only) => statesOf(only).reduce((all, state) => all + (counts[/** @type {keyof ChangeCounts} */ (state)] ?? 0), 0);
+/** The devices of a list that the node names. @param {Change} change @param {string} only @param {string} [site] */
+const named = ({ late = [] }, only, site) => late.filter(one => statesOf(only).includes(one.state) && (!site || one.site === site));
+/** @param {string} id @param {string} only @param {string} [site] */
+const listAddress = (id, only, site) => `${to('change', id)}?only=${only}${site ? `&site=${encodeURIComponent(site)}` : ''}`;
+
+/** Why devices of a store lack it, the worst first. @param {Change} change @param {Share} share */
+function reason(change, share) {
+  const { waiting, pending, delivered, rejected, away, failed, unknown } = share.counts;
+  const some = (/** @type {string} */ only, /** @type {string} */ says) => [number(change, only, share), ` ${says}`];
+  if (rejected) return some('rejected', rejected === 1 ? 'refuses it' : 'refuse it');
+  if (failed) return some('failed', 'could not be called');
+  if (unknown) return some('unknown', 'with an unknown outcome');
+  if (pending && change.method) return some('pending', 'being called');
+  if (away) return some('open', away === pending + delivered ? 'behind gateways that are away' : `without an answer, ${count(away)} of them behind gateways that are away`);
   if (waiting) return 'its turn comes later';
-  return pending ? `${count(pending)} not at their gateways yet` : `${count(delivered)} have not answered`;
+  return pending ? some('pending', 'not at their gateways yet') : some('delivered', 'without an answer');
 }
 
-/** Numbers of devices, each with the question that finds them. @param {import('./types.d.ts').Change} change @returns {import('./types.d.ts').Child[][]} */
-function tally({ counts, where, desired, method }) {
-  if (method) {
-    return [['Carried it out', count(counts.applied)], ['Refuse it', count(counts.rejected)], ['Could not be called', count(counts.failed ?? 0)], ['Outcome unknown', count(counts.unknown ?? 0)],
-      ['Being called', count(counts.pending)], ['Not called yet', count(counts.waiting)], ['Gone', count(counts.gone)]];
-  }
-  const pointers = desired ? [...properties(desired).keys()] : [];
-  // Of a change of several properties each is at a point of its own.
-  const number = (/** @type {number} */ n, /** @type {string} */ state) => n && where && pointers.length === 1 && /^[\w/-]+$/.test(pointers[0]) ? link(asked(`(${where}) AND convergence.${pointers[0]} = '${state}'`), count(n)) : count(n);
-  return [['Have it', number(counts.applied, 'applied')], ['Refuse it', number(counts.rejected, 'rejected')], ['Have not answered yet', number(counts.delivered, 'delivered')],
-    ['Not at their gateways yet', number(counts.pending, 'pending')], ['Their turn comes later', count(counts.waiting)], ['Changed by somebody since', count(counts.superseded)], ['Gone', count(counts.gone)]];
+/**
+ * A number of the change's devices, as a link to them. The change's own list is exact, but names only the first late devices; a question finds the others.
+ * @param {Change} change @param {string} only @param {Share} [share]
+ */
+function number(change, only, share = change) {
+  const n = sum(share.counts, only), question = named(change, only, share.site).length < n && questionFor(change, only, share);
+  return counted(n, question || listAddress(change.id, only, share.site));
+}
+
+/** The address of a question for some of the change's devices; '': none tells them from the others. @param {Change} change @param {string} only @param {Share} share */
+function questionFor({ id, where, desired = {}, tags = {}, method }, only, { site, twins, counts }) {
+  if (!where || only === 'gone') return '';
+  const address = (/** @type {string[]} */ ...terms) => {
+    const question = [...site ? [`site = '${site}'`] : [], `(${where})`, ...terms].join(' AND ');
+    return question.length > QUESTION_CHARS_MAX ? '' : `${asked(question)}&change=${encodeURIComponent(id)}`;
+  };
+  if (only === 'all' || only === 'waiting' && counts.waiting === twins) return address();
+  if (method) return sum(counts, only) === twins ? address() : '';
+  const values = [...comparisons('properties.desired', desired), ...comparisons('tags', tags)], pointers = [...properties(desired).keys()];
+  if (values.some(one => !one.literal)) return '';
+  const any = (/** @type {string[]} */ terms) => terms.length === 1 ? terms[0] : `(${terms.join(' OR ')})`;
+  const progress = pointers.map(pointer => `convergence.${/^[\w/-]+$/.test(pointer) ? pointer : `[[${pointer}]]`}`);
+  // A twin whose turn has not come is `applied` too, with its old value.
+  const has = values.map(({ field, literal }) => `${field} = ${literal}`);
+  const lacks = any(values.flatMap(({ field, literal }) => [`NOT IS_DEFINED(${field})`, `${field} != ${literal}`]));
+  // A device is in the worst state that any of its properties has.
+  const worst = ['rejected', 'pending', 'delivered', 'applied'];
+  const terms = statesOf(only).filter(state => sum(counts, state)).map(state => {
+    if (!worst.includes(state)) return counts.waiting && counts.superseded ? '' : lacks;
+    if (!progress.length) return state === 'applied' ? has.join(' AND ') : '';
+    const worse = progress.length > 1 ? worst.slice(0, worst.indexOf(state)) : [];
+    return [...has, any(progress.map(one => `${one} = '${state}'`)), ...worse.length ? progress.map(one => `${one} NIN ['${worse.join("', '")}']`) : []].join(' AND ');
+  });
+  return terms.length && terms.every(Boolean) ? address(any(terms)) : '';
+}
+
+/** The properties of a patch as a question writes them. `literal` is '' where it cannot. @param {string} section @param {import('./types.d.ts').Section} patch */
+const comparisons = (section, patch) => [...properties(patch)].map(([pointer, value]) => ({
+  field: [section, ...keys(pointer).map(key => /^\w+$/.test(key) ? key : `[[${key}]]`)].join('.'),
+  literal: pointer.includes(']') || typeof value === 'object' ? '' : typeof value === 'string' ? `'${value.replace(/['\\]/g, '\\$&')}'` : String(value),
+}));
+
+/** @param {string} title @param {NonNullable<Change['late']>} late @param {unknown} method */
+const lateTable = (title, late, method) => table(title, [['Device'], ['State'], ['Store', 'wide'], ...method ? [] : [/** @type {[string, string]} */ (['Gateway', 'wide'])]], late.map(one =>
+  [link(to('device', one.deviceId), one.deviceId), state(one.state, one.reason && `: ${one.reason}`), storeLink(one.site), ...method ? [] : [one.gateway ?? 'none']]));
+
+/** The screen behind a number: its devices by store, and by name as far as the node names them. @param {Change} change @param {string} only @param {string} says @param {string} [site] */
+function list(change, only, says, site) {
+  const { id, sites = [], method } = change, share = site ? sites.find(one => one.site === site) : change;
+  const n = share ? sum(share.counts, only) : 0, late = named(change, only, site), question = share && late.length < n && questionFor(change, only, share);
+  const stores = site ? [] : sites.filter(one => sum(one.counts, only)).sort((a, b) => sum(b.counts, only) - sum(a.counts, only));
+  const isLate = !method && ['left', 'open', 'pending', 'delivered', 'rejected'].includes(only);
+  return [
+    h('h1', `${says}: ${many(n, 'device')}`),
+    h('p', { class: 'lead' }, 'Of the change ', link(to('change', id), id), site && [' in ', storeLink(site)]),
+    late.length < n && notice(late.length ? `${count(late.length)} of them are named here` : 'They are counted, and not named',
+      'A change names its first 100 late devices.',
+      question ? link(question, 'Ask for all of them') : site && isLate && ['The store lists its devices that ',
+        only === 'rejected' ? link(devicesOf(site, 'rejected'), 'refuse a value') : link(devicesOf(site, 'unapplied'), 'lack something'), ', of this change or any other.']),
+    h('div', { class: 'even' },
+      late.length > 0 && section('Devices', lateTable('Devices', late, method)),
+      stores.length > (late.length < n ? 0 : 1) && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(one => [storeLink(one.site), number(change, only, one)])))),
+  ];
 }
 
 /** @param {import('./types.d.ts').Change} change @returns {import('./types.d.ts').Child[][]} */

@@ -2,7 +2,7 @@
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { states } from './change.js';
-import { count, enable, h, link, many, notice, section, table, to, when } from './parts.js';
+import { counted, enable, h, link, many, notice, section, table, to, when } from './parts.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 
@@ -18,7 +18,7 @@ export const changes = {
     const open = all.filter(one => !one.endedAt);
     return [h('h1', open.length ? `${many(open.length, 'change')} under way` : all.length ? 'No change is under way' : 'No change yet'), h('div', { class: 'split' },
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Made', 'n wide']], all.map(one =>
-        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], states[one.state], count(one.twins), when(one.madeAt)]))
+        [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], states[one.state], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
         : notice('Begin with one store', 'A change brings a price, a template or a setting to many devices, store by store, and stops by itself when devices refuse it.')),
       may('steer') && h('div', section('A new one, from a question', beginning(query.get('where') ?? '')), section('A new one, from a price list', priceListForm(RULE))))];
   },

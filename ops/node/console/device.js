@@ -2,9 +2,10 @@
 import { historySection, loadHistory } from './history.js';
 import { isLive } from './live.js';
 import { Refusal, ask, get, may, path } from './node.js';
-import { enable, facts, h, link, many, notice, say, section, state, table, to, when } from './parts.js';
+import { enable, facts, h, many, notice, say, section, state, table, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, plain, properties } from './progress.js';
+import { loadTitles, storeLink } from './trouble.js';
 
 const CALL_TIMEOUT_S = 30;
 
@@ -28,7 +29,7 @@ export const device = {
     const kept = (/** @type {string[]} */ ...kinds) => heard && !['created', ...kinds].some(kind => heard.has(kind)) ? data : null;
     try {
       const [twin, { alarms }, history] = await Promise.all([
-        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
+        get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id), loadTitles(),
       ]);
       return { twin, alarms, history };
     } catch (refusal) {
@@ -51,7 +52,7 @@ export const device = {
       h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id),
       h('p', { class: 'lead' }, open.length ? `${many(open.length, 'property', 'properties')} of ${desired.size} not there yet. ${reasons[open[0].state] ?? ''} `
         : desired.size ? 'It has all that it should have. ' : 'Nothing is desired of it. ',
-        'In ', link(to('store', twin.site), twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
+        'In ', storeLink(twin.site), twin.connectionState === 'Connected' ? '. Connected' : '. Not connected',
         twin.lastActivityTime ? `, last heard ${when(twin.lastActivityTime)}.` : ', and never heard.'),
       section('Should have, and has', pointers.length ? table('Desired and reported', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer);
@@ -61,7 +62,7 @@ export const device = {
       h('div', { class: 'even' },
         may('steer') && section('Change what it should have', editor(visit)),
         may('steer') && section('Call a method', caller(visit)),
-        section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('div', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
       data.history && historySection(data.history),
     ];

@@ -11,6 +11,7 @@ import { cluster } from './cluster.js';
 import { answer } from './ask.js';
 import { change } from './change.js';
 import { changes } from './changes.js';
+import { forgetTitles } from './trouble.js';
 
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
@@ -56,6 +57,7 @@ function show(parts) {
 
 /** Shows the form that signs in, ready for typing. @param {string} [why] */
 function askForToken(why) {
+  forgetTitles();
   page.replaceChildren();
   show(signInForm(open, why));
   page.querySelector('input')?.focus();

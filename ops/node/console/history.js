@@ -1,5 +1,5 @@
 // Who changed a device: the latest changes of what it should have and of its tags.
-import { Refusal, get, path } from './node.js';
+import { Refusal, get, ownStore, path } from './node.js';
 import { h, link, section, table, to, when } from './parts.js';
 
 /** @typedef {import('./types.d.ts').HistoryEntry} HistoryEntry */
@@ -32,7 +32,7 @@ const changed = (name, diff) => diff && [lines(name, diff.patch, diff.before),
 function author({ token, parent, policy, change, client, certificate }) {
   if (certificate) return `client ${client} with certificate ${certificate.slice(0, 12)}`;
   const who = policy ? `policy ${policy}` : parent ? `${parent}, in the console` : token ?? 'unknown';
-  return change ? [who, ', by the change ', link(to('change', change), change)] : who;
+  return change ? [who, ', by the change ', ownStore() ? change : link(to('change', change), change)] : who;
 }
 
 /** The section of a device's screen, the latest change first. @param {HistoryEntry[]} history */

@@ -72,6 +72,9 @@ export const to = (screen, ...ids) => `#/${[screen, ...ids.map(encodeURIComponen
 /** @param {string} href @param {...Child} text */
 export const link = (href, ...text) => h('a', { href }, ...text);
 
+/** A number that leads to what it counts, unless that is nothing. @param {number} n @param {string} href @param {string} [text] */
+export const counted = (n, href, text = count(n)) => n ? link(href, text) : text;
+
 /** The address of a question's answer. @param {string} question */
 export const asked = question => `#/ask?q=${encodeURIComponent(question)}`;
 

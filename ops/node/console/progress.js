@@ -9,6 +9,12 @@ export const plain = section => Object.fromEntries(Object.entries(section).filte
  */
 export const convergence = twin => Object.entries(twin.convergence).map(([pointer, progress]) => ({ pointer, ...progress }));
 
+/** The keys of a JSON pointer. @param {string} pointer */
+export const keys = pointer => pointer.split('/').slice(1).map(key => key.replaceAll('~1', '/').replaceAll('~0', '~'));
+
+/** When a desired property was set, in milliseconds. @param {import('./types.d.ts').Twin} twin @param {string} pointer */
+export const setAt = (twin, pointer) => Date.parse(keys(pointer).reduce((at, key) => at?.[key], twin.properties.desired.$metadata)?.$lastUpdated);
+
 /** @param {string} key */
 const escaped = key => key.replaceAll('~', '~0').replaceAll('/', '~1');
 

@@ -1,5 +1,5 @@
-// One field for a store's or a gateway's title, a device's id or a question. It says what Enter will do before it is pressed.
-import { Refusal, get, path } from './node.js';
+// One field for a store's or a gateway's title, the id of a device or a change, or a question. It says what Enter will do before it is pressed.
+import { Refusal, get, ownStore, path } from './node.js';
 import { asked, h, to } from './parts.js';
 
 const SHOWN_MAX = 7;
@@ -15,6 +15,8 @@ export function search(form) {
   let sites = [];
   /** Gateways whose title holds what was typed. @type {[string, string, string][]} */
   let gateways = [];
+  /** Ids of changes. @type {string[]} */
+  let changes = [];
   let at = 0, typing = 0;
   const field = h('input', { type: 'search', id: 'field', placeholder: 'Store, gateway, device or question', 'aria-label': 'Search for a store, a gateway or a device, or ask a question',
     autocomplete: 'off', spellcheck: 'false', role: 'combobox', 'aria-expanded': 'false', 'aria-controls': 'found', 'aria-autocomplete': 'list' });
@@ -48,8 +50,13 @@ export function search(form) {
     const stores = !word ? [] : sites.filter(site => `${site.title ?? ''} ${site.id}`.toLowerCase().includes(word)).sort((a, b) => rank(a) - rank(b));
     list = stores.slice(0, SHOWN_MAX).map(site => ['Store', site.title ? `${site.title}, ${site.id}` : site.id, to('store', site.id)]);
     list.push(...gateways.slice(0, SHOWN_MAX));
-    if (/[=<>(]|^select\b/i.test(text)) list.unshift(['Ask', text, asked(text)]);
-    else if (text) list.push(['Device', text, to('device', text)]);
+    const named = !word ? [] : changes.filter(id => id.toLowerCase().includes(word)).slice(0, SHOWN_MAX);
+    const isQuestion = /[=<>([]|^select\b/i.test(text), isId = text !== '' && !(isQuestion && /\s/.test(text));
+    if (isQuestion) list.unshift(['Ask', text, asked(text)]);
+    // Part of a change's id does not come before a device of just that id.
+    if (named.includes(text)) list.push(['Change', text, to('change', text)]);
+    if (isId) list.push(['Device', text, to('device', text)]);
+    for (const id of named) if (id !== text) list.push(['Change', id, to('change', id)]);
     at = 0;
     open();
   };
@@ -81,6 +88,13 @@ export function search(form) {
   });
   field.addEventListener('focus', async () => {
     sites = await summary('/sites:summary') ?? sites;
+    if (document.activeElement === field) look();
+  });
+  field.addEventListener('focus', async () => {
+    changes = [];
+    if (ownStore()) return;
+    // Without an answer there are still stores and devices to go to.
+    changes = await get('/changes').then(all => all.changes.map((/** @type {{ id: string }} */ one) => one.id), () => []);
     if (document.activeElement === field) look();
   });
   field.addEventListener('blur', close);

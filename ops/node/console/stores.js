@@ -1,9 +1,10 @@
 // Stores: which one needs somebody, and why?
-import { get } from './node.js';
 import { count, h, link, many, mark, notice, percent, section, table, to, when } from './parts.js';
-import { kinds, name, trouble } from './trouble.js';
+import { kinds, loadSummary, name, told, troubles, weight } from './trouble.js';
 
 const LISTED_MAX = 50;
+/** The row of a store without trouble. @type {import('./types.d.ts').Trouble} */
+const FINE = { kind: 'fine', size: 0, says: 'All is well.', todo: '' };
 /** With store-2 before store-10. */
 const byName = new Intl.Collator('en', { numeric: true });
 
@@ -14,7 +15,7 @@ const began = since => since ? new Date(since).getTime() : Number.MAX_SAFE_INTEG
 export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
   every: data => (data?.countedAt === null ? 1_000 : 10_000),
-  load: () => get('/sites:summary'),
+  load: loadSummary,
   draw({ data: { sites: all, at, countedAt }, query }) {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
@@ -22,36 +23,45 @@ export const stores = {
       return [h('h1', 'No store yet'), notice('Make the first one', h('code', 'twinctl site set store-1 --enrolment open'),
         'Then give its gateways credentials, and they show up here by themselves. To look around first, run twind demo.')];
     }
-    const troubled = sites.map(site => ({ site, ...trouble(site) })).filter(one => one.kind).sort((a, b) => b.weight - a.weight || began(a.since) - began(b.since));
-    const why = query.get('why'), shown = troubled.filter(one => !why || one.kind === why), listed = query.has('all') ? shown : shown.slice(0, LISTED_MAX);
+    const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);
+    // A store is listed under each of its troubles: one with an alarm may be late as well.
+    const having = (/** @type {string | null} */ kind) => troubled.flatMap(site => {
+      const all = found.get(site) ?? [], first = all.find(one => !kind || one.kind === kind);
+      return first ? [{ site, first, others: all.filter(one => one !== first) }] : [];
+    });
+    const why = query.get('why'), fine = sites.filter(site => !found.get(site)?.length);
+    const shown = why === 'fine' ? fine.map(site => ({ site, first: FINE, others: [] }))
+      : having(why).sort((a, b) => weight(b.first) - weight(a.first) || began(a.first.since) - began(b.first.since));
+    const listed = query.has('all') ? shown : shown.slice(0, LISTED_MAX);
     const sum = (/** @type {'total' | 'unapplied' | 'rejected'} */ member) => sites.reduce((all, site) => all + (site.twins?.[member] ?? 0), 0), devices = sum('total');
-    const rows = listed.map(({ site, kind, says, since }) => [
-      h('div', { class: 'hurt' }, kind && mark(kind), h('div', link(to('store', site.id), name(site)), site.title && h('small', site.id)), h('p', says)),
-      since ? when(since) : '–',
+    const rows = listed.map(({ site, first, others }) => [
+      h('div', { class: 'hurt' }, mark(first.kind), h('div', link(to('store', site.id), name(site)), site.title && h('small', site.id)),
+        h('p', told(first), others.length > 0 && h('small', `Also: ${others.map(one => kinds[one.kind].name).join(', ')}`))),
+      first.since ? when(first.since) : '–',
     ]);
     return [
       h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs somebody' : 'is well'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} somebody` : `All ${count(sites.length)} stores are well`),
       h('p', { class: 'lead' }, countedAt === null ? 'Devices are being counted. ' : devices ? `${percent(devices - sum('unapplied') - sum('rejected'), devices)} of ${many(devices, 'device')} have all that they should. ` : 'No device yet. ', `As of ${when(at)}.`),
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
-        const n = troubled.filter(one => one.kind === kind).length;
+        const n = having(kind).length;
         return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));
-      }), sites.length > troubled.length && h('li', mark('fine'), `${count(sites.length - troubled.length)} fine`)),
+      }), fine.length > 0 && h('li', mark('fine'), link('#/stores?why=fine', `${count(fine.length)} fine`))),
       h('div', { class: 'split' },
         section(why ? `Only: ${kinds[why]?.name ?? why}` : 'Worst first',
           why && h('p', link(to('stores'), 'Show all that need somebody')),
-          rows.length ? table('Stores that need somebody, worst first', [['Store and reason'], ['Since', 'n']], rows)
-            : h('p', 'No store is cut off, late or has an alarm. A store shows up here once a device lacks for 15 minutes what it should have.'),
+          rows.length ? table(why === 'fine' ? 'Stores that are well' : 'Stores that need somebody, worst first', [['Store and reason'], ['Since', 'n']], rows)
+            : h('p', why ? 'None at the moment.' : 'No store is cut off, late or has an alarm. A store shows up here once a device lacks for 15 minutes what it should have.'),
           shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `And ${count(shown.length - listed.length)} more`))),
-        section('All stores', squares(sites, new Map(troubled.map(one => [one.site, one]))))),
+        section('All stores', squares(sites, found))),
     ];
   },
 };
 
 /**
  * One square a store. One stop for Tab; arrows go from store to store.
- * @param {import('./types.d.ts').SiteSummary[]} sites @param {Map<import('./types.d.ts').SiteSummary, ReturnType<typeof trouble>>} troubled
+ * @param {import('./types.d.ts').SiteSummary[]} sites @param {Map<import('./types.d.ts').SiteSummary, import('./types.d.ts').Trouble[]>} found
  */
-function squares(sites, troubled) {
+function squares(sites, found) {
   const steps = (/** @type {number} */ row) => new Map([['ArrowRight', 1], ['ArrowLeft', -1], ['ArrowDown', row], ['ArrowUp', -row]]);
   const step = (/** @type {any} */ event) => {
     const all = [...event.currentTarget.children], at = all.indexOf(event.target.closest('a'));
@@ -62,7 +72,7 @@ function squares(sites, troubled) {
     next.focus();
   };
   return h('div', { class: 'squares', role: 'group', 'aria-label': 'All stores; arrow keys go from one to the next', onkeydown: step }, sites.map((site, at) => {
-    const { kind, says } = troubled.get(site) ?? {}, text = `${name(site)}: ${says ?? 'fine'}`;
+    const { kind, says } = found.get(site)?.[0] ?? {}, text = `${name(site)}: ${says ?? 'fine'}`;
     return h('a', { href: to('store', site.id), title: text, 'aria-label': text, tabindex: at ? -1 : 0 }, kind && mark(kind));
   }));
 }

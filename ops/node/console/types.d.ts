@@ -3,7 +3,7 @@
 export type Scope = 'read' | 'steer' | 'operate';
 export type Token = { name: string; scope: Scope; site?: string; expiresAt: string | null };
 
-export type Alarm = { deviceId: string; name: string; severity: string; at: string };
+export type Alarm = { deviceId: string; name: string; severity: string; at: string; payload?: unknown };
 export type TwinCounts = {
   total: number; unapplied: number; late: number; lateSince: string | null; lateDeviceId: string | null;
   rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null;
@@ -13,6 +13,9 @@ export type SiteSummary = {
   backlogMessages: number; oldestMessageMs: number; twins: TwinCounts | null; gatewaysFound?: { name: string; title: string }[];
 };
 export type Summary = { at: string; countedAt: string | null; sites: SiteSummary[] };
+
+/** Something wrong with a store. `size` orders troubles of one kind; `href` lists the devices that `says` counts, and `device` is one of them. */
+export type Trouble = { kind: string; since?: string | number | null; size: number; says: string; todo: string; href?: string; device?: string | null };
 
 export type Gateway = {
   name: string; title?: string | null; connected: boolean; lastSeen: string | null; link: string | null;
@@ -30,6 +33,9 @@ export type Twin = {
   deviceId: string; site: string; version: number; connectionState: string; lastActivityTime: string | null; tags: Section;
   properties: { desired: Section; reported: Section }; convergence: Record<string, Progress>;
 };
+
+/** Twins of a store. A filtered page says when it was read, and how many requests that took. */
+export type TwinPage = { twins: Twin[]; next: string | null; readAt?: number; requests?: number };
 
 export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
 export type HistoryEntry = {
