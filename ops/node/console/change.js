@@ -69,7 +69,7 @@ export const change = {
       h('div', { class: 'split' },
         h('div',
           timelineSection(data, all),
-          section('Stores that are not done', open.length ? table('Stores that are not done, most devices first', [['Store'], ['Why', 'wide'], ['Left', 'n']], shown.map(one =>
+          section('Stores that are not done', open.length ? table('Stores that are not done, most devices first', [['Store'], ['Why'], ['Left', 'n']], shown.map(one =>
             [[storeLink(one.site), waves.length > 1 && h('small', `wave ${one.wave}`)], reason(data, one), number(data, 'left', one)])) : h('p', { class: 'soft' }, 'None.'),
           open.length > shown.length && h('p', link(`${to('change', id)}?all`, `And ${count(open.length - shown.length)} more`))),
           late.length > 0 && section(lateTitle, lateTable(lateTitle, lateShown, method),
@@ -164,8 +164,8 @@ function list(change, only, says, site) {
       question ? link(question, 'Ask for all of them') : site && isLate && ['The store lists its devices that ',
         only === 'rejected' ? link(devicesOf(site, 'rejected'), 'refuse a value') : link(devicesOf(site, 'unapplied'), 'lack something'), ', of this change or any other.']),
     h('div', { class: 'even' },
-      late.length > 0 && section('Devices', lateTable('Devices', late, method)),
-      stores.length > (late.length < n ? 0 : 1) && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(one => [storeLink(one.site), number(change, only, one)])))),
+      stores.length > (late.length < n ? 0 : 1) && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(one => [storeLink(one.site), number(change, only, one)]))),
+      late.length > 0 && section('Devices', lateTable('Devices', late, method))),
   ];
 }
 

@@ -60,10 +60,9 @@ export const device = {
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       })) : h('p', { class: 'soft' }, 'Nothing yet.')),
       h('div', { class: 'even' },
-        may('steer') && section('Change what it should have', editor(visit)),
-        may('steer') && section('Call a method', caller(visit)),
-        section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('div', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarms', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), `${alarm.name}, ${alarm.severity}`, alarm.payload != null && h('p', shown(alarm.payload))])) : h('p', { class: 'soft' }, 'None.')),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
+      may('steer') && h('div', { class: 'even' }, section('Change what it should have', editor(visit)), section('Call a method', caller(visit))),
       data.history && historySection(data.history),
     ];
   },

@@ -33,7 +33,9 @@ export const stores = {
     const shown = why === 'fine' ? fine.map(site => ({ site, first: FINE, others: [] }))
       : having(why).sort((a, b) => weight(b.first) - weight(a.first) || began(a.first.since) - began(b.first.since));
     const listed = query.has('all') ? shown : shown.slice(0, LISTED_MAX);
-    const sum = (/** @type {'total' | 'unapplied' | 'rejected'} */ member) => sites.reduce((all, site) => all + (site.twins?.[member] ?? 0), 0), devices = sum('total');
+    const sum = (/** @type {(counts: import('./types.d.ts').TwinCounts) => number} */ of) => sites.reduce((all, { twins }) => all + (twins ? of(twins) : 0), 0);
+    // A device may lack one value and refuse another, and is then in both counts.
+    const devices = sum(one => one.total), complete = sum(one => Math.max(0, one.total - one.unapplied - one.rejected));
     const rows = listed.map(({ site, first, others }) => [
       h('div', { class: 'hurt' }, mark(first.kind), h('div', link(to('store', site.id), name(site)), site.title && h('small', site.id)),
         h('p', told(first), others.length > 0 && h('small', `Also: ${others.map(one => kinds[one.kind].name).join(', ')}`))),
@@ -41,7 +43,7 @@ export const stores = {
     ]);
     return [
       h('h1', sites.length === 1 ? `The store ${troubled.length ? 'needs somebody' : 'is well'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} somebody` : `All ${count(sites.length)} stores are well`),
-      h('p', { class: 'lead' }, countedAt === null ? 'Devices are being counted. ' : devices ? `${percent(devices - sum('unapplied') - sum('rejected'), devices)} of ${many(devices, 'device')} have all that they should. ` : 'No device yet. ', `As of ${when(at)}.`),
+      h('p', { class: 'lead' }, countedAt === null ? 'Devices are being counted. ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} have all that they should. ` : 'No device yet. ', `As of ${when(at)}.`),
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
         const n = having(kind).length;
         return n > 0 && h('li', mark(kind), link(`#/stores?why=${kind}`, `${count(n)} ${name}`));
