@@ -70,13 +70,14 @@ async fn the_lead_of_a_further_cell_leaves_a_disk_that_hangs_or_is_full() {
     put(&berlin, |_| true, ("t", &site), 0).await;
     let old = leader(&berlin, |_| true).await;
     disks[old].hold();
-    // Its own write never ends; the others are a majority.
-    put(&berlin, |at| at != old, ("t", &site), 1).await;
+    // Only a write shows that a disk hangs. This one is committed, as the others are a majority, and the leader's own never ends.
+    put(&berlin, |_| true, ("t", &site), 1).await;
+    put(&berlin, |at| at != old, ("t", &site), 2).await;
     disks[old].go_on();
     three.whole().await;
     let full = leader(&berlin, |_| true).await;
     disks[full].leave_room(Some(0));
-    put(&berlin, |at| at != full, ("t", &site), 2).await;
+    put(&berlin, |at| at != full, ("t", &site), 3).await;
     disks[full].leave_room(None);
     three.whole().await;
     drop(berlin);
