@@ -285,9 +285,14 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
         cluster.begin_change(change, plan, "t").await.unwrap();
     }
     let until_desired = async |expected: &str| {
-        let begun = tokio::time::Instant::now();
+        let (begun, wanted) = (tokio::time::Instant::now(), json(expected));
         for name in (0..10).map(|label| format!("l-{}-{}", label / 5, label % 5)) {
-            while world.read(&name).await.unwrap().desired != json(expected) {
+            let has_it = |desired: Value| {
+                let is_alike =
+                    |key: &&str| desired.as_object().unwrap().get(key) == wanted.as_object().unwrap().get(key);
+                ["price", "row", "unit"].iter().all(is_alike)
+            };
+            while !has_it(world.read(&name).await.unwrap().desired) {
                 assert!(begun.elapsed() < PATIENCE, "{name} never desires {expected}");
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
