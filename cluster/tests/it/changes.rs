@@ -289,8 +289,8 @@ async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
         for name in (0..10).map(|label| format!("l-{}-{}", label / 5, label % 5)) {
             let has_it = |desired: Value| {
                 let is_alike =
-                    |key: &&str| desired.as_object().unwrap().get(key) == wanted.as_object().unwrap().get(key);
-                ["price", "row", "unit"].iter().all(is_alike)
+                    |key: &str| desired.as_object().unwrap().get(key) == wanted.as_object().unwrap().get(key);
+                ["price", "row", "unit"].into_iter().all(is_alike)
             };
             while !has_it(world.read(&name).await.unwrap().desired) {
                 assert!(begun.elapsed() < PATIENCE, "{name} never desires {expected}");
