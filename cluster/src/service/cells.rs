@@ -273,6 +273,7 @@ impl Cluster {
                 if !is_ready {
                     continue;
                 }
+                self.inner.node.redirects_gateways.send_replace(true);
             }
             turn += 1;
             let cells = registry.cells().unwrap_or_default();
@@ -358,5 +359,10 @@ impl Cluster {
     /// Turns to `true` while this node leads a further cell.
     pub fn leads_further_cell(&self) -> tokio::sync::watch::Receiver<bool> {
         self.inner.node.leads_further_cell.subscribe()
+    }
+
+    /// Turns to `true`, for good, once this node knows of further cells: it then tells any gateway where its site is served.
+    pub fn redirects_gateways(&self) -> tokio::sync::watch::Receiver<bool> {
+        self.inner.node.redirects_gateways.subscribe()
     }
 }

@@ -39,6 +39,8 @@ pub(crate) struct ClusterNode {
     pub(super) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
     /// This node leads a further cell.
     pub(super) leads_further_cell: watch::Sender<bool>,
+    /// This node knows of further cells, and so of where to send any gateway.
+    pub(super) redirects_gateways: watch::Sender<bool>,
     pub(super) granting: IdsBeingGranted,
     /// How many sites each cell had then, by the monotonic clock, and got here since.
     pub(super) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,

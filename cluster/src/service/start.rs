@@ -89,6 +89,7 @@ impl Cluster {
             further_cells: Mutex::default(),
             leaders: Mutex::default(),
             leads_further_cell: watch::Sender::new(false),
+            redirects_gateways: watch::Sender::new(false),
             granting: IdsBeingGranted::default(),
             sites_by_cell: Mutex::default(),
             moves: SiteMoves::default(),

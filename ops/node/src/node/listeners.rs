@@ -192,23 +192,33 @@ fn rest_state(
     }
 }
 
-/// Gateways are served by nodes that lead a cell; the others send them to the active one. Each of the former sends those on whose cell another one
-/// leads, once they have proven who they are.
+/// Lets gateways in by the node's roles. With one cell only the active node takes them. With several every node does, and redirects those whose
+/// cell another node leads, once they have proven who they are.
 async fn serve_by_role(cluster: Cluster, quic: ServerHandle, stop: CancellationToken) {
     let (mut roles, mut leads_further_cell) = (cluster.roles(), cluster.leads_further_cell());
+    let mut redirects = cluster.redirects_gateways();
     drop(cluster);
+    let mut led_before = false;
     loop {
-        let leads_further_cell_now = *leads_further_cell.borrow_and_update();
-        match *roles.borrow_and_update() {
-            _ if leads_further_cell_now => quic.serve_gateways(true),
-            NodeRole::Active => quic.serve_gateways(true),
-            NodeRole::Standby { .. } => quic.serve_gateways(false),
-            NodeRole::TakingOver => quic.take_over_gateways(),
+        let (role, redirects_now) = (roles.borrow_and_update().clone(), *redirects.borrow_and_update());
+        let leads = *leads_further_cell.borrow_and_update() || role.is_active();
+        if leads {
+            quic.serve_gateways(true);
+        } else if role == NodeRole::TakingOver {
+            quic.take_over_gateways();
+        } else {
+            // The sessions of a node that leads no cell any more end in any case.
+            if led_before {
+                quic.serve_gateways(false);
+            }
+            quic.serve_gateways(redirects_now);
         }
+        led_before = leads;
         tokio::select! {
             () = stop.cancelled() => return,
             changed = roles.changed() => if changed.is_err() { return },
             changed = leads_further_cell.changed() => if changed.is_err() { return },
+            changed = redirects.changed() => if changed.is_err() { return },
         }
     }
 }

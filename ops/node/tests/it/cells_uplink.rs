@@ -24,14 +24,14 @@ fn add_gateway(client: &Client, name: &str) -> Credentials {
 
 /// Waits until the proxy carries so many followers over the store's only connection, and returns its name.
 fn proxy_of(client: &Client, followers: usize) -> String {
-    let proxy = || {
-        let site = answered(|| client.get("sites/store"), &[200]);
+    let proxy = |site: &Value| {
         let holder = site["uplink"]["holder"].as_str()?;
         let is_carried = |gateway: &&Value| gateway["connected"] == true && gateway["link"] == format!("via {holder}");
         let carried = site["gateways"].as_array()?.iter().filter(is_carried).count();
         (site["uplink"]["connections"] == 1 && carried == followers).then(|| holder.to_owned())
     };
-    until(proxy, Option::is_some).unwrap()
+    let site = until(|| answered(|| client.get("sites/store"), &[200]), |site| proxy(site).is_some());
+    proxy(&site).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
