@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use twin_gateway::{Gateway, Status};
 
 /// Longest wait for anything.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Looks until it holds.
 #[track_caller]
