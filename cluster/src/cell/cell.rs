@@ -168,8 +168,7 @@ impl Cell {
 
     /// Lets no twin of these ids be made by a claim up to these numbers, also under later leads. Others of the same slots are asked about anew.
     pub(crate) async fn void_claims(&self, lead: &LeaderHandle, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
-        let from: Vec<(TwinId, u64)> = void.iter().map(|(twin, number)| (twin.clone(), number + 1)).collect();
-        let raised = self.floors.void_claims(&from);
+        let raised = self.floors.void_claims(void);
         self.raise_slots(lead, &raised).await
     }
 

@@ -99,12 +99,12 @@ impl VersionFloors {
         (number >= self.row(twin).claims_from).then(give)
     }
 
-    /// Lets no twin of these slots be made by a claim below these numbers. From the end of this on none is on its way to its grain.
+    /// Lets no twin of these slots be made by a claim up to these numbers. From the end of this on none is on its way to its grain.
     pub(super) fn void_claims(&self, void: &[(TwinId, u64)]) -> Vec<(HomeSlot, HomeSlotRow)> {
         let _claims = self.claims.write();
-        let rows = void.iter().map(|(twin, claims_from)| {
-            (home_slot(twin), HomeSlotRow { floor: Floor::default(), claims_from: *claims_from })
-        });
+        let rows = void
+            .iter()
+            .map(|(twin, number)| (home_slot(twin), HomeSlotRow { floor: Floor::default(), claims_from: number + 1 }));
         let rows: Vec<(HomeSlot, HomeSlotRow)> = rows.collect();
         self.raise_all(&rows, |raised| raised)
     }

@@ -6,6 +6,7 @@ mod cell_recovery;
 mod cell_removal;
 mod cells;
 pub(crate) mod certificates;
+pub(crate) mod claim_rules;
 mod console_tokens;
 mod directory;
 mod gates;

@@ -11,6 +11,7 @@ use twin_storage::families::cluster::ClusterRowKind;
 use twin_storage::families::{Family, cluster as cluster_family, site as site_family};
 
 use super::cells::{FIRST_CELL_NAME, in_another_cell};
+use super::claim_rules;
 use super::directory::{Directory, unreadable};
 use super::moves::{MarkRow, MoveRow, MoveStep, PlacedBy, SiteMoveMark};
 use super::rows::{ClusterRow, SiteRow};
@@ -155,7 +156,7 @@ impl Directory {
             Err(refusal) => return Some(refusal),
         };
         // The ids of a deleted site are the first cell's, wherever a later site of that id is.
-        let is_void = |row: SiteRow| claim.number < row.claims_from;
+        let is_void = |row: SiteRow| claim_rules::is_of_earlier_site(&claim, &row);
         if self.registry.is_none() && self.placed(&claim.site).is_ok_and(|row| row.is_some_and(is_void)) {
             return None;
         }

@@ -20,7 +20,7 @@ use twin_transports::server::{
     Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
-use super::claims::SubmittedCommand;
+use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
 use super::questions::MemberRequest;
 use crate::FIRST_CELL;

@@ -2,7 +2,7 @@
 //!
 //! The first cell makes twins of all ids that no other has claimed. Before a further cell makes one, it claims the id for the twin's site from the
 //! leader of the first cell: once for an id, whatever becomes of its twins. Reports, changes and deletes need no word to other cells. A claim
-//! passes on to a site that wants the id when its holder has no such twin.
+//! passes on to a site that wants the id when its holder has no such twin. The decisions are in [`claim_rules`].
 //!
 //! **Invariant:** of an id that is being claimed, the first cell begins no twin between the look whether there is one and the commit of the claim.
 //! The look is a command for the id's grain, behind all that were given before; what comes after finds the id among those being granted,
@@ -13,10 +13,10 @@
 //!
 //! **Invariant:** versions never go back. A claim carries the floor that the id has in the first cell, and the twin begins above it.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use tokio::sync::mpsc;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
@@ -27,36 +27,15 @@ use twin_core::numbers::{CellId, Floor};
 use twin_core::refusal::Refusal;
 use twin_transports::server::Submission;
 
+use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
 use super::questions::{ClaimResults, MemberRequest};
 use crate::FIRST_CELL;
-use crate::directory::{ClaimRow, in_another_cell};
-use crate::limits::{CLAIMS_AT_ONCE_MAX, CLAIMS_WAITING_MAX, RETRY_BUSY_MS};
+use crate::directory::{ClaimRow, claim_rules, in_another_cell};
+use crate::limits::RETRY_BUSY_MS;
 
 /// Ids that are being granted to further cells, on the leader of the first one.
 pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
-
-/// A command on its way into the cell.
-pub(super) struct SubmittedCommand {
-    pub(super) command: TwinCommand,
-    pub(super) bytes: usize,
-    pub(super) reply: ReplyHandle,
-    /// An alarm waits for the claim.
-    pub(super) urgent: bool,
-}
-
-/// Commands of a further cell that wait for claims, those of a twin in their order.
-#[derive(Default)]
-pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
-
-#[derive(Default)]
-struct ClaimQueueState {
-    given: HashMap<TwinId, VecDeque<SubmittedCommand>>,
-    count: usize,
-    /// The claims that were not asked for yet.
-    wanted: Vec<(TwinId, SiteId)>,
-    is_asking: bool,
-}
 
 /// The site in which a command may make its twin; `None`: it makes none.
 fn makes_in(command: &TwinCommand) -> Option<SiteId> {
@@ -122,8 +101,8 @@ impl Cluster {
         let Some(claim) = registry.claim(twin)? else { return Ok(true) };
         // What other cells know of the id is not in this one's home slots.
         self.inner.cell.raise_floor(twin, claim.floor);
-        let is_here = registry.placed(&claim.site)?.is_some_and(|row| row.cell == FIRST_CELL);
-        Ok(is_here && makes_in(command).as_ref() == Some(&claim.site))
+        let holder = registry.placed(&claim.site)?;
+        Ok(claim_rules::first_may_make(&claim, makes_in(command).as_ref(), holder.as_ref()))
     }
 
     /// Gives a command to its twin, once the cell may make that, if it is to.
@@ -192,9 +171,8 @@ impl Cluster {
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
         let registry = &self.inner.node.registry;
         let claim = registry.claim(twin).and_then(|claim| {
-            // One of an earlier site of this id is void.
-            let from = registry.placed(&site)?.map_or(0, |row| row.claims_from);
-            Ok(claim.filter(|claim| claim.site == site && claim.number >= from))
+            let placed = registry.placed(&site)?;
+            Ok(claim.filter(|claim| claim_rules::further_may_make(claim, &site, placed.as_ref())))
         });
         match claim {
             Ok(Some(claim)) => {
@@ -261,8 +239,8 @@ impl Cluster {
             Some(given)
         } else if self.inner.id == FIRST_CELL {
             let granting = self.inner.node.granting.read_recursive();
-            let holds = self.inner.node.registry.claim(twin).is_ok_and(|now| now.as_ref() == Some(claim));
-            if holds && !granting.contains(twin) {
+            let current = self.inner.node.registry.claim(twin).ok().flatten();
+            if claim_rules::first_may_use_grant(claim, current.as_ref(), granting.contains(twin)) {
                 return self.give_now(twin, given);
             }
             Some(given)
@@ -292,20 +270,15 @@ impl Cluster {
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
         for (at, (twin, site)) in wanted.iter().enumerate() {
             let before = registry.claim(twin)?;
-            // Of a site that was deleted the twins were in this cell last.
-            let floor = before.as_ref().map_or(Floor::default(), |claim| claim.floor).max(self.inner.cell.floor(twin));
-            let is_placed = registry.placed(site)?.is_some_and(|row| row.cell == cell && !row.deleting);
-            claimed.push(if !is_placed {
+            let floor = claim_rules::floor_of_new_claim(before.as_ref(), self.inner.cell.floor(twin));
+            claimed.push(if !claim_rules::may_ask(cell, registry.placed(site)?.as_ref()) {
                 Err(Refusal::SiteNotFound { site: site.clone() })
             } else if !granted.ids.contains(twin) {
                 Err(is_being_granted(twin))
             } else {
                 let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
-                // The ids of an earlier site of the holder's id have passed to the first cell.
-                let holder = holder.filter(|row| before.as_ref().is_some_and(|claim| claim.number >= row.claims_from));
-                if holder.is_none() || before.as_ref().is_some_and(|claim| claim.site != *site) {
-                    let holder = holder.map_or(FIRST_CELL, |row| row.cell);
-                    held.entry(holder).or_default().push((at, before.map(|claim| claim.number)));
+                if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
+                    held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
                 }
                 Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
             });
@@ -321,7 +294,7 @@ impl Cluster {
             let unanswered = std::iter::repeat_with(|| Err(owner_changed()));
             for ((at, _), floor) in ids.iter().zip(freed.into_iter().chain(unanswered)) {
                 claimed[*at] = match (floor, claimed[*at].clone()) {
-                    (Ok(floor), Ok(claim)) => Ok(ClaimRow { floor: claim.floor.max(floor), ..claim }),
+                    (Ok(floor), Ok(claim)) => Ok(claim_rules::freed(claim, floor)),
                     (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
                 };
             }
@@ -425,57 +398,5 @@ impl AnswerReceiver for IndexedAnswerSender {
     fn answer(&self, number: u32, answer: Result<CommandAnswer, Refusal>) {
         // The asker waits for all of them.
         let _ = self.0.send((number, answer));
-    }
-}
-
-impl ClaimQueue {
-    /// Has a command wait if others of its twin do; gives it back if not.
-    fn behind_others(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
-        let mut state = self.0.lock();
-        if state.count == 0 {
-            return Some(given);
-        }
-        let Some(others) = state.given.get_mut(twin) else { return Some(given) };
-        others.push_back(given);
-        state.count += 1;
-        None
-    }
-
-    /// Makes a command wait for the claim of this site. `true`: nobody asks for claims at the moment.
-    fn wait(&self, twin: &TwinId, site: SiteId, given: SubmittedCommand) -> bool {
-        let mut state = self.0.lock();
-        if state.count >= CLAIMS_WAITING_MAX {
-            drop(state);
-            let what = "the number of commands that wait for claims of ids".to_owned();
-            given.reply.send(Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS }));
-            return false;
-        }
-        state.count += 1;
-        let others = state.given.entry(twin.clone()).or_default();
-        others.push_back(given);
-        if others.len() == 1 {
-            state.wanted.push((twin.clone(), site));
-        }
-        !std::mem::replace(&mut state.is_asking, true)
-    }
-
-    /// Next ids to ask for; `None`: there are none, and the asker ends.
-    fn next_wanted(&self) -> Option<Vec<(TwinId, SiteId)>> {
-        let mut state = self.0.lock();
-        let count = state.wanted.len().min(CLAIMS_AT_ONCE_MAX);
-        state.is_asking = count > 0;
-        (count > 0).then(|| state.wanted.drain(..count).collect())
-    }
-
-    /// The next command of a twin whose claim is settled; `None`: there are no more, and later ones do not wait.
-    fn take(&self, twin: &TwinId) -> Option<SubmittedCommand> {
-        let mut state = self.0.lock();
-        let given = state.given.get_mut(twin)?.pop_front();
-        if given.is_some() {
-            state.count -= 1;
-        } else {
-            state.given.remove(twin);
-        }
-        given
     }
 }

@@ -12,7 +12,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::consensus::Raft;
 
 use super::changes::FleetChanges;
-use super::claims::ClaimQueue;
+use super::claim_queue::ClaimQueue;
 use super::hosts::GroupHosts;
 use super::moves::SiteMoveLocks;
 use super::node::ClusterNode;

@@ -11,6 +11,7 @@ mod cell_voters;
 mod cell_zones;
 mod cells;
 mod changes;
+mod claim_queue;
 mod claims;
 mod cluster;
 mod copy;

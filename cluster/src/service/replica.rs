@@ -13,7 +13,7 @@ use twin_storage::consensus::ReplicaId;
 use twin_storage::{GroupStores as GroupFiles, Storage, StorageBudgets};
 
 use super::changes::FleetChanges;
-use super::claims::ClaimQueue;
+use super::claim_queue::ClaimQueue;
 use super::cluster::ClusterInner;
 use super::hosts::GroupHosts;
 use super::moves::SiteMoveLocks;

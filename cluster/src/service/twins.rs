@@ -8,7 +8,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_transports::server::Submission;
 
-use super::claims::SubmittedCommand;
+use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
 use super::export::{self, ExportPage, ExportQuery};
 use super::listing::{self, TwinPage, TwinQuery};

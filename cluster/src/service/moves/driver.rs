@@ -14,7 +14,7 @@ use twin_core::refusal::Refusal;
 use super::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::directory::moves::{MoveRow, MoveStep, PlacedBy};
-use crate::directory::{ClaimRow, MoveRequestOutcome};
+use crate::directory::{ClaimRow, MoveRequestOutcome, claim_rules};
 use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
 use crate::service::cluster::Cluster;
 use crate::service::questions::MemberRequest;
@@ -198,7 +198,7 @@ impl Cluster {
             for twins in twins.chunks(MOVE_PART_ROWS) {
                 let mut claims = Vec::new();
                 for twin in twins {
-                    if self.inner.directory.claim(twin)?.is_none_or(|claim| claim.site != *site) {
+                    if claim_rules::needs_claim_to_leave(site, self.inner.directory.claim(twin)?.as_ref()) {
                         let (site, floor) = (site.clone(), self.inner.cell.floor(twin));
                         let number = self.inner.directory.next_claim(lead);
                         claims.push((twin.clone(), ClaimRow { site, floor, number }));

@@ -1,0 +1,68 @@
+//! The decisions about claims, as pure functions of rows. The service reads the rows, holds the locks and sends the messages.
+
+use twin_core::ids::SiteId;
+use twin_core::numbers::{CellId, Floor};
+
+use super::cells::ClaimRow;
+use super::rows::SiteRow;
+use crate::FIRST_CELL;
+
+/// A cell that must say that it has no twin of an id, before the id is granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FreeingCell {
+    pub(crate) cell: CellId,
+    /// The cell makes no twin by claims up to this number any more; `None`: the id was never claimed.
+    pub(crate) void_up_to: Option<u64>,
+}
+
+/// Is the claim that of an earlier site with the id of this one? Its twin id has passed to the first cell then.
+pub(crate) fn is_of_earlier_site(claim: &ClaimRow, site: &SiteRow) -> bool {
+    claim.number < site.claims_from
+}
+
+/// May a further cell make a twin in `site` by a claim in its copy of the registry? `placed`: the site's row in that copy.
+///
+/// The twin's home slot has the last word, as it knows which claims have passed on.
+pub(crate) fn further_may_make(claim: &ClaimRow, site: &SiteId, placed: Option<&SiteRow>) -> bool {
+    claim.site == *site && placed.is_none_or(|row| !is_of_earlier_site(claim, row))
+}
+
+/// May the first cell make a twin of a claimed id in `site` without a grant? `holder`: the row of the claim's site.
+pub(crate) fn first_may_make(claim: &ClaimRow, site: Option<&SiteId>, holder: Option<&SiteRow>) -> bool {
+    holder.is_some_and(|row| row.cell == FIRST_CELL) && site == Some(&claim.site)
+}
+
+/// May the first cell still make a twin by a claim that it was granted? `current`: the id's claim now.
+pub(crate) fn first_may_use_grant(granted: &ClaimRow, current: Option<&ClaimRow>, is_being_granted: bool) -> bool {
+    current == Some(granted) && !is_being_granted
+}
+
+/// May a cell ask for claims for the site that has this row in the registry?
+pub(crate) fn may_ask(cell: CellId, placed: Option<&SiteRow>) -> bool {
+    placed.is_some_and(|row| row.cell == cell && !row.deleting)
+}
+
+/// Finds the cell that must free an id for `site`; `None`: the site holds the id already. `holder`: the row of the site of the claim `before`.
+pub(crate) fn who_frees(site: &SiteId, before: Option<&ClaimRow>, holder: Option<&SiteRow>) -> Option<FreeingCell> {
+    let void_up_to = before.map(|claim| claim.number);
+    match before.zip(holder).filter(|(claim, row)| !is_of_earlier_site(claim, row)) {
+        Some((claim, _)) if claim.site == *site => None,
+        Some((_, row)) => Some(FreeingCell { cell: row.cell, void_up_to }),
+        None => Some(FreeingCell { cell: FIRST_CELL, void_up_to }),
+    }
+}
+
+/// Floor of a new claim until the id is freed. The first cell's counts, as it has the floors of all deleted sites.
+pub(crate) fn floor_of_new_claim(before: Option<&ClaimRow>, in_first_cell: Floor) -> Floor {
+    before.map_or(Floor::default(), |claim| claim.floor).max(in_first_cell)
+}
+
+/// A new claim, once its id was freed by a cell in which it has this floor.
+pub(crate) fn freed(claim: ClaimRow, floor: Floor) -> ClaimRow {
+    ClaimRow { floor: claim.floor.max(floor), ..claim }
+}
+
+/// Does a twin of `site` need a new claim before the site leaves the first cell?
+pub(crate) fn needs_claim_to_leave(site: &SiteId, claim: Option<&ClaimRow>) -> bool {
+    claim.is_none_or(|claim| claim.site != *site)
+}
