@@ -4,6 +4,7 @@ use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, Floor};
 
 use super::cells::ClaimRow;
+use super::moves::MoveRow;
 use super::rows::SiteRow;
 use crate::FIRST_CELL;
 
@@ -20,11 +21,18 @@ pub(crate) fn is_of_earlier_site(claim: &ClaimRow, site: &SiteRow) -> bool {
     claim.number < site.claims_from
 }
 
-/// May a further cell make a twin in `site` by a claim in its copy of the registry? `placed`: the site's row in that copy.
+/// May a further cell make a twin in `site` by a claim in its copy of the registry? `placed`: the site's row in that copy; `own`: in the cell.
 ///
-/// The twin's home slot has the last word, as it knows which claims have passed on.
-pub(crate) fn further_may_make(claim: &ClaimRow, site: &SiteId, placed: Option<&SiteRow>) -> bool {
-    claim.site == *site && placed.is_none_or(|row| !is_of_earlier_site(claim, row))
+/// The twin's home slot has the last word, as it knows which claims of this site have passed on. It knows nothing of an earlier site of the same
+/// id, whose claims look valid in a copy that is older than the cell's own row. A new leader may have such a copy.
+pub(crate) fn further_may_make(
+    claim: &ClaimRow,
+    site: &SiteId,
+    placed: Option<&SiteRow>,
+    own: Option<&SiteRow>,
+) -> bool {
+    let knows_site = own.is_none_or(|own| placed.is_some_and(|row| row.epoch >= own.epoch));
+    knows_site && claim.site == *site && placed.is_none_or(|row| !is_of_earlier_site(claim, row))
 }
 
 /// May the first cell make a twin of a claimed id in `site` without a grant? `holder`: the row of the claim's site.
@@ -50,6 +58,18 @@ pub(crate) fn who_frees(site: &SiteId, before: Option<&ClaimRow>, holder: Option
         Some((_, row)) => Some(FreeingCell { cell: row.cell, void_up_to }),
         None => Some(FreeingCell { cell: FIRST_CELL, void_up_to }),
     }
+}
+
+/// Epoch of a site that stays in its cell; `None`: it is moving, or there is no such site.
+pub(crate) fn settled_epoch(placed: Option<&SiteRow>, latest_move: Option<&MoveRow>) -> Option<u64> {
+    placed.filter(|_| !latest_move.is_some_and(MoveRow::is_under_way)).map(|row| row.epoch)
+}
+
+/// May an id that a further cell has freed pass on? Takes the [`settled_epoch`] of the holder from before the cell was asked, and from now.
+///
+/// A site that moved meanwhile may have left with home slots in which its claim is not void, and the cell may not know that the id is the site's.
+pub(crate) fn may_pass_on(asked_at: Option<u64>, now: Option<u64>) -> bool {
+    asked_at.is_some() && asked_at == now
 }
 
 /// Floor of a new claim until the id is freed. The first cell's counts, as it has the floors of all deleted sites.

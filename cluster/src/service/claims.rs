@@ -9,7 +9,8 @@
 //! or the claim. All three are under one lead.
 //!
 //! **Invariant:** of an id that passes on, the cell that had it makes no twin by its old claim, though its copy of the registry may still have that.
-//! Claims are numbered, and home slots keep up to which number they are void. A site that moves takes that along.
+//! Claims are numbered, and home slots keep up to which number they are void. A site that moves takes that along, and none of its ids passes on
+//! meanwhile.
 //!
 //! **Invariant:** versions never go back. A claim carries the floor that the id has in the first cell, and the twin begins above it.
 
@@ -18,6 +19,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use tokio::sync::mpsc;
+use twin_consensus::LeaderEpoch;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
@@ -171,8 +173,8 @@ impl Cluster {
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
         let registry = &self.inner.node.registry;
         let claim = registry.claim(twin).and_then(|claim| {
-            let placed = registry.placed(&site)?;
-            Ok(claim.filter(|claim| claim_rules::further_may_make(claim, &site, placed.as_ref())))
+            let (placed, own) = (registry.placed(&site)?, self.inner.directory.placed(&site)?);
+            Ok(claim.filter(|claim| claim_rules::further_may_make(claim, &site, placed.as_ref(), own.as_ref())))
         });
         match claim {
             Ok(Some(claim)) => {
@@ -200,21 +202,33 @@ impl Cluster {
     fn wait_for_claim(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(site) = makes_in(&given.command) else { return self.give_now(twin, given) };
         if self.inner.waiting_for_claims.wait(twin, site, given) {
-            let cluster = self.clone();
-            self.inner.node.tasks.spawn(async move { cluster.claim_what_is_wanted().await });
+            let (cluster, lead) = (self.clone(), self.lead_epoch());
+            self.inner.node.tasks.spawn(async move { cluster.claim_what_is_wanted(lead).await });
         }
     }
 
-    async fn claim_what_is_wanted(&self) {
+    /// Names this node's lead of the cell; `None`: it does not lead.
+    fn lead_epoch(&self) -> Option<LeaderEpoch> {
+        self.inner.cell.lead().ok().map(|lead| lead.epoch)
+    }
+
+    /// Asks for claims until no command waits for one. `lead`: that under which the first command began to wait.
+    ///
+    /// **Invariant:** a command makes a twin only under the lead under which it entered its site's gate. Another leader may have moved or
+    /// deleted the site since.
+    async fn claim_what_is_wanted(&self, lead: Option<LeaderEpoch>) {
         let waiting = &self.inner.waiting_for_claims;
+        let still_leads = || lead.is_some() && self.lead_epoch() == lead;
         while let Some(wanted) = waiting.next_wanted() {
             let question = MemberRequest::Claims(self.inner.id, wanted.clone());
             let first = self.part_of(FIRST_CELL).filter(|first| first.role().is_active());
             let answered: Result<ClaimResults, Refusal> = match first {
+                _ if !still_leads() => Err(owner_changed()),
                 Some(first) => first.grant_claims(self.inner.id, wanted.clone()).await,
                 None => self.ask_leader(FIRST_CELL, &question).await,
             };
             let answered = match answered {
+                Ok(_) if !still_leads() => vec![Err(owner_changed()); wanted.len()],
                 Ok(claimed) if claimed.len() == wanted.len() => claimed,
                 Ok(_) => vec![Err(owner_changed()); wanted.len()],
                 Err(refusal) => vec![Err(refusal); wanted.len()],
@@ -268,6 +282,8 @@ impl Cluster {
         let granted = IdGrantGuard::begin(&self.inner.node.granting, &wanted);
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
+        // Ids that sites of further cells hold, each with that site and its settled epoch.
+        let mut passing: Vec<(usize, SiteId, Option<u64>)> = Vec::new();
         for (at, (twin, site)) in wanted.iter().enumerate() {
             let before = registry.claim(twin)?;
             let floor = claim_rules::floor_of_new_claim(before.as_ref(), self.inner.cell.floor(twin));
@@ -279,6 +295,11 @@ impl Cluster {
                 let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
                 if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
                     held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
+                    if let Some(before) = before.filter(|_| freeing.cell != FIRST_CELL) {
+                        let latest_move = registry.latest_move(&before.site)?;
+                        let epoch = claim_rules::settled_epoch(holder.as_ref(), latest_move.as_ref());
+                        passing.push((at, before.site, epoch));
+                    }
                 }
                 Ok(ClaimRow { site: site.clone(), floor, number: registry.next_claim(&lead) })
             });
@@ -299,16 +320,25 @@ impl Cluster {
                 };
             }
         }
+        passing.retain(|(at, ..)| claimed[*at].is_ok());
+        let _no_move_or_recovery_begins =
+            if passing.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
+        if !passing.is_empty() {
+            // A cell that is recovered may have a twin again of an id that it has freed.
+            further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
+        }
+        for (at, holder, asked_at) in passing {
+            let (placed, latest_move) = (registry.placed(&holder)?, registry.latest_move(&holder)?);
+            if !claim_rules::may_pass_on(asked_at, claim_rules::settled_epoch(placed.as_ref(), latest_move.as_ref())) {
+                claimed[at] = Err(is_being_granted(&wanted[at].0));
+            }
+        }
         let new = wanted.iter().zip(&claimed);
         let new: Vec<(TwinId, ClaimRow)> =
             new.filter_map(|((twin, _), claim)| Some((twin.clone(), claim.clone().ok()?))).collect();
         if new.is_empty() {
             lead.proven().await?;
         } else {
-            // A cell that is recovered may have a twin again of an id that it has freed.
-            let _no_recovery_begins =
-                if further.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
-            further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
             registry.commit_claims(&lead, &new).await?;
         }
         Ok(claimed)
