@@ -13,5 +13,7 @@ mod wills;
 pub(crate) use admission::AdmissionControl;
 pub(crate) use cell::Cell;
 pub(crate) use slots::HomeSlotRow;
+#[cfg(test)]
+pub(crate) use slots::VersionFloors;
 pub use wills::WillPage;
 pub(crate) use wills::left_by_other_cell;

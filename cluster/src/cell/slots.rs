@@ -34,7 +34,7 @@ impl HomeSlotRow {
 
 /// The version floors of all home slots.
 #[derive(Debug)]
-pub(super) struct VersionFloors {
+pub(crate) struct VersionFloors {
     slots: Mutex<Vec<HomeSlotRow>>,
     /// Written when claims become void, and read while a twin is made by a claim.
     claims: RwLock<()>,
@@ -48,7 +48,7 @@ impl Default for VersionFloors {
 
 impl VersionFloors {
     /// The floor above which twins in this id's slot start their versions.
-    pub(super) fn of(&self, twin: &TwinId) -> Floor {
+    pub(crate) fn of(&self, twin: &TwinId) -> Floor {
         self.row(twin).floor
     }
 
@@ -57,7 +57,7 @@ impl VersionFloors {
     }
 
     /// Takes over what is committed, at the start of an epoch. What was raised here before stays: a floor may be too high, and never too low.
-    pub(super) fn load(&self, committed: impl IntoIterator<Item = (HomeSlot, HomeSlotRow)>) {
+    pub(crate) fn load(&self, committed: impl IntoIterator<Item = (HomeSlot, HomeSlotRow)>) {
         let mut slots = self.slots.lock();
         for (slot, row) in committed {
             slots[usize::from(slot.get())].raise(row);
@@ -65,14 +65,14 @@ impl VersionFloors {
     }
 
     /// Slots that were ever raised.
-    pub(super) fn all(&self) -> Vec<(HomeSlot, HomeSlotRow)> {
+    pub(crate) fn all(&self) -> Vec<(HomeSlot, HomeSlotRow)> {
         let rows = self.slots.lock();
         let slots = (0..HOME_SLOTS).filter_map(HomeSlot::new);
         slots.zip(rows.iter().copied()).filter(|(_, row)| *row != HomeSlotRow::default()).collect()
     }
 
     /// Raises many slots at once, like [`Self::raise`].
-    pub(super) fn raise_all<T>(
+    pub(crate) fn raise_all<T>(
         &self,
         at_least: &[(HomeSlot, HomeSlotRow)],
         commit: impl FnOnce(Vec<(HomeSlot, HomeSlotRow)>) -> T,
@@ -85,7 +85,7 @@ impl VersionFloors {
 
     /// Raises the slot's floor and gives the new row to `commit` before another delete can raise it: two deletes in one slot
     /// must reach the log in the order in which they raised it, as the later after-image covers both.
-    pub(super) fn raise<T>(&self, twin: &TwinId, floor: Floor, commit: impl FnOnce(HomeSlot, HomeSlotRow) -> T) -> T {
+    pub(crate) fn raise<T>(&self, twin: &TwinId, floor: Floor, commit: impl FnOnce(HomeSlot, HomeSlotRow) -> T) -> T {
         let slot = home_slot(twin);
         let mut slots = self.slots.lock();
         let row = slots[usize::from(slot.get())].raise(HomeSlotRow { floor, claims_from: 0 });
@@ -93,14 +93,14 @@ impl VersionFloors {
     }
 
     /// Gives a command that may make a twin to its grain, unless its claim is void. `None`: it is.
-    pub(super) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
+    pub(crate) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
         // The grain may answer at once, and that lead to another one.
         let _claims = self.claims.read_recursive();
         (number >= self.row(twin).claims_from).then(give)
     }
 
     /// Lets no twin of these slots be made by a claim up to these numbers. From the end of this on none is on its way to its grain.
-    pub(super) fn void_claims(&self, void: &[(TwinId, u64)]) -> Vec<(HomeSlot, HomeSlotRow)> {
+    pub(crate) fn void_claims(&self, void: &[(TwinId, u64)]) -> Vec<(HomeSlot, HomeSlotRow)> {
         let _claims = self.claims.write();
         let rows = void
             .iter()

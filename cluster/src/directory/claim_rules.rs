@@ -1,5 +1,14 @@
 //! The decisions about claims, as pure functions of rows. The service reads the rows, holds the locks and sends the messages.
 
+#[cfg(test)]
+mod grants;
+#[cfg(test)]
+mod model;
+#[cfg(test)]
+mod sites;
+#[cfg(test)]
+mod tests;
+
 use twin_core::ids::SiteId;
 use twin_core::numbers::{CellId, Floor};
 
