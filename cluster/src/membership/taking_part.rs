@@ -1,5 +1,6 @@
 //! This node as one that takes part in the membership.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use twin_consensus::peers::{ClusterMember, MemberLookup as _};
 use twin_core::clock::Clock;
+use twin_core::numbers::CellId;
 use twin_storage::consensus::ReplicaId;
 
 use super::given_up::NodeStopReason;
@@ -32,6 +34,8 @@ pub(crate) struct Membership {
     pub(super) condition: LocalDiskCondition,
     /// Time for which this node has led the first cell and committed nothing, once that is too long.
     pub(crate) standstill: parking_lot::Mutex<Option<Duration>>,
+    /// Time for which this node has led each further cell and committed nothing, for those where that is too long.
+    pub(crate) stalled_cells: parking_lot::Mutex<BTreeMap<CellId, Duration>>,
     /// When the log said last that this node leads and takes no writes, by the monotonic clock.
     pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
     /// The cluster goes on without this node.
@@ -63,6 +67,7 @@ impl Membership {
             lags,
             condition,
             standstill: parking_lot::Mutex::default(),
+            stalled_cells: parking_lot::Mutex::default(),
             standstill_logged_at: parking_lot::Mutex::default(),
             given_up,
             stop,

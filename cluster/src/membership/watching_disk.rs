@@ -157,6 +157,7 @@ impl Membership {
             }
             let replicas = further_cells();
             watches.retain(|watched, _| replicas.iter().any(|(cell, ..)| cell == watched));
+            let mut stalled_cells = BTreeMap::new();
             for (cell, raft, directory) in replicas {
                 let watch = watches.entry(cell).or_insert_with(|| FurtherCellWatch {
                     commits: CommitProbe::new(runtime.clone(), FURTHER_CELL_PROBE_PAUSE, now),
@@ -164,10 +165,14 @@ impl Membership {
                 });
                 let leads = self::leads(&raft);
                 let stands_still_for = watch.commits.look(leads, &directory, now).await;
+                if stands_still_for >= STANDSTILL_AFTER {
+                    stalled_cells.insert(cell, stands_still_for);
+                }
                 if leads && let Some(trouble) = trouble_after(stands_still_for) {
                     self.leave_lead(&raft, trouble, now, &mut watch.left_at).await;
                 }
             }
+            *self.stalled_cells.lock() = stalled_cells;
         }
     }
 

@@ -117,6 +117,17 @@ impl Cluster {
         *self.inner.node.membership.standstill.lock()
     }
 
+    /// Names of the further cells that this node leads and that have committed nothing for too long, each with that time. Needs none of the
+    /// threads that commit. A cell that has lost its majority is not among them.
+    pub fn stalled_cells(&self) -> Vec<(String, std::time::Duration)> {
+        let stalled = self.inner.node.membership.stalled_cells.lock().clone();
+        stalled
+            .into_iter()
+            .filter(|(cell, _)| self.further_cell(*cell).is_some_and(|part| part.is_ready()))
+            .filter_map(|(cell, time)| Some((self.inner.node.registry.cell_row(cell).ok()??.name, time)))
+            .collect()
+    }
+
     /// Would a request have been answered lately, here or by the active node?
     pub fn would_answer(&self) -> bool {
         let has_active = || self.with_role(|role| matches!(role, NodeRole::Standby { active: Some(_) }));

@@ -359,6 +359,26 @@ fn nodes_that_are_away_are_asked_before_recovery_is_advised_and_their_clocks_are
 }
 
 #[test]
+fn a_further_cell_that_commits_nothing_is_named_with_its_leader() {
+    let stalled = |cell: &str| {
+        json("200 OK", &format!(r#"{{"status":"ready","stalledCells":"cell {cell} has committed nothing for 14 s"}}"#))
+    };
+    let standby = Server::start([json("200 OK", "{}"), stalled("paris")]);
+    let nodes = serde_json::json!({"lossesSurvived": 1, "nodes": [
+        {"name": "n1", "state": "active"},
+        {"name": "n2", "state": "standby", "http": standby.url()},
+    ]});
+    let nodes = nodes.to_string();
+    let lists = [nodes.as_str(), r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#];
+    let lists = lists.map(|body| json("200 OK", body));
+    let active = Server::start(well().into_iter().take(3).chain([stalled("berlin")]).chain(lists));
+    let ran = Operator::new().run(&active.url(), &["doctor"]);
+    assert_eq!(ran.code, 1, "{ran:?}");
+    says(&ran, "WRONG", "cells", &[&format!("{}: cell berlin has committed nothing for 14 s", active.url())]);
+    says(&ran, "WRONG", "cells", &[&format!("{}: cell paris has committed nothing for 14 s", standby.url())]);
+}
+
+#[test]
 fn many_wrong_keys_within_the_last_hour_are_told_with_their_source() {
     let examined = |count: u64| {
         let entries = serde_json::json!({"entries": [

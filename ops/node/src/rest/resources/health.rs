@@ -31,6 +31,9 @@ pub(crate) struct HealthBody {
     /// Two clusters take one address for their own; missing: nothing shows that.
     #[serde(skip_serializing_if = "Option::is_none")]
     address_conflict: Option<ConflictBody>,
+    /// Names the further cells that this node leads and that commit nothing; missing: there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stalled_cells: Option<String>,
 }
 
 /// Two clusters that take one address for their own.
@@ -66,7 +69,7 @@ pub(crate) async fn healthz(request: HttpRequest) -> Result<HttpResponse, HttpPr
 }
 
 pub(crate) fn alive() -> Result<HttpResponse, HttpProblem> {
-    json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None })
+    json(StatusCode::OK, &HealthBody { status: "alive", address_conflict: None, stalled_cells: None })
 }
 
 #[utoipa::path(
@@ -95,11 +98,24 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Resul
         let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
         return Err(problem.retry_after(READY_RETRY_AFTER));
     }
+    // A stalled further cell leaves the node ready: it still answers for the other cells.
+    let stalled_cells = describe_stalls(&rest.cluster.stalled_cells());
     // A standby sends on what its own disk has no room for.
     if answers && (!rest.cluster.is_ready() || rest.budgets.disk_pressure().is_none()) {
-        return json(StatusCode::OK, &HealthBody { status: "ready", address_conflict: conflict.map(Into::into) });
+        let body = HealthBody { status: "ready", address_conflict: conflict.map(Into::into), stalled_cells };
+        return json(StatusCode::OK, &body);
     }
-    Err(not_ready(&rest.budgets, "the node is starting or stopping, or there is no active node"))
+    let why = stalled_cells.as_deref().unwrap_or("the node is starting or stopping, or there is no active node");
+    Err(not_ready(&rest.budgets, why))
+}
+
+/// A sentence that names each stalled cell and its time without a commit; `None` if there is no such cell.
+fn describe_stalls(cells: &[(String, Duration)]) -> Option<String> {
+    let stalls: Vec<String> = cells
+        .iter()
+        .map(|(name, time)| format!("cell {name} has committed nothing for {} s", time.as_secs()))
+        .collect();
+    (!stalls.is_empty()).then(|| format!("{}: this node leads, and no other one has taken over", stalls.join(", ")))
 }
 
 /// The problem that describes a permanent storage failure, if there was one.
@@ -118,4 +134,20 @@ pub(crate) fn not_ready(budgets: &StorageBudgets, or_else: &str) -> HttpProblem 
         None => ("not-ready", or_else.to_owned(), READY_RETRY_AFTER),
     };
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, code, detail).retry_after(after)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ready_node_names_its_stalled_cells_only_if_it_has_any() {
+        let body = |cells: &[(String, Duration)]| {
+            let body = HealthBody { status: "ready", address_conflict: None, stalled_cells: describe_stalls(cells) };
+            serde_json::to_string(&body).unwrap()
+        };
+        assert_eq!(body(&[]), r#"{"status":"ready"}"#);
+        let stalled = body(&[("berlin".to_owned(), Duration::from_secs(14))]);
+        assert!(stalled.contains(r#""stalledCells":"cell berlin has committed nothing for 14 s"#), "{stalled}");
+    }
 }

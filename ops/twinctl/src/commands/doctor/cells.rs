@@ -1,4 +1,4 @@
-//! Further cells that nobody leads. The first one has a leader, or nobody would list them.
+//! Further cells that nobody leads, or whose leader commits nothing. The first one has a leader, or nobody would list them.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +25,20 @@ struct Cell {
     away: Vec<String>,
     recovering_from: Option<String>,
     sites: u64,
+}
+
+/// The part of a `/readyz` answer that is about further cells.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Readiness {
+    stalled_cells: Option<String>,
+}
+
+/// Looks for stalled cells in `ready`, the `/readyz` answer of the node at `base`. Only a cell's leader knows that it commits nothing.
+pub(super) fn look_for_stalls(findings: &mut Findings, base: &str, ready: &str) -> Result<(), Failure> {
+    let Ok(Readiness { stalled_cells: Some(stalls) }) = serde_json::from_str(ready) else { return Ok(()) };
+    let remedy = "that node's log says why no other one can lead: bring one back or resume it, or restart this one";
+    findings.add(Level::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
 }
 
 /// Looks at the list of cells. An earlier release has none.

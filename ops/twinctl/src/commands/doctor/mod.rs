@@ -124,6 +124,7 @@ fn ready(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
     match client.look(ApiPath::root("readyz")) {
         Ok(seen) if seen.status == StatusCode::OK => {
             findings.fine("ready", "a write would commit")?;
+            cells::look_for_stalls(findings, client.base(), &seen.body)?;
             address_conflict::look(findings, &seen.body)
         }
         Ok(seen) => {

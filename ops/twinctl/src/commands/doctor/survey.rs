@@ -128,11 +128,12 @@ pub(super) fn look_at_others(
             }
             Err(_) => continue,
         }
-        if let Ok(seen) = node.look(ApiPath::root("readyz"))
-            && seen.status != StatusCode::OK
-        {
+        let Ok(seen) = node.look(ApiPath::root("readyz")) else { continue };
+        if seen.status == StatusCode::OK {
+            super::cells::look_for_stalls(findings, &base, &seen.body)?;
+        } else {
             let detail = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes()).detail.unwrap_or_default();
-            let remedy = "requests to it fail until it hears the active node: look at the network between the two";
+            let remedy = "requests to it fail until it hears the active node: look at the network between the two, and at its log";
             findings.add(Level::Warning, "ready", &format!("{base}: {detail}"), remedy)?;
         }
     }
