@@ -1,21 +1,25 @@
 //! The commands that a grain accepts, and its answers.
 
+mod answer;
+
 use std::sync::Arc;
 
-use crate::alarm::{Alarm, TakenAlarm};
+use crate::alarm::Alarm;
 use crate::credentials::DeviceCredentials;
 use crate::fleet_change::FleetStep;
 use crate::history::{Author, AuthoredCommand};
 use crate::ids::{GatewayId, SiteId};
-use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version, WallTime};
-use crate::once::{CallAnswer, IdempotentAnswer, IdempotentChange};
+use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version};
+use crate::once::IdempotentChange;
 use crate::op::Op;
 use crate::path::Path;
 use crate::payload::Payload;
 use crate::report::PackedReport;
 use crate::value::Value;
-use crate::view::{Audience, TwinView};
+use crate::view::Audience;
 use crate::will::WillChange;
+
+pub use self::answer::{CommandAnswer, DesiredDelta, LatestAttachment};
 
 /// A change of `tags` or `desired` from the back office, in REST's terms; the grain translates it to path operations.
 #[derive(Clone, Debug, PartialEq)]
@@ -153,7 +157,7 @@ pub enum TwinCommand {
         desired: Option<SectionChange>,
         /// Change of reported.
         reported: Option<SectionChange>,
-        /// The [state version](TwinView::state_version) that it must find, whole or [short](crate::recovery::short_version); any if `None`.
+        /// The [state version](crate::view::TwinView::state_version) that it must find, whole or [short](crate::recovery::short_version); any if `None`.
         state_version: Option<u64>,
     },
     /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`CommandAnswer::Done`].
@@ -317,87 +321,6 @@ pub enum MethodCallOutcome {
     },
 }
 
-/// The latest attachment of a device.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LatestAttachment {
-    /// The attachment's number.
-    pub last: AttachmentNo,
-    /// The gateway that holds the attachment.
-    pub gateway: GatewayId,
-}
-
-/// The result of a command.
-#[derive(Clone, Debug, PartialEq)]
-pub enum CommandAnswer {
-    /// Done (applied and committed).
-    Done,
-    /// Taken before: nothing changed (a duplicate number).
-    Duplicate,
-    /// The document; `created` where a PUT made it.
-    Document {
-        /// The document.
-        document: Box<crate::document::TwinDocument>,
-        /// Did this command create the twin?
-        created: bool,
-    },
-    /// The answer to a [`TwinCommand::View`].
-    View {
-        /// The twin as the requested audience sees it.
-        view: TwinView,
-        /// When the device was last heard, as far as the active grain knows.
-        last_activity: WallTime,
-    },
-    /// The outcome of a [`TwinCommand::Once`], carried out now or earlier.
-    Once(Box<IdempotentAnswer>),
-    /// The outcome of a [`TwinCommand::SteerBriefly`] or [`TwinCommand::PutBriefly`].
-    Steered {
-        /// Did this command create the twin?
-        created: bool,
-        /// Version of the whole twin, as in its document.
-        version: u64,
-        /// Version of desired: what `applied` will name once the device has followed.
-        desired_version: Version,
-        /// The steering etag, without quotes.
-        steering_etag: String,
-    },
-    /// The outcome of a [`TwinCommand::ChangeBoth`].
-    BothChanged {
-        /// The whole twin after the change.
-        view: TwinView,
-        /// The twin's [state version](TwinView::state_version) before the change.
-        before: u64,
-    },
-    /// Attached under this number.
-    Attached {
-        /// The number.
-        attachment: AttachmentNo,
-        /// Current `desired.$version`: higher than what the gateway knows means there is a delta to fetch.
-        desired_version: Version,
-        /// The stay has lost the device since, to this one.
-        lost_to: Option<Box<LatestAttachment>>,
-    },
-    /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
-    Held(Box<LatestAttachment>),
-    /// The delta asked for.
-    Delta(DesiredDelta),
-    /// The latest alarms, oldest first.
-    Alarms(Vec<TakenAlarm>),
-    /// The call is committed under this number and goes down to this gateway.
-    CallOpened {
-        /// The call's number.
-        call: CallNo,
-        /// The gateway of the current attachment.
-        gateway: GatewayId,
-    },
-    /// The call with this idempotency key was opened before, and is not opened again.
-    CallKnown {
-        /// The call's number.
-        call: CallNo,
-        /// The device's answer; `None` if it is unknown, or not known yet.
-        answer: Option<CallAnswer>,
-    },
-}
-
 impl TwinCommand {
     /// Names the author of a change of `tags` or `desired`. Comes last, around an idempotency key.
     #[must_use]
@@ -472,36 +395,4 @@ impl TwinCommand {
             _ => None,
         }
     }
-}
-
-impl CommandAnswer {
-    /// Adds what only the active grain knows: when it last heard the device.
-    pub fn heard(&mut self, at: WallTime) {
-        match self {
-            Self::Document { document, .. } => document.last_activity = document.last_activity.max(at),
-            Self::View { last_activity, .. } => *last_activity = (*last_activity).max(at),
-            Self::Once(once) => {
-                if let Some(document) = &mut once.document {
-                    document.last_activity = document.last_activity.max(at);
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
-/// How `desired` differs from what a reader at version `from` knows.
-#[derive(Clone, Debug, PartialEq)]
-pub struct DesiredDelta {
-    /// The version that the receiver already has.
-    pub from: Version,
-    /// The version after applying `ops`.
-    pub to: Version,
-    /// `ops` is one `Replace` at the root: what was known is of no use.
-    pub snapshot: bool,
-    /// The changes.
-    pub ops: Vec<Op>,
-    /// The paths of the `Replace` operations that put an object in the place of another. As a merge patch they would leave members of the
-    /// old object.
-    pub renewed: Vec<Path>,
 }

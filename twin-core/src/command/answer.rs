@@ -1,0 +1,122 @@
+//! A grain's answers to commands.
+
+use crate::alarm::TakenAlarm;
+use crate::ids::GatewayId;
+use crate::numbers::{AttachmentNo, CallNo, Version, WallTime};
+use crate::once::{CallAnswer, IdempotentAnswer};
+use crate::op::Op;
+use crate::path::Path;
+use crate::view::TwinView;
+
+/// The latest attachment of a device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LatestAttachment {
+    /// The attachment's number.
+    pub last: AttachmentNo,
+    /// The gateway that holds the attachment.
+    pub gateway: GatewayId,
+}
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq)]
+pub enum CommandAnswer {
+    /// Done (applied and committed).
+    Done,
+    /// Taken before: nothing changed (a duplicate number).
+    Duplicate,
+    /// The document; `created` where a PUT made it.
+    Document {
+        /// The document.
+        document: Box<crate::document::TwinDocument>,
+        /// Did this command create the twin?
+        created: bool,
+    },
+    /// The answer to a [`TwinCommand::View`](super::TwinCommand::View).
+    View {
+        /// The twin as the requested audience sees it.
+        view: TwinView,
+        /// When the device was last heard, as far as the active grain knows.
+        last_activity: WallTime,
+    },
+    /// The outcome of a [`TwinCommand::Once`](super::TwinCommand::Once), carried out now or earlier.
+    Once(Box<IdempotentAnswer>),
+    /// The outcome of a [`TwinCommand::SteerBriefly`](super::TwinCommand::SteerBriefly) or [`TwinCommand::PutBriefly`](super::TwinCommand::PutBriefly).
+    Steered {
+        /// Did this command create the twin?
+        created: bool,
+        /// Version of the whole twin, as in its document.
+        version: u64,
+        /// Version of desired: what `applied` will name once the device has followed.
+        desired_version: Version,
+        /// The steering etag, without quotes.
+        steering_etag: String,
+    },
+    /// The outcome of a [`TwinCommand::ChangeBoth`](super::TwinCommand::ChangeBoth).
+    BothChanged {
+        /// The whole twin after the change.
+        view: TwinView,
+        /// The twin's [state version](TwinView::state_version) before the change.
+        before: u64,
+    },
+    /// Attached under this number.
+    Attached {
+        /// The number.
+        attachment: AttachmentNo,
+        /// Current `desired.$version`: higher than what the gateway knows means there is a delta to fetch.
+        desired_version: Version,
+        /// The stay has lost the device since, to this one.
+        lost_to: Option<Box<LatestAttachment>>,
+    },
+    /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
+    Held(Box<LatestAttachment>),
+    /// The delta asked for.
+    Delta(DesiredDelta),
+    /// The latest alarms, oldest first.
+    Alarms(Vec<TakenAlarm>),
+    /// The call is committed under this number and goes down to this gateway.
+    CallOpened {
+        /// The call's number.
+        call: CallNo,
+        /// The gateway of the current attachment.
+        gateway: GatewayId,
+    },
+    /// The call with this idempotency key was opened before, and is not opened again.
+    CallKnown {
+        /// The call's number.
+        call: CallNo,
+        /// The device's answer; `None` if it is unknown, or not known yet.
+        answer: Option<CallAnswer>,
+    },
+}
+
+impl CommandAnswer {
+    /// Adds what only the active grain knows: when it last heard the device.
+    pub fn heard(&mut self, at: WallTime) {
+        match self {
+            Self::Document { document, .. } => document.last_activity = document.last_activity.max(at),
+            Self::View { last_activity, .. } => *last_activity = (*last_activity).max(at),
+            Self::Once(once) => {
+                if let Some(document) = &mut once.document {
+                    document.last_activity = document.last_activity.max(at);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// How `desired` differs from what a reader at version `from` knows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DesiredDelta {
+    /// The version that the receiver already has.
+    pub from: Version,
+    /// The version after applying `ops`.
+    pub to: Version,
+    /// `ops` is one `Replace` at the root: what was known is of no use.
+    pub snapshot: bool,
+    /// The changes.
+    pub ops: Vec<Op>,
+    /// The paths of the `Replace` operations that put an object in the place of another. As a merge patch they would leave members of the
+    /// old object.
+    pub renewed: Vec<Path>,
+}
