@@ -161,7 +161,10 @@ impl PeerLinks {
             return Err(refused(format!("{} speaks of another life of the cluster", member.name)));
         }
         if header.to != self.inner.me || header.from != member.replica {
-            return Err(refused(format!("{} asks replica {} of group {}", member.name, header.to, header.group)));
+            return Err(refused(format!(
+                "{} calls for another node, or one of the two has joined anew since",
+                member.name
+            )));
         }
         self.heard(member.replica);
         if let PeerRequest::Rest { client } = header.ask {
