@@ -168,7 +168,7 @@ impl ChangeRow {
         self.begun_at != WallTime::default() && !self.is_put_away
     }
 
-    /// The same in a restored cluster, where somebody has to look first.
+    /// This change as a restored cluster holds it: one that has not ended does not go on by itself.
     pub(crate) fn restored(self) -> Self {
         let stage = match self.stage {
             ChangeStage::Completed | ChangeStage::Cancelled => return self,

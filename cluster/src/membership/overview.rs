@@ -91,7 +91,7 @@ pub struct NodeView {
     pub role: String,
     /// The zone in which it stands, if it was given one.
     pub zone: Option<String>,
-    /// Where its REST listens.
+    /// The address of the node's REST API.
     pub http: Option<String>,
     /// The address that the node's QUIC endpoint listens on.
     pub quic: Option<String>,

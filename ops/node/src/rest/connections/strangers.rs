@@ -114,7 +114,7 @@ struct AnonymousConnectionSlot {
     is_known: AtomicBool,
     /// The connection took one of the last files that the process may open.
     is_short_of_files: bool,
-    /// It is sent a backup.
+    /// A backup is being sent on the connection.
     takes_backup: AtomicBool,
     /// Cancelled once the client has closed its sending side, and most likely all of it.
     left: CancellationToken,

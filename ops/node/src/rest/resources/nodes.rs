@@ -43,7 +43,7 @@ pub(crate) struct NodeBody {
     /// The zone in which it stands; null: it was given none.
     #[schema(required)]
     zone: Option<String>,
-    /// Where its REST listens.
+    /// The address of the node's REST API.
     http: Option<String>,
     /// The address that the node's QUIC endpoint listens on.
     quic: Option<String>,
