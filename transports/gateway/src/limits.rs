@@ -110,6 +110,10 @@ pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
 /// With this many batches under way, a further one is sent only if it is worth while. Where acks take no longer than
 /// [`GATHER_MAX`], with one.
 pub const EAGER_BATCHES: usize = 2;
+/// On a long line, one small batch may be under way for each such part of the quickest ack, so that reports do not wait for earlier acks.
+pub(crate) const EAGER_BATCH_SPACING: Duration = Duration::from_millis(10);
+/// Most small batches under way on a long line. The other places are kept for batches that are worth while.
+pub(crate) const EAGER_BATCHES_MAX: usize = twin_transports::limits::BATCHES_IN_FLIGHT_MAX - 2;
 /// Reports made while a batch has been in flight for no longer than this are gathered into the next batch.
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
 /// Worth while: this many messages.

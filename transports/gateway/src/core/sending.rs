@@ -14,7 +14,10 @@ use twin_transports::limits::{
 
 use crate::core::window::SendWindow;
 use crate::core::{CLASSES, GatewayCore, LANES, SessionState, TwinIndex, lane_of};
-use crate::limits::{ACK_TIME_STEP, BATCH_BYTES_MAX, EAGER_BATCHES, GATHER_MAX, WORTHWHILE_MESSAGES};
+use crate::limits::{
+    ACK_TIME_STEP, BATCH_BYTES_MAX, EAGER_BATCH_SPACING, EAGER_BATCHES, EAGER_BATCHES_MAX, GATHER_MAX,
+    WORTHWHILE_MESSAGES,
+};
 use crate::outbox::chunks::RemovalReason;
 use crate::outbox::dictionary::PathsNeeded;
 use crate::outbox::file::StoredMessageKey;
@@ -172,8 +175,16 @@ impl GatewayCore {
 
     /// The number of batches under way from which a further one must be worth while.
     fn eager_batches(&self) -> usize {
-        // Where the ack comes soon, what is reported meanwhile goes together: small batches cost both sides more than the wait.
-        if self.acks.is_some_and(|acks| acks.usual <= GATHER_MAX) { 1 } else { EAGER_BATCHES }
+        match self.acks {
+            None => EAGER_BATCHES,
+            // Where the ack comes soon, what is reported meanwhile goes together: small batches cost both sides more than the wait.
+            Some(acks) if acks.usual <= GATHER_MAX => 1,
+            // By the quickest ack, which measures distance: a node that is slow for its load must not get more small batches.
+            Some(acks) => {
+                let spaced = acks.quickest.as_micros() / EAGER_BATCH_SPACING.as_micros();
+                usize::try_from(spaced).unwrap_or(usize::MAX).clamp(EAGER_BATCHES, EAGER_BATCHES_MAX)
+            }
+        }
     }
 
     /// The messages of the batch from this place on do not fit into a frame with the others: they go with the next one.

@@ -1,0 +1,31 @@
+//! How many small batches go out without waiting for an ack.
+
+use std::time::Duration;
+
+use super::harness::{Bench, NaiveNode};
+
+/// Counts the single reports that are sent at once, after acks that took so many milliseconds.
+fn sent_without_waiting(acks_ms: &[u64]) -> usize {
+    let (mut bench, mut node) = (Bench::new(8 << 20, false), NaiveNode::default());
+    bench.connect();
+    for (value, ack_ms) in (0_i64..).zip(acks_ms) {
+        bench.report("label", "earlier", value).unwrap();
+        bench.attach(&mut node);
+        let batch = bench.take().unwrap();
+        bench.now += Duration::from_millis(*ack_ms);
+        bench.core.batch_acked(batch.class, batch.batch, node.take(&batch), bench.now);
+    }
+    let is_sent = |value: &i64| {
+        bench.report("label", "price", *value).unwrap();
+        bench.take().is_some()
+    };
+    (0..20).take_while(is_sent).count()
+}
+
+#[test]
+fn more_small_batches_are_under_way_on_a_long_line_but_not_to_a_busy_node() {
+    assert_eq!(sent_without_waiting(&[1, 1]), 1);
+    assert_eq!(sent_without_waiting(&[42, 45]), 4);
+    assert_eq!(sent_without_waiting(&[600, 600]), 6);
+    assert_eq!(sent_without_waiting(&[4, 80, 80, 80, 80, 80, 80]), 2);
+}
