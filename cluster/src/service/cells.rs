@@ -185,6 +185,8 @@ impl Cluster {
             return Err(Refusal::Invalid { message }.into());
         }
         let voters = self.voters_near(near).await?;
+        // Before the step that cannot be undone: a cell that is refused leaves the way back to the earlier release open.
+        self.inner.node.registry.new_cell(name.to_owned(), voters.clone())?;
         let others = self.other_nodes();
         self.raise_format().await?;
         for ClusterMember { name, replica, .. } in &others {
