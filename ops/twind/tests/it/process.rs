@@ -15,8 +15,18 @@ use crate::door::Door;
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The `twind` of this build.
+pub fn program() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_twind"))
+}
+
 pub fn twind(args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_twind"));
+    command_of(program(), args)
+}
+
+/// A command of this or another `twind`, which the test's own environment does not configure.
+fn command_of(program: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
     command.args(args).env_remove("RUST_LOG");
     without_traces(&mut command);
     for name in ["TWIND_STATE_KEY", "TWIND_STATE_KEY_FILE", "CREDENTIALS_DIRECTORY"] {
@@ -68,17 +78,17 @@ impl Twind {
     /// Starts a node on the QUIC address that gateways already know. While there was no node, another socket of this machine may have been
     /// given the port.
     pub fn start_at(data_dir: &Path, quic: &str, more: &[&str]) -> Self {
-        Self::start_at_logging(data_dir, quic, more, Stdio::null())
+        Self::start_program(program(), data_dir, quic, more, Stdio::null())
     }
 
-    /// Starts a node on this QUIC address, with its log going to `log`.
-    pub fn start_at_logging(data_dir: &Path, quic: &str, more: &[&str], log: impl Into<Stdio>) -> Self {
+    /// Starts this `twind` on this QUIC address, with its log going to `log`.
+    pub fn start_program(program: &Path, data_dir: &Path, quic: &str, more: &[&str], log: impl Into<Stdio>) -> Self {
         let begun = Instant::now();
         while let Err(error) = UdpSocket::bind(quic) {
             assert!(begun.elapsed() < TIMEOUT, "{quic} is taken: {error}");
             std::thread::sleep(Duration::from_millis(20));
         }
-        Self::spawn(data_dir, quic, more, log.into(), &[])
+        Self::run(Self::serve(program, data_dir, quic, more, log.into()), data_dir)
     }
 
     /// With a log that nobody reads.
@@ -107,11 +117,17 @@ impl Twind {
     }
 
     fn spawn(data_dir: &Path, quic: &str, more: &[&str], stderr: Stdio, variables: &[(&str, &OsStr)]) -> Self {
+        let mut command = Self::serve(program(), data_dir, quic, more, stderr);
+        command.envs(variables.iter().copied());
+        Self::run(command, data_dir)
+    }
+
+    fn serve(program: &Path, data_dir: &Path, quic: &str, more: &[&str], stderr: Stdio) -> Command {
         let dir = data_dir.to_str().unwrap();
         let http = if more.contains(&"--http") { &[][..] } else { &["--http", "127.0.0.1:0"] };
-        let mut command = twind(&["serve", "--data-dir", dir, "--quic", quic]);
-        command.args(http).args(more).envs(variables.iter().copied()).stderr(stderr);
-        Self::run(command, data_dir)
+        let mut command = command_of(program, &["serve", "--data-dir", dir, "--quic", quic]);
+        command.args(http).args(more).stderr(stderr);
+        command
     }
 
     /// Runs a node's command, which names this directory, and waits for its ready line.

@@ -37,6 +37,8 @@ pub fn built(name: &str) -> PathBuf {
 
 /// A gateway of a store, with a folder for its recordings.
 pub struct Simulator {
+    /// The `twin-sim` that is run.
+    pub program: PathBuf,
     folder: tempfile::TempDir,
     site: String,
     quic: String,
@@ -51,7 +53,12 @@ impl Simulator {
         assert_eq!(status, 201, "{credentials}");
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("gw.json"), credentials.to_string()).unwrap();
-        Self { folder, site: site.to_owned(), quic: node.ready["quic"].as_str().unwrap().to_owned() }
+        Self {
+            program: program().to_owned(),
+            folder,
+            site: site.to_owned(),
+            quic: node.ready["quic"].as_str().unwrap().to_owned(),
+        }
     }
 
     /// Prepares a simulator whose gateway has a certificate, generated here, instead of a secret.
@@ -68,14 +75,19 @@ impl Simulator {
             std::fs::write(folder.path().join(credentials[field].as_str().unwrap()), content).unwrap();
         }
         std::fs::write(folder.path().join("gw.json"), credentials.to_string()).unwrap();
-        Self { folder, site: site.to_owned(), quic: node.ready["quic"].as_str().unwrap().to_owned() }
+        Self {
+            program: program().to_owned(),
+            folder,
+            site: site.to_owned(),
+            quic: node.ready["quic"].as_str().unwrap().to_owned(),
+        }
     }
 
     /// A gateway that has credentials, and reaches its node there.
     pub fn of(credentials: &Credentials, nodes: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         credentials.save(folder.path().join("gw.json")).unwrap();
-        Self { folder, site: credentials.site.to_string(), quic: nodes.to_owned() }
+        Self { program: program().to_owned(), folder, site: credentials.site.to_string(), quic: nodes.to_owned() }
     }
 
     pub fn quic(&self) -> &str {
@@ -88,7 +100,7 @@ impl Simulator {
     }
 
     fn command(&self, rate: &str, files: &[&str]) -> Command {
-        let mut command = Command::new(program());
+        let mut command = Command::new(&self.program);
         command
             .current_dir(self.folder.path())
             .args(["replay", "--cluster", &self.quic, "--credentials", "gw.json", "--site", &self.site, "--rate", rate])
@@ -137,7 +149,7 @@ impl Simulator {
 
     /// Does something with the dead letters of the replays.
     pub fn dead_letters(&self, arguments: &[&str]) {
-        let mut command = Command::new(program());
+        let mut command = Command::new(&self.program);
         command.current_dir(self.folder.path()).arg("dead-letters").args(arguments).args(["--state", "gw.replay"]);
         let output = command.env_remove("RUST_LOG").output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -15,6 +15,7 @@ mod nearest_cell;
 mod new_lives;
 mod old_data;
 mod refused;
+mod released;
 pub mod reporting;
 mod restarts;
 mod steered;

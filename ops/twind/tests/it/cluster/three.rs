@@ -12,7 +12,7 @@ use twin_gateway::Credentials;
 use twin_wires::TestNetwork;
 
 use crate::ports::free_local;
-use crate::process::{Twind, twind};
+use crate::process::{Twind, program, twind};
 use crate::simulator::built;
 
 /// Longer than elections take on a machine that does much else.
@@ -78,6 +78,12 @@ pub fn free_udp() -> SocketAddr {
     free_local()
 }
 
+/// A free socket for a node, and the wire by which the others reach it.
+fn free_wire(wires: &TestNetwork) -> (SocketAddr, SocketAddr) {
+    let peer = free_udp();
+    (peer, wires.to(peer).unwrap())
+}
+
 fn log_beside(data_dir: &Path) -> File {
     File::options().create(true).append(true).open(data_dir.with_extension("log")).unwrap()
 }
@@ -85,6 +91,8 @@ fn log_beside(data_dir: &Path) -> File {
 /// A node, and how it is started again.
 pub struct Member {
     pub name: String,
+    /// The `twind` of its next start.
+    pub program: PathBuf,
     process: Option<Twind>,
     pub data_dir: PathBuf,
     /// The addresses that the node listens on, which stay the same over a restart.
@@ -97,13 +105,13 @@ pub struct Member {
 }
 
 impl Member {
-    fn start(name: &str, data_dir: PathBuf, wires: &TestNetwork, token: &str, more: &[&str]) -> Self {
-        let peer = free_udp();
-        Self::start_at((peer, wires.to(peer).unwrap()), name, data_dir, token, more)
+    /// With this socket for the other nodes, and where they reach it.
+    pub fn start_at(at: (SocketAddr, SocketAddr), name: &str, data_dir: PathBuf, token: &str, more: &[&str]) -> Self {
+        Self::start_program(program(), at, name, data_dir, token, more)
     }
 
-    /// With this socket for the other nodes, and where they reach it.
-    pub fn start_at(
+    fn start_program(
+        program: &Path,
         (peer, wire): (SocketAddr, SocketAddr),
         name: &str,
         data_dir: PathBuf,
@@ -113,11 +121,20 @@ impl Member {
         let (own, told) = (peer.to_string(), wire.to_string());
         let (http, quic) = (free_local().to_string(), free_local().to_string());
         let args = [&["--node-name", name, "--peer", &own, "--advertise-peer", &told, "--http", &http], more].concat();
-        let mut process = Twind::start_at_logging(&data_dir, &quic, &args, log_beside(&data_dir));
+        let mut process = Twind::start_program(program, &data_dir, &quic, &args, log_beside(&data_dir));
         if !token.is_empty() {
             token.clone_into(&mut process.token);
         }
-        Self { name: name.to_owned(), process: Some(process), data_dir, http, quic, peer, wire }
+        Self {
+            name: name.to_owned(),
+            program: program.to_owned(),
+            process: Some(process),
+            data_dir,
+            http,
+            quic,
+            peer,
+            wire,
+        }
     }
 
     pub fn process(&self) -> &Twind {
@@ -171,8 +188,7 @@ impl Member {
 
     /// From its next start on others reach it elsewhere.
     pub fn moves(&mut self, wires: &TestNetwork) {
-        self.peer = free_udp();
-        self.wire = wires.to(self.peer).unwrap();
+        (self.peer, self.wire) = free_wire(wires);
     }
 
     /// With its disk, at the addresses that it had.
@@ -186,7 +202,8 @@ impl Member {
         let (peer, wire) = (self.peer.to_string(), self.wire.to_string());
         let args = ["--node-name", &self.name, "--peer", &peer, "--advertise-peer", &wire, "--http", &self.http];
         let args = [&args, more].concat();
-        let mut process = Twind::start_at_logging(&self.data_dir, &self.quic, &args, log_beside(&self.data_dir));
+        let mut process =
+            Twind::start_program(&self.program, &self.data_dir, &self.quic, &args, log_beside(&self.data_dir));
         token.clone_into(&mut process.token);
         self.process = Some(process);
     }
@@ -213,15 +230,21 @@ impl Three {
 
     /// Starts three voters, each with these options too.
     pub fn start_with(first: Option<PathBuf>, options: &[&str]) -> Self {
+        Self::start_program(program(), first, options)
+    }
+
+    /// Starts three voters that run this `twind`.
+    pub fn start_program(program: &Path, first: Option<PathBuf>, options: &[&str]) -> Self {
         let (folder, wires) = (tempfile::tempdir().unwrap(), TestNetwork::new().unwrap());
         let first = first.unwrap_or_else(|| folder.path().join("n1"));
-        let founder = Member::start("n1", first, &wires, "", options);
+        let founder = Member::start_program(program, free_wire(&wires), "n1", first, "", options);
         let token = founder.process().token.clone();
         let mut three = Self { folder, wires, token, members: vec![founder] };
         for name in ["n2", "n3"] {
             let (at, file) = three.invitation(name);
             let more = [&["--join", &at, "--join-token-file", &file], options].concat();
-            let member = Member::start(name, three.folder.path().join(name), &three.wires, &three.token, &more);
+            let (wire, data_dir) = (free_wire(&three.wires), three.folder.path().join(name));
+            let member = Member::start_program(program, wire, name, data_dir, &three.token, &more);
             three.members.push(member);
         }
         three.whole();

@@ -1,0 +1,182 @@
+//! Programs of the previous release beside those of this build: its nodes are upgraded, and its gateways meet cells.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+use twin_visible_skip::skipped;
+
+use super::reporting::addresses;
+use super::three::{Three, answer, until};
+use crate::process::program;
+use crate::simulator::Simulator;
+
+/// Rows that a recording grows by in each step.
+const ROWS: u64 = 20;
+
+/// The folder with the previous release's programs; `None`: there is none, which is said.
+fn released() -> Option<PathBuf> {
+    let folder = std::env::var_os("TWINMESH_RELEASED").map(PathBuf::from);
+    if folder.is_none() {
+        skipped("the previous release: TWINMESH_RELEASED names no folder that `.ci/released` has filled");
+    }
+    folder
+}
+
+/// A released gateway that replays a growing recording, with the same outbox each time.
+struct GrowingReplay {
+    simulator: Simulator,
+    rows: u64,
+}
+
+impl GrowingReplay {
+    fn new(released: &Path, three: &Three, nodes: &str) -> Self {
+        let mut simulator = Simulator::of(&three.admit_gateway("replay"), nodes);
+        simulator.program = released.join("twin-sim");
+        Self { simulator, rows: 0 }
+    }
+
+    /// Reports further rows, and asserts that each row so far took effect once.
+    fn goes_on(&mut self, three: &Three) {
+        self.rows += ROWS;
+        let mut recording = "timestamp,speed\n".to_owned();
+        for row in 1..=self.rows {
+            writeln!(recording, "2026-01-01T00:{:02}:{:02}Z,{row}", row / 60, row % 60).unwrap();
+        }
+        self.simulator.recording("pump.csv", &recording);
+        let mut running = self.simulator.start("max", &["pump.csv"]);
+        until("the replay ends", || running.has_ended(), |has_ended| *has_ended);
+        let ended = running.ended();
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        let (_, twin) = answer(three.any(), "GET", "twins/pump", None);
+        let reported = &twin["properties"]["reported"];
+        assert_eq!((&reported["speed"], &reported["$version"]), (&json!(self.rows), &json!(self.rows + 1)), "{twin}");
+    }
+}
+
+/// Three released gateways on one LAN, each a process with one device. They are killed when this is dropped.
+struct LanStore(Vec<Child>);
+
+impl LanStore {
+    fn start(released: &Path, three: &Three, nodes: &str) -> Self {
+        let mut store = Self(Vec::new());
+        for place in ["0", "1", "2"] {
+            let file = three.folder.path().join(format!("lan-{place}.json"));
+            three.admit_gateway(&format!("lan-{place}")).save(&file).unwrap();
+            let mut gateway = Command::new(released.join("twin-sim"));
+            gateway.args(["store-gateway", "--cluster", nodes, "--place", place, "--of", "3", "--lan"]);
+            gateway.args(["--devices", "3", "--rate", "6", "--credentials"]).arg(file);
+            store.0.push(gateway.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        }
+        let one_uplink = json!({"enrolment": "open", "uplink": {"mode": "one"}});
+        assert_eq!(answer(three.any(), "PUT", "sites/store", Some(one_uplink)).0, 200);
+        store
+    }
+
+    /// Waits until one gateway carries the other two, and each device has reported again.
+    fn goes_on(&mut self, three: &Three) {
+        let has_proxy = |site: &Value| {
+            let via = format!("via {}", site["uplink"]["holder"].as_str().unwrap_or_default());
+            let gateways = site["gateways"].as_array().into_iter().flatten();
+            gateways.filter(|gateway| gateway["connected"] == true && gateway["link"] == *via).count() == 2
+        };
+        until("a proxy carries two followers", || answer(three.any(), "GET", "sites/store", None).1, has_proxy);
+        let versions = || -> Vec<u64> {
+            let (_, page) = answer(three.any(), "GET", "twins?site=store", None);
+            let twins = page["twins"].as_array().unwrap_or_else(|| panic!("{page}"));
+            let of_lan = twins.iter().filter(|twin| twin["deviceId"] != "pump");
+            of_lan.map(|twin| twin["properties"]["reported"]["$version"].as_u64().unwrap()).collect()
+        };
+        let before = until("all devices are attached", versions, |versions| versions.len() == 3);
+        until("all devices report", versions, |now| now.iter().zip(&before).all(|(now, before)| now > before));
+        assert!(self.0.iter_mut().all(|gateway| gateway.try_wait().unwrap().is_none()));
+    }
+}
+
+impl Drop for LanStore {
+    fn drop(&mut self) {
+        for gateway in &mut self.0 {
+            // Fails where it has ended.
+            let _ = gateway.kill();
+            let _ = gateway.wait();
+        }
+    }
+}
+
+/// Adds the cell `berlin`, and waits until the site `store` is in it.
+fn move_to_new_cell(three: &Three) {
+    let add = || {
+        three.any().request("POST", "cells", Some(json!({"name": "berlin", "near": "n2"})));
+        three.any().request("GET", "cells", None).1
+    };
+    until("there is a second cell", add, |cells| cells["cells"][1]["name"] == "berlin");
+    // Asked again where a busy machine has cancelled the move.
+    let place = || three.any().request("PUT", "sites/store", Some(json!({"place": {"cell": "berlin"}}))).1;
+    until("the site is there", place, |site| site["place"]["cell"] == "berlin" && site["place"]["moving"].is_null());
+}
+
+/// The position of the node that leads the cell `berlin`.
+fn leader_of_berlin(three: &Three) -> usize {
+    let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
+    let leader = until("a node leads the second cell", leader, Value::is_string);
+    three.members.iter().position(|member| leader == *member.name).unwrap()
+}
+
+fn restart_as(three: &mut Three, at: usize, program: &Path) {
+    three.members[at].stop();
+    program.clone_into(&mut three.members[at].program);
+    three.start_again(at);
+    three.whole();
+}
+
+#[test]
+fn a_released_cluster_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateways_run() {
+    let Some(released) = released() else { return };
+    let mut three = Three::start_program(&released.join("twind"), None, &[]);
+    let mut store = LanStore::start(&released, &three, &addresses(&three));
+    let mut replay = GrowingReplay::new(&released, &three, &addresses(&three));
+    let mut goes_on = |three: &Three| {
+        replay.goes_on(three);
+        store.goes_on(three);
+    };
+    goes_on(&three);
+    for at in [0, 1] {
+        restart_as(&mut three, at, program());
+        goes_on(&three);
+    }
+
+    // One node is not upgraded: a cell is refused, and the others can still go back.
+    let add = || {
+        three.any().request("POST", "nodes/n1/prefer", None);
+        three.any().request("POST", "cells", Some(json!({"name": "berlin"})))
+    };
+    let names_release = |problem: &Value| problem["detail"].as_str().is_some_and(|detail| detail.contains("upgrade"));
+    let (status, problem) = until("the cell is refused", add, |(_, problem)| names_release(problem));
+    assert!(status == 400 && problem["detail"].as_str().unwrap().contains("node n3"), "{problem}");
+    restart_as(&mut three, 0, &released.join("twind"));
+    goes_on(&three);
+
+    for at in [0, 2] {
+        restart_as(&mut three, at, program());
+    }
+    move_to_new_cell(&three);
+    goes_on(&three);
+    let leader = leader_of_berlin(&three);
+    three.members[leader].kill();
+    goes_on(&three);
+}
+
+#[test]
+fn released_gateways_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
+    let Some(released) = released() else { return };
+    let three = Three::start();
+    three.admit_gateway("unused");
+    move_to_new_cell(&three);
+    let (leader, active) = (leader_of_berlin(&three), three.active());
+    let leads_nothing = (0..3).find(|at| ![leader, active].contains(at)).unwrap();
+    let wrong = &three.members[leads_nothing].quic;
+    GrowingReplay::new(&released, &three, wrong).goes_on(&three);
+    LanStore::start(&released, &three, wrong).goes_on(&three);
+    assert_eq!(answer(three.any(), "GET", "sites/store", None).1["place"]["cell"], "berlin");
+}
