@@ -282,7 +282,7 @@ impl PeerLinks {
     }
 
     async fn connect(&self, to: ReplicaId, carries: TrafficKind) -> io::Result<Connection> {
-        let unknown = || io::Error::new(io::ErrorKind::NotFound, format!("no node is known that has replica {to}"));
+        let unknown = || io::Error::new(io::ErrorKind::NotFound, "the node is not among the members");
         let member = self.inner.nodes.by_replica(to).ok_or_else(unknown)?;
         let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{:?} has no address", member.peer));
         for addr in tokio::net::lookup_host(&member.peer).await? {
