@@ -45,7 +45,8 @@ pub use twin_consensus::PlantedBug;
 
 pub use cell::WillPage;
 pub use changes::{
-    ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, Job, PauseReason, RolloutWave, Rule, Share, Tally,
+    AzureJobFields, ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, ChangeTwinCounts, PauseReason, RolloutWave,
+    SiteChangeShare, WaveAdvanceRule,
 };
 pub use directory::CellChangeError;
 pub use directory::aws_certificates::ThingAccess;
@@ -62,9 +63,9 @@ pub use membership::{DiskView, GroupView, NodeView};
 pub use service::nearness::{AutoMovePauseGuard, CellDistance, PlacementExplanation, PlacementReason};
 pub use service::{
     AddressConflict, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, Cluster, ClusterOptions,
-    ClusterStats, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged, ExportCursor, ExportPage, ExportQuery,
-    GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow, MethodCall, MovePoint, MqttDevice,
-    NewGateway, PartialAnswer, PlacementView, QueryError, QueryPage, QueryRequest, QueryRow, Removal, RoundTrip,
+    ClusterStats, DeletionHandle, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged, ExportCursor, ExportPage,
+    ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow, MethodCall, MoveBreakpoint,
+    MqttDevice, NewGateway, PartialAnswer, PlacementView, QueryError, QueryPage, QueryRequest, QueryRow, RoundTrip,
     SiteAlarm, SiteCounts, SitePage, SiteView, StartError, TwinPage, TwinQuery, UnmetUplinkRequirement, UplinkView,
 };
 pub use twin_hash::twin_hash;

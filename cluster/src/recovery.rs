@@ -250,7 +250,7 @@ impl LineageRecovery {
 
 #[cfg(test)]
 mod tests {
-    use twin_core::fleet_change::{PropertyAfterChange, Touched};
+    use twin_core::fleet_change::{FleetChangedProperty, PropertyAfterChange};
     use twin_core::numbers::Incarnation;
     use twin_core::numbers::Version;
     use twin_core::path::Path;
@@ -323,7 +323,7 @@ mod tests {
         let over = ChangeRow { stage: ChangeStage::Completed, ..row };
         assert_eq!(restored(&over), over);
         let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));
-        let touched = |version| Touched {
+        let touched = |version| FleetChangedProperty {
             path: Path::from_keys(["price"]),
             left: PropertyAfterChange::Desired(Version::new(version)),
             before: None,

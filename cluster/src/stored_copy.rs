@@ -28,7 +28,7 @@ pub(crate) struct OfflineCellCopy {
 
 record! {
     /// The beginning of a part of a site that moves.
-    struct PartRows {
+    struct MovedPartRows {
         pub rows: Vec<RowChange>,
     }
 }
@@ -78,7 +78,7 @@ impl OfflineCellCopy {
 
     /// The row of a site that was on its way to this cell. It is in the first part that was copied.
     pub(crate) fn coming_site(&self, site: &SiteId) -> Result<Option<SiteRow>, RecoveryError> {
-        let part: Option<PartRows> =
+        let part: Option<MovedPartRows> =
             self.get(Family::Cluster, &cluster::site_part(site, u64::MAX - 1), "part of a site")?;
         let row = part.into_iter().flat_map(|part| part.rows).find(|row| row.family == Family::Site);
         Ok(row.and_then(|row| row.value).map(|row| decode("site", &row)).transpose()?)

@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, bail};
 
-use crate::bench::Bench;
-use crate::cli::{AllArgs, Size};
+use crate::bench::BenchmarkContext;
+use crate::cli::{AllArgs, RunSizeArgs};
 use crate::output::{check_files, print_table, render, say, write_json};
-use crate::plan::Plan;
+use crate::plan::BenchmarkPlan;
 use crate::scenarios::{SCENARIOS, Scenario};
 
 /// Prints what there is to measure.
@@ -20,13 +20,13 @@ pub(crate) fn list() {
 /// Measures, prints, writes; `false`: a scenario failed. A missed target is a figure, not a failure.
 pub(crate) fn run(args: &AllArgs) -> anyhow::Result<bool> {
     let plan = match &args.size {
-        Size { full: true, .. } => Plan::full(),
-        Size { tiny: true, .. } => Plan::tiny(),
-        Size { .. } => Plan::quick(),
+        RunSizeArgs { full: true, .. } => BenchmarkPlan::full(),
+        RunSizeArgs { tiny: true, .. } => BenchmarkPlan::tiny(),
+        RunSizeArgs { .. } => BenchmarkPlan::quick(),
     };
     let wanted = chosen(&args.only, args.size.full)?;
     check_files(args.json.as_deref(), args.svg_dir.as_deref())?;
-    let mut bench = Bench::new(plan, !args.no_peers, args.dir.as_deref())?;
+    let mut bench = BenchmarkContext::new(plan, !args.no_peers, args.dir.as_deref())?;
     bench.writes_per_s = args.w1_per_s.map(f64::from);
     say(format_args!("{}\n{} run: {} repeats", bench.machine, bench.plan.name, bench.plan.repeats));
     let begun = std::time::Instant::now();

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Runtime;
 
-use crate::document::Documents;
-use crate::machine::Machine;
-use crate::measure::{Arrivals, CpuUse};
+use crate::document::ReportDocuments;
+use crate::machine::MachineDescription;
+use crate::measure::{ArrivalSchedule, CpuUse};
 use crate::node_process::NodeSpec;
-use crate::output::{Figure, Plot, say, write_json};
-use crate::plan::Plan;
-use crate::scratch::Scratch;
+use crate::output::{MeasuredFigure, Plot, say, write_json};
+use crate::plan::BenchmarkPlan;
+use crate::scratch::ScratchDirectory;
 use crate::seeded::{SeededTwins, seed};
 
 /// Others may use this share of the machine before figures are called noisy.
@@ -23,19 +23,19 @@ const OTHERS_SHARE_MAX: f64 = 0.05;
 const STOLEN_SHARE_MAX: f64 = 0.02;
 
 /// A run of the harness.
-pub(crate) struct Bench {
-    pub(crate) plan: Plan,
+pub(crate) struct BenchmarkContext {
+    pub(crate) plan: BenchmarkPlan,
     pub(crate) runtime: Runtime,
-    pub(crate) machine: Machine,
+    pub(crate) machine: MachineDescription,
     /// Are peers wanted?
     pub(crate) peers: bool,
     /// The write rate that W1 measured in this run, or that was given instead, for scenarios that run at half of it.
     pub(crate) writes_per_s: Option<f64>,
-    pub(crate) figures: Vec<Figure>,
+    pub(crate) figures: Vec<MeasuredFigure>,
     pub(crate) plots: Vec<Plot>,
     pub(crate) notes: Vec<String>,
     noise: Vec<String>,
-    scratch: Scratch,
+    scratch: ScratchDirectory,
     bar: ProgressBar,
     /// The tenth of the work that [`Self::counting`] showed last.
     tenth: Cell<u64>,
@@ -44,15 +44,15 @@ pub(crate) struct Bench {
     seeded: BTreeMap<u64, (NodeSpec, Arc<SeededTwins>)>,
 }
 
-impl Bench {
-    pub(crate) fn new(plan: Plan, peers: bool, dir: Option<&Path>) -> anyhow::Result<Self> {
-        let scratch = Scratch::new(dir)?;
+impl BenchmarkContext {
+    pub(crate) fn new(plan: BenchmarkPlan, peers: bool, dir: Option<&Path>) -> anyhow::Result<Self> {
+        let scratch = ScratchDirectory::new(dir)?;
         let bar = ProgressBar::new_spinner();
         if let Ok(style) = ProgressStyle::with_template("{spinner} {elapsed} {prefix} {msg}") {
             bar.set_style(style);
         }
         Ok(Self {
-            machine: Machine::look(scratch.path()),
+            machine: MachineDescription::look(scratch.path()),
             runtime: tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("load").build()?,
             plan,
             peers,
@@ -98,8 +98,8 @@ impl Bench {
     }
 
     /// An open loop at this rate, as long as the plan says.
-    pub(crate) fn arrivals(&self, per_s: f64, lanes: usize) -> Arrivals {
-        Arrivals { per_s, warm_up: self.plan.warm_up, lasting: self.plan.slice, lanes }
+    pub(crate) fn arrivals(&self, per_s: f64, lanes: usize) -> ArrivalSchedule {
+        ArrivalSchedule { per_s, warm_up: self.plan.warm_up, lasting: self.plan.slice, lanes }
     }
 
     /// Prints something past the progress bar.
@@ -127,7 +127,12 @@ impl Bench {
 
     /// A node that does not run and has this many registered twins in `site`. Made once in a run; a second call gets the same
     /// directory with whatever happened in it since.
-    pub(crate) fn seeded(&mut self, site: &str, twins: u64, documents: &Arc<Documents>) -> anyhow::Result<NodeSpec> {
+    pub(crate) fn seeded(
+        &mut self,
+        site: &str,
+        twins: u64,
+        documents: &Arc<ReportDocuments>,
+    ) -> anyhow::Result<NodeSpec> {
         Ok(self.seeded_twins(site, twins, documents)?.0)
     }
 
@@ -136,7 +141,7 @@ impl Bench {
         &mut self,
         site: &str,
         twins: u64,
-        documents: &Arc<Documents>,
+        documents: &Arc<ReportDocuments>,
     ) -> anyhow::Result<(NodeSpec, Arc<SeededTwins>)> {
         if let Some(seeded) = self.seeded.get(&twins) {
             return Ok(seeded.clone());

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use twin_cluster::PlantedBug;
 
-use crate::audit::Kind;
-use crate::cluster::Fault;
-use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningArgs, StoreArgs};
-use crate::cluster::cells::args::{CellLoadArgs, NearestArgs, RepeatedArgs};
-use crate::links::args::{LinksArgs, WaysArgs};
-use crate::member::Member;
+use crate::audit::GatewayProcessConfig;
+use crate::cluster::NodeFault;
+use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningNodeArgs, StoreArgs};
+use crate::cluster::cells::args::{CellLoadArgs, NearestCellArgs, RepeatedRunArgs};
+use crate::links::args::{LinkComparisonArgs, LinksArgs};
+use crate::member::ClusterMemberArgs;
 use crate::mqtt::args::{MqttArgs, MqttAuditArgs};
 
 /// Measures Twinmesh, and kills it to see what it loses.
@@ -31,13 +31,13 @@ pub(crate) enum Command {
     /// The longest write while the active one of three nodes gives its lead away under load
     Drain(DrainArgs),
     /// What the others keep of their rate when a standby comes back that was away
-    Returning(ReturningArgs),
+    Returning(ReturningNodeArgs),
     /// How long a third node takes to join a cluster of many twins, and what its clients notice
     Join(JoinArgs),
     /// The longest write while a store moves between cells under load
-    SiteMove(RepeatedArgs),
+    SiteMove(RepeatedRunArgs),
     /// How long a store waits when the leader of its cell is killed, and what the store of another cell notices
-    CellFailover(RepeatedArgs),
+    CellFailover(RepeatedRunArgs),
     /// CPU of the busiest node for an update with several cells, beside that with one
     CellLoad(CellLoadArgs),
     /// Memory and CPU that a further cell takes of an idle node
@@ -45,13 +45,13 @@ pub(crate) enum Command {
     /// The ack of a store beside one of three distant nodes, by the place of its cell's leader and voters
     CellDistance(StoreArgs),
     /// Stores with lines of 5 to 80 ms find their nearest cell: the ack before and after
-    Nearest(NearestArgs),
+    Nearest(NearestCellArgs),
     /// How long the gateways of a store wait when the one that holds their uplink is killed or hangs
     Uplink(UplinkArgs),
     /// The longest write while the uplink of a store goes to another gateway as planned
     HandOver(LinksArgs),
     /// A store with a link for each gateway, with one for all, and over TCP: the same traffic, the most that each carries, and quiet
-    Ways(WaysArgs),
+    Ways(LinkComparisonArgs),
     /// A gateway with much to say behind a thin line, and what the others notice
     Backlog(LinksArgs),
     /// Kills a node under reports over MQTT and counts what had a PUBACK and is missing
@@ -90,7 +90,7 @@ pub(crate) enum Command {
 
 /// Whom the audit kills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Who {
+pub(crate) enum KillTarget {
     Node,
     Gateway,
     Both,
@@ -98,12 +98,12 @@ pub(crate) enum Who {
 
 /// A bug that the node is given, to show that the audit finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Plant {
+pub(crate) enum PlantedBugArg {
     AckBeforeCommit,
     ReadWithoutProof,
 }
 
-impl Plant {
+impl PlantedBugArg {
     /// As the command line says it.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -113,11 +113,11 @@ impl Plant {
     }
 }
 
-impl From<Plant> for PlantedBug {
-    fn from(plant: Plant) -> Self {
+impl From<PlantedBugArg> for PlantedBug {
+    fn from(plant: PlantedBugArg) -> Self {
         match plant {
-            Plant::AckBeforeCommit => Self::AckBeforeCommit,
-            Plant::ReadWithoutProof => Self::ReadWithoutProof,
+            PlantedBugArg::AckBeforeCommit => Self::AckBeforeCommit,
+            PlantedBugArg::ReadWithoutProof => Self::ReadWithoutProof,
         }
     }
 }
@@ -143,14 +143,14 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "X")]
     pub(crate) seed: Option<u64>,
     /// Whom to kill
-    #[arg(long, value_enum, default_value_t = Who::Both)]
-    pub(crate) who: Who,
+    #[arg(long, value_enum, default_value_t = KillTarget::Both)]
+    pub(crate) who: KillTarget,
     /// Give the node a bug that the audit must find
     #[arg(long, value_enum, value_name = "BUG")]
-    pub(crate) plant: Option<Plant>,
+    pub(crate) plant: Option<PlantedBugArg>,
     /// Only this happens to the nodes of a cluster, such as `hanging`, `full` or `set-back`; may be given several times
     #[arg(long, value_name = "FAULT")]
-    pub(crate) fault: Vec<Fault>,
+    pub(crate) fault: Vec<NodeFault>,
     /// Gateways, each a process
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) gateways: u32,
@@ -164,8 +164,8 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     /// The configuration of each gateway.
-    pub(crate) fn kind(&self) -> Kind {
-        Kind { devices: self.devices, ..Kind::default() }
+    pub(crate) fn kind(&self) -> GatewayProcessConfig {
+        GatewayProcessConfig { devices: self.devices, ..GatewayProcessConfig::default() }
     }
 }
 
@@ -188,7 +188,7 @@ pub(crate) struct UplinkArgs {
 /// How much `all` measures.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Size {
+pub(crate) struct RunSizeArgs {
     /// At most 5 minutes
     #[arg(long)]
     pub(crate) quick: bool,
@@ -203,7 +203,7 @@ pub(crate) struct Size {
 #[derive(Debug, Args)]
 pub(crate) struct AllArgs {
     #[command(flatten)]
-    pub(crate) size: Size,
+    pub(crate) size: RunSizeArgs,
     /// Only these scenarios, as `list` names them
     #[arg(long, value_name = "W1,W2", value_delimiter = ',')]
     pub(crate) only: Vec<String>,
@@ -355,9 +355,9 @@ pub(crate) struct NodeArgs {
     #[arg(long)]
     pub(crate) mqtt: Option<SocketAddr>,
     #[command(flatten)]
-    pub(crate) member: Member,
+    pub(crate) member: ClusterMemberArgs,
     #[arg(long, value_enum)]
-    pub(crate) plant: Option<Plant>,
+    pub(crate) plant: Option<PlantedBugArg>,
     /// Seals what is on the disk, with a key that everybody knows
     #[arg(long)]
     pub(crate) sealed: bool,
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn a_planted_bug_is_named_as_the_command_line_takes_it() {
-        for plant in Plant::value_variants() {
+        for plant in PlantedBugArg::value_variants() {
             assert_eq!(plant.to_possible_value().unwrap().get_name(), plant.name());
         }
     }

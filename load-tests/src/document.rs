@@ -40,12 +40,12 @@ pub(crate) fn document(size_bytes: usize, number: u64) -> Value {
 
 /// Documents made beforehand, as values for the SDK and as JSON for peers.
 #[derive(Debug)]
-pub(crate) struct Documents {
+pub(crate) struct ReportDocuments {
     values: Vec<Arc<Value>>,
     json: Vec<Vec<u8>>,
 }
 
-impl Documents {
+impl ReportDocuments {
     pub(crate) fn prepare(size_bytes: usize) -> anyhow::Result<Arc<Self>> {
         let values: Vec<Arc<Value>> =
             (0..PREPARED as u64).map(|number| Arc::new(document(size_bytes, number))).collect();
@@ -65,7 +65,7 @@ impl Documents {
         Arc::new(members.keys().filter_map(|key| gateway.property(&format!("/{key}")).ok()).collect())
     }
 
-    /// As [`Documents::value`], property by property.
+    /// As [`ReportDocuments::value`], property by property.
     pub(crate) fn update(&self, number: u64, device: TwinId, properties: &[Property]) -> Update {
         let mut update = Update::with_capacity(device, 256);
         if let Value::Object(members) = &*self.values[number as usize % PREPARED] {
@@ -94,14 +94,14 @@ mod tests {
         for number in [1, 77, 12_345_678] {
             assert_eq!(compact_len(&document(300, number)), 300);
         }
-        let documents = Documents::prepare(300).unwrap();
+        let documents = ReportDocuments::prepare(300).unwrap();
         assert!((0..200).all(|number| documents.json(number).len() == 300));
     }
 
     #[test]
     fn two_in_a_row_differ() {
         assert_ne!(document(300, 7), document(300, 8));
-        let documents = Documents::prepare(300).unwrap();
+        let documents = ReportDocuments::prepare(300).unwrap();
         assert!((0..200).all(|number| documents.value(number) != documents.value(number + 1)));
     }
 }

@@ -9,25 +9,25 @@ use futures_util::future::join_all;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Lan, Options, Property, Report};
 
-use crate::document::Documents;
-use crate::measure::{Client, Done, Due};
+use crate::document::ReportDocuments;
+use crate::measure::{ClosedLoopClient, CompletionRecorder, ScheduledArrival};
 use crate::plan::BATCH;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// How long connecting, attaching and draining may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A gateway of the fleet, with its devices.
 #[derive(Clone)]
-pub(crate) struct Member {
+pub(crate) struct FleetGateway {
     pub(crate) gateway: Gateway,
     pub(crate) devices: Arc<Vec<TwinId>>,
 }
 
 /// All of them.
-pub(crate) struct Fleet {
-    pub(crate) members: Vec<Member>,
-    documents: Arc<Documents>,
+pub(crate) struct GatewayFleet {
+    pub(crate) members: Vec<FleetGateway>,
+    documents: Arc<ReportDocuments>,
 }
 
 /// How a fleet is opened.
@@ -47,7 +47,7 @@ pub(crate) struct FleetOptions {
 
 /// An open site with this many more gateways, and their credentials.
 pub(crate) fn credentials(
-    rest: &Rest,
+    rest: &NodeRestClient,
     site: &str,
     prefix: &str,
     dir: &Path,
@@ -63,9 +63,9 @@ pub(crate) fn credentials(
     credentials.collect()
 }
 
-impl Fleet {
+impl GatewayFleet {
     /// Opens the gateways. Needs a runtime around it.
-    pub(crate) fn open(options: FleetOptions, documents: &Arc<Documents>) -> anyhow::Result<Self> {
+    pub(crate) fn open(options: FleetOptions, documents: &Arc<ReportDocuments>) -> anyhow::Result<Self> {
         let FleetOptions { node, credentials, dir, prefix, devices, on_lan } = options;
         let members = credentials.into_iter().enumerate().map(|(number, credentials)| {
             let mut options = Options::new(node.as_str(), credentials, dir.join(format!("outbox-{number}")));
@@ -75,13 +75,13 @@ impl Fleet {
             options.lan = on_lan.then(|| Lan::new("127.0.0.1:0"));
             let device = |at| anyhow::Ok(TwinId::new(&format!("hot-{prefix}-{number}-{at}"))?);
             let devices = (0..devices).map(device).collect::<anyhow::Result<_>>()?;
-            Ok(Member { gateway: Gateway::open(options)?, devices: Arc::new(devices) })
+            Ok(FleetGateway { gateway: Gateway::open(options)?, devices: Arc::new(devices) })
         });
         Ok(Self { members: members.collect::<anyhow::Result<_>>()?, documents: Arc::clone(documents) })
     }
 
     /// The documents that the fleet's devices report.
-    pub(crate) fn documents(&self) -> &Arc<Documents> {
+    pub(crate) fn documents(&self) -> &Arc<ReportDocuments> {
         &self.documents
     }
 
@@ -90,7 +90,7 @@ impl Fleet {
         for member in &self.members {
             member.devices.iter().try_for_each(|device| member.gateway.attach(device))?;
         }
-        let attached = |member: &Member| member.gateway.status().attached >= member.devices.len() as u64;
+        let attached = |member: &FleetGateway| member.gateway.status().attached >= member.devices.len() as u64;
         self.until("the devices are not attached", attached).await
     }
 
@@ -99,7 +99,7 @@ impl Fleet {
         self.until("the gateways are not connected", |member| member.gateway.status().connected).await
     }
 
-    async fn until(&self, complaint: &str, holds: impl Fn(&Member) -> bool) -> anyhow::Result<()> {
+    async fn until(&self, complaint: &str, holds: impl Fn(&FleetGateway) -> bool) -> anyhow::Result<()> {
         let begun = Instant::now();
         while let Some(member) = self.members.iter().find(|member| !holds(member)) {
             if begun.elapsed() > PATIENCE {
@@ -122,14 +122,14 @@ impl Fleet {
     }
 
     /// Clients for a closed loop of reports, `in_flight` updates of each gateway at a time in calls of `batch`, or of all of them.
-    pub(crate) fn reporters(&self, batch: u32, in_flight: u32, by: By) -> Vec<Reporter> {
+    pub(crate) fn reporters(&self, batch: u32, in_flight: u32, by: ReportStyle) -> Vec<ClosedLoopReporter> {
         let batch = batch.min(in_flight);
-        let of_member = |member: &Member| {
+        let of_member = |member: &FleetGateway| {
             let devices = member.devices.len();
             let workers = ((in_flight / batch) as usize).clamp(1, devices.max(1));
-            let properties = matches!(by, By::Properties).then(|| self.documents.properties(&member.gateway));
+            let properties = matches!(by, ReportStyle::Properties).then(|| self.documents.properties(&member.gateway));
             // Each has its own devices, so that a device's updates come one after the other.
-            let reporter = |worker| Reporter {
+            let reporter = |worker| ClosedLoopReporter {
                 gateway: member.gateway.clone(),
                 devices: member.devices.iter().skip(worker).step_by(workers).cloned().collect(),
                 documents: Arc::clone(&self.documents),
@@ -147,8 +147,8 @@ impl Fleet {
     pub(crate) fn report_due(
         &self,
         lane: usize,
-        group: Vec<Due>,
-        done: Done,
+        group: Vec<ScheduledArrival>,
+        done: CompletionRecorder,
     ) -> impl Future<Output = anyhow::Result<()>> + Send + 'static {
         let member = self.members[lane % self.members.len()].clone();
         let documents = Arc::clone(&self.documents);
@@ -204,7 +204,7 @@ impl Fleet {
 
 /// How reports are said to the SDK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
+pub(crate) enum ReportStyle {
     /// As documents: `report_all`.
     Documents,
     /// As prepared properties, its cheapest way: `update_all`.
@@ -212,17 +212,17 @@ pub(crate) enum By {
 }
 
 /// A client that reports in a closed loop.
-pub(crate) struct Reporter {
+pub(crate) struct ClosedLoopReporter {
     gateway: Gateway,
     devices: Vec<TwinId>,
-    documents: Arc<Documents>,
+    documents: Arc<ReportDocuments>,
     /// `None`: documents are reported, whose paths the SDK finds each time.
     properties: Option<Arc<Vec<Property>>>,
     next: usize,
     batch: usize,
 }
 
-impl Client for Reporter {
+impl ClosedLoopClient for ClosedLoopReporter {
     async fn step(&mut self) -> anyhow::Result<u64> {
         if let Some(properties) = &self.properties {
             let updates = (self.next..self.next + self.batch).map(|number| {

@@ -17,13 +17,13 @@ use twin_transports::limits::FRAME_BYTES_MAX;
 
 /// A gateway's identity besides its name: its outbox, and how often that was opened.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Run {
+pub(crate) struct GatewayBootIdentity {
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) boot_nonce: [u8; 16],
 }
 
-impl Run {
+impl GatewayBootIdentity {
     /// A fresh, random identity.
     pub(crate) fn random() -> Self {
         Self { outbox: OutboxId(rand::random()), boot: Boot::new(1), boot_nonce: rand::random() }
@@ -31,19 +31,19 @@ impl Run {
 }
 
 /// An open session; over when dropped.
-pub(crate) struct HandSession {
+pub(crate) struct RawGatewaySession {
     pub(crate) connection: Connection,
     pub(crate) control: (FrameWriter<SendStream>, FrameReader<RecvStream>),
     requests: u64,
 }
 
-impl HandSession {
+impl RawGatewaySession {
     /// Connects and says who it is.
     pub(crate) async fn open(
         endpoint: &Endpoint,
         node: SocketAddr,
         credentials: &Credentials,
-        run: Run,
+        run: GatewayBootIdentity,
         agent: String,
     ) -> anyhow::Result<Self> {
         let connection = connect(endpoint, node, credentials).await?;

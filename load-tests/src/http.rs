@@ -7,10 +7,10 @@ use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::measure::Client;
+use crate::measure::ClosedLoopClient;
 
 /// A connection with the prepared requests that it sends in turn.
-pub(crate) struct HttpGets {
+pub(crate) struct HttpGetClient {
     stream: TcpStream,
     requests: Vec<Vec<u8>>,
     next: usize,
@@ -22,7 +22,7 @@ pub(crate) fn get_request(addr: SocketAddr, path: &str, token: &str) -> Vec<u8> 
     format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\nAuthorization: Bearer {token}\r\n\r\n").into_bytes()
 }
 
-impl HttpGets {
+impl HttpGetClient {
     pub(crate) async fn connect(addr: SocketAddr, requests: Vec<Vec<u8>>) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
@@ -46,7 +46,7 @@ impl HttpGets {
     }
 }
 
-impl Client for HttpGets {
+impl ClosedLoopClient for HttpGetClient {
     async fn step(&mut self) -> anyhow::Result<u64> {
         self.get().await?;
         Ok(1)

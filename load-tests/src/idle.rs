@@ -10,15 +10,15 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options, Report};
 
 use crate::cli::IdleArgs;
-use crate::cluster::Members;
+use crate::cluster::ClusterNodes;
 use crate::document::document;
 use crate::fleet::credentials;
-use crate::machine::Machine;
+use crate::machine::MachineDescription;
 use crate::measure::procfs::resident_bytes;
-use crate::measure::{CpuWatch, Spread, Ticker};
+use crate::measure::{CpuTimeMeter, MachineStallDetector, MedianWithRange};
 use crate::node_process::NodeSpec;
 use crate::output::{check_files, say};
-use crate::scratch::Scratch;
+use crate::scratch::ScratchDirectory;
 
 /// A node shall be ready within this.
 const READY_MS_MAX: f64 = 100.0;
@@ -38,18 +38,18 @@ const DOCUMENT_BYTES: usize = 300;
 const BATCH: usize = 500;
 
 #[derive(Debug, Serialize)]
-struct Figures {
-    machine: Machine,
+struct IdleNodeFigures {
+    machine: MachineDescription,
     starts: u32,
     twins: u32,
-    ready_empty_ms: Spread,
-    ready_after_kill_ms: Spread,
+    ready_empty_ms: MedianWithRange,
+    ready_after_kill_ms: MedianWithRange,
     idle_empty_bytes: f64,
     idle_after_kill_bytes: f64,
     /// Of both standbys of a cluster.
-    standby_bytes: Spread,
+    standby_bytes: MedianWithRange,
     /// Share of a core that each takes.
-    standby_core: Spread,
+    standby_core: MedianWithRange,
     /// Longest time that the machine itself stood still.
     stood_still_ms: f64,
     met: bool,
@@ -58,8 +58,8 @@ struct Figures {
 /// Measures and prints; `false`: a target of a release build is missed.
 pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
     check_files(args.json.as_deref(), None)?;
-    let scratch = Scratch::new(args.dir.as_deref())?;
-    let (ticker, begun) = (Ticker::begin(), Instant::now());
+    let scratch = ScratchDirectory::new(args.dir.as_deref())?;
+    let (ticker, begun) = (MachineStallDetector::begin(), Instant::now());
     let bar = ProgressBar::new(u64::from(args.starts) * 2);
     let mut empty = Vec::new();
     let mut idle_empty_bytes = 0.0;
@@ -92,15 +92,15 @@ pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
     drop(node);
     let (standby_bytes, standby_core) = standbys(args, &scratch)?;
     bar.finish_and_clear();
-    let (ready_empty_ms, ready_after_kill_ms) = (Spread::of(empty), Spread::of(full));
+    let (ready_empty_ms, ready_after_kill_ms) = (MedianWithRange::of(empty), MedianWithRange::of(full));
     let met = ready_empty_ms.median < READY_MS_MAX
         && ready_after_kill_ms.median < READY_MS_MAX
         && idle_empty_bytes < IDLE_BYTES_MAX
         && idle_after_kill_bytes < IDLE_BYTES_MAX
         && standby_bytes.max <= STANDBY_BYTES_MAX
         && standby_core.max <= STANDBY_CORE_MAX;
-    let figures = Figures {
-        machine: Machine::look(scratch.path()),
+    let figures = IdleNodeFigures {
+        machine: MachineDescription::look(scratch.path()),
         starts: args.starts,
         twins: args.twins,
         ready_empty_ms,
@@ -122,21 +122,21 @@ pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
 }
 
 /// Resident bytes of the standbys of three nodes when nothing happens, and the share of a core that they take.
-fn standbys(args: &IdleArgs, scratch: &Scratch) -> anyhow::Result<(Spread, Spread)> {
+fn standbys(args: &IdleArgs, scratch: &ScratchDirectory) -> anyhow::Result<(MedianWithRange, MedianWithRange)> {
     let dir = scratch.path().join("cluster");
     std::fs::create_dir(&dir)?;
-    let members = Members::start(NodeSpec::new(args.twind.clone(), dir.join("n1")), None)?;
+    let members = ClusterNodes::start(NodeSpec::new(args.twind.clone(), dir.join("n1")), None)?;
     std::thread::sleep(IDLE_FOR);
     let pids = members.pids(members.active()?).split_off(1);
-    let watch = CpuWatch::begin(&pids)?;
+    let watch = CpuTimeMeter::begin(&pids)?;
     std::thread::sleep(STANDBY_LOOK);
     let used = watch.end()?;
     let bytes = pids.iter().map(|pid| Ok(resident_bytes(*pid)? as f64)).collect::<anyhow::Result<Vec<f64>>>()?;
-    Ok((Spread::of(bytes), Spread::of(used.pids_s.iter().map(|seconds| seconds / used.lasted_s))))
+    Ok((MedianWithRange::of(bytes), MedianWithRange::of(used.pids_s.iter().map(|seconds| seconds / used.lasted_s))))
 }
 
 /// Gives the node twins, through a gateway.
-fn fill(spec: &NodeSpec, scratch: &Scratch, twins: u32) -> anyhow::Result<()> {
+fn fill(spec: &NodeSpec, scratch: &ScratchDirectory, twins: u32) -> anyhow::Result<()> {
     let credentials = credentials(&spec.rest()?, "idle", "gateway", scratch.path(), 1)?;
     let credentials = credentials.into_iter().next().context("no gateway")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -154,7 +154,7 @@ fn fill(spec: &NodeSpec, scratch: &Scratch, twins: u32) -> anyhow::Result<()> {
     })
 }
 
-impl fmt::Display for Figures {
+impl fmt::Display for IdleNodeFigures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { machine, starts, twins, .. } = self;
         writeln!(f, "{machine}\nmedian (lowest .. highest) of {starts} starts; from spawn to ready line\n")?;
@@ -172,11 +172,11 @@ impl fmt::Display for Figures {
         )?;
         let name = format!("resident after 5 s idle, {twins} twins, MB");
         writeln!(f, "{name:<44} {:<28} < {target}", megabytes(self.idle_after_kill_bytes))?;
-        let Spread { median, min, max } = self.standby_bytes;
-        let resident = Spread { median: median / 1e6, min: min / 1e6, max: max / 1e6 };
+        let MedianWithRange { median, min, max } = self.standby_bytes;
+        let resident = MedianWithRange { median: median / 1e6, min: min / 1e6, max: max / 1e6 };
         writeln!(f, "{:<44} {resident:<28} <= {}", "an idle standby, resident, MB", megabytes(STANDBY_BYTES_MAX))?;
-        let Spread { median, min, max } = self.standby_core;
-        let percent = Spread { median: median * 100.0, min: min * 100.0, max: max * 100.0 };
+        let MedianWithRange { median, min, max } = self.standby_core;
+        let percent = MedianWithRange { median: median * 100.0, min: min * 100.0, max: max * 100.0 };
         writeln!(f, "{:<44} {percent:<28} <= {}", "an idle standby, % of a core", STANDBY_CORE_MAX * 100.0)?;
         writeln!(f, "{:<44} {:.0}", "longest standstill of the machine itself, ms", self.stood_still_ms)?;
         write!(f, "{}", if self.met { "met" } else { "NOT MET" })

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 /// The machine that the figures were measured on.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Machine {
+pub(crate) struct MachineDescription {
     cores: usize,
     cpu: String,
     kernel: String,
@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     release_build: bool,
 }
 
-impl Machine {
+impl MachineDescription {
     /// Looks around; what cannot be known is `unknown`.
     pub(crate) fn look(data: &Path) -> Self {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -34,7 +34,7 @@ impl Machine {
     }
 }
 
-impl fmt::Display for Machine {
+impl fmt::Display for MachineDescription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let build = if self.release_build { "release" } else { "DEBUG build: figures mean nothing" };
         let memory_gb = self.memory_bytes as f64 / 1e9;

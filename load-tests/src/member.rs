@@ -11,7 +11,7 @@ use twin_node::{JoinOptions, PeerOptions};
 
 /// Where a node speaks to others, and whom it joins. Without `peer` it is a node by itself.
 #[derive(Clone, Debug, Default, Args)]
-pub(crate) struct Member {
+pub(crate) struct ClusterMemberArgs {
     #[arg(long, requires = "peer")]
     pub(crate) node_name: Option<String>,
     #[arg(long)]
@@ -26,7 +26,7 @@ pub(crate) struct Member {
     pub(crate) join_token_file: Option<PathBuf>,
 }
 
-impl Member {
+impl ClusterMemberArgs {
     /// Appends itself to a node's command line.
     pub(crate) fn append_to(&self, command: &mut Command) {
         let addr = |addr: Option<SocketAddr>| addr.map(|addr| addr.to_string().into());

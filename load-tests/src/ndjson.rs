@@ -49,7 +49,7 @@ pub(crate) async fn batch(
         anyhow::Ok(())
     };
     let read = async {
-        let (mut results, mut input) = (Results::default(), Vec::new());
+        let (mut results, mut input) = (BatchResultReader::default(), Vec::new());
         while !results.ended {
             if recv.read_buf(&mut input).await? == 0 {
                 bail!("the node closed the connection after {} results", results.done);
@@ -65,7 +65,7 @@ pub(crate) async fn batch(
 
 /// Reads a chunked answer as it comes.
 #[derive(Default)]
-struct Results {
+struct BatchResultReader {
     head_read: bool,
     ended: bool,
     /// Of a line whose end has not come.
@@ -73,7 +73,7 @@ struct Results {
     done: u64,
 }
 
-impl Results {
+impl BatchResultReader {
     /// Takes what is whole; how many bytes that was.
     fn take(&mut self, input: &[u8]) -> anyhow::Result<usize> {
         let mut taken = 0;
@@ -127,11 +127,11 @@ mod tests {
         let body = b"1a\r\n{\"id\":\"a\",\"status\":200}\n{\"\r\n17\r\nid\":\"b\",\"status\":200}\n\n\r\n0\r\n\r\n";
         let whole = [HEAD, &body[..body.len()]].concat();
         // The empty line above is not a result, and must be an error.
-        let mut results = Results::default();
+        let mut results = BatchResultReader::default();
         assert!(results.take(&whole).is_err());
         let body = b"1a\r\n{\"id\":\"a\",\"status\":200}\n{\"\r\n16\r\nid\":\"b\",\"status\":200}\n\r\n0\r\n\r\n";
         let whole = [HEAD, &body[..]].concat();
-        let mut results = Results::default();
+        let mut results = BatchResultReader::default();
         let mut input = Vec::new();
         for byte in &whole {
             input.push(*byte);
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_refused_item_is_an_error() {
-        let mut results = Results { head_read: true, ..Results::default() };
+        let mut results = BatchResultReader { head_read: true, ..BatchResultReader::default() };
         assert!(results.take(b"1c\r\n{\"id\":\"a\",\"status\":404,\"x\":\n\r\n").is_err());
     }
 }

@@ -12,7 +12,7 @@ use twin_node::telemetry::{self, Telemetry, TelemetryOptions};
 use twin_node::{Node, NodeOptions, NodeStopReason, StateKey};
 
 use crate::cli::NodeArgs;
-use crate::planted_disk::{DiskIs, PlantedDisk};
+use crate::planted_disk::{DiskCondition, PlantedDisk};
 
 /// The word on standard input that makes a node stop as an operator's signal would.
 pub(crate) const STOP: &str = "stop";
@@ -50,7 +50,7 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
                 });
             } else if line == CHATTER[1] {
                 chatters.store(false, Ordering::Relaxed);
-            } else if let Some(is) = DiskIs::from_word(&line) {
+            } else if let Some(is) = DiskCondition::from_word(&line) {
                 commanded.becomes(is);
             }
         }

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::Plant;
-use crate::member::Member;
+use crate::cli::PlantedBugArg;
+use crate::member::ClusterMemberArgs;
 use crate::node::{CHATTER, STOP};
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// How long a start may take before it counts as hanging; a debug build on a busy machine needs seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -41,9 +41,9 @@ pub(crate) struct NodeSpec {
     /// The MQTT address, with port 0 at the first start; `None` disables MQTT.
     pub(crate) mqtt: Option<SocketAddr>,
     /// The node's cluster options; empty for a node by itself.
-    pub(crate) member: Member,
+    pub(crate) member: ClusterMemberArgs,
     /// The bug it is given.
-    pub(crate) plant: Option<Plant>,
+    pub(crate) plant: Option<PlantedBugArg>,
     /// Is what it writes sealed?
     pub(crate) sealed: bool,
     /// The rate of a planted memory leak.
@@ -55,7 +55,7 @@ impl NodeSpec {
     pub(crate) fn new(twind: Option<PathBuf>, data_dir: PathBuf) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let log = data_dir.with_extension("log");
-        let member = Member::default();
+        let member = ClusterMemberArgs::default();
         Self {
             twind,
             data_dir,
@@ -154,9 +154,9 @@ impl NodeSpec {
     }
 
     /// The REST of the node that was started.
-    pub(crate) fn rest(&self) -> anyhow::Result<Rest> {
+    pub(crate) fn rest(&self) -> anyhow::Result<NodeRestClient> {
         let token = std::fs::read_to_string(self.data_dir.join("admin.token")).context("the node's admin token")?;
-        Rest::new(self.http, token.trim())
+        NodeRestClient::new(self.http, token.trim())
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) const BATCH: u32 = 256;
 
 /// A chain of stores: so many gateways in each, so many devices of each.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Chain {
+pub(crate) struct StoreChainSize {
     pub(crate) stores: u32,
     pub(crate) gateways: u32,
     pub(crate) devices: u32,
@@ -19,7 +19,7 @@ pub(crate) struct Chain {
 
 /// Sizes and times of a run.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct BenchmarkPlan {
     pub(crate) name: &'static str,
     /// Number of times that each pair A B is measured.
     pub(crate) repeats: u32,
@@ -52,10 +52,10 @@ pub(crate) struct Plan {
     /// Starts to take the median of.
     pub(crate) starts: u32,
     /// Of the overnight change.
-    pub(crate) changed: Chain,
+    pub(crate) changed: StoreChainSize,
 }
 
-impl Plan {
+impl BenchmarkPlan {
     /// At most 5 minutes.
     pub(crate) fn quick() -> Self {
         Self {
@@ -75,7 +75,7 @@ impl Plan {
             active: 80_000,
             connected: 5_000,
             starts: 3,
-            changed: Chain { stores: 40, gateways: 10, devices: 300 },
+            changed: StoreChainSize { stores: 40, gateways: 10, devices: 300 },
         }
     }
 
@@ -93,7 +93,7 @@ impl Plan {
             cold: 500_000,
             active: 100_000,
             starts: 10,
-            changed: Chain { stores: 500, gateways: 10, devices: 300 },
+            changed: StoreChainSize { stores: 500, gateways: 10, devices: 300 },
             ..Self::quick()
         }
     }
@@ -117,7 +117,7 @@ impl Plan {
             active: 400,
             connected: 20,
             starts: 1,
-            changed: Chain { stores: 2, gateways: 2, devices: 40 },
+            changed: StoreChainSize { stores: 2, gateways: 2, devices: 40 },
         }
     }
 }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 use redb::StorageBackend;
-use twin_storage::{DataFile, DirectoryDisk, Disk};
+use twin_storage::{DataFileKind, DirectoryDisk, Disk};
 
 /// How the disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum DiskIs {
+pub(crate) enum DiskCondition {
     #[default]
     Well,
     /// The disk has no room: files do not grow.
@@ -19,7 +19,7 @@ pub(crate) enum DiskIs {
     Hanging,
 }
 
-impl DiskIs {
+impl DiskCondition {
     /// Reads a word from the harness.
     pub(crate) fn from_word(word: &str) -> Option<Self> {
         [Self::Well, Self::Full, Self::Hanging].into_iter().find(|is| is.word() == word)
@@ -36,15 +36,15 @@ impl DiskIs {
 }
 
 #[derive(Debug, Default)]
-struct State {
-    is: Mutex<DiskIs>,
+struct DiskFaultState {
+    is: Mutex<DiskCondition>,
     changed: Condvar,
 }
 
-impl State {
+impl DiskFaultState {
     fn until_writes_end(&self) {
         let mut is = self.is.lock();
-        while *is == DiskIs::Hanging {
+        while *is == DiskCondition::Hanging {
             self.changed.wait(&mut is);
         }
     }
@@ -54,7 +54,7 @@ impl State {
 #[derive(Clone, Debug)]
 pub(crate) struct PlantedDisk {
     disk: Arc<DirectoryDisk>,
-    state: Arc<State>,
+    state: Arc<DiskFaultState>,
 }
 
 impl PlantedDisk {
@@ -63,7 +63,7 @@ impl PlantedDisk {
     }
 
     /// From now on it is so.
-    pub(crate) fn becomes(&self, is: DiskIs) {
+    pub(crate) fn becomes(&self, is: DiskCondition) {
         *self.state.is.lock() = is;
         self.state.changed.notify_all();
     }
@@ -74,31 +74,31 @@ impl PlantedDisk {
 }
 
 impl Disk for PlantedDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         self.disk.open(file).map(|backend| self.planted(backend))
     }
 
-    fn replace(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         self.disk.replace(file).map(|backend| self.planted(backend))
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         self.disk.put_in_place(file)
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         self.disk.path(file)
     }
 
     fn free_bytes(&self) -> io::Result<Option<u64>> {
-        if *self.state.is.lock() == DiskIs::Full { Ok(Some(0)) } else { self.disk.free_bytes() }
+        if *self.state.is.lock() == DiskCondition::Full { Ok(Some(0)) } else { self.disk.free_bytes() }
     }
 }
 
 #[derive(Debug)]
 struct PlantedFile {
     backend: Box<dyn StorageBackend>,
-    state: Arc<State>,
+    state: Arc<DiskFaultState>,
 }
 
 impl StorageBackend for PlantedFile {
@@ -112,7 +112,7 @@ impl StorageBackend for PlantedFile {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.state.until_writes_end();
-        if *self.state.is.lock() == DiskIs::Full && len > self.backend.len()? {
+        if *self.state.is.lock() == DiskCondition::Full && len > self.backend.len()? {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.backend.set_len(len)

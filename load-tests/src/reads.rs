@@ -10,8 +10,8 @@ use twin_core::value::{Number, Value};
 use twin_gateway::{Gateway, GetError, TwinView};
 
 use crate::document::document;
-use crate::fleet::Fleet;
-use crate::measure::Client;
+use crate::fleet::GatewayFleet;
+use crate::measure::ClosedLoopClient;
 use crate::plan::DOCUMENT_BYTES;
 use crate::seeded::seeded_id;
 
@@ -31,12 +31,12 @@ const ASK_AGAIN_AFTER: Duration = Duration::from_millis(5);
 
 /// Cold twins in an order that is none: neighbours on the disk are read far apart.
 #[derive(Debug)]
-pub(crate) struct ColdIds {
+pub(crate) struct ColdTwinIds {
     twins: u64,
     next: AtomicU64,
 }
 
-impl ColdIds {
+impl ColdTwinIds {
     pub(crate) fn of(twins: u64) -> Arc<Self> {
         Arc::new(Self { twins: twins.max(1), next: AtomicU64::new(0) })
     }
@@ -76,9 +76,9 @@ pub(crate) async fn read_all(gateway: &Gateway, twins: &[TwinId]) -> anyhow::Res
 
 /// An answer is only counted if it says what the twin reported.
 #[derive(Debug, Default)]
-pub(crate) struct Looks(usize);
+pub(crate) struct ReadAnswerCheck(usize);
 
-impl Looks {
+impl ReadAnswerCheck {
     /// Looks at them, at some of them in full.
     pub(crate) fn at(&mut self, views: &[TwinView]) -> anyhow::Result<()> {
         for view in views {
@@ -103,28 +103,28 @@ impl Looks {
 }
 
 /// Selects the twins that a client reads next.
-enum Which {
+enum TwinSelection {
     Hot { devices: Arc<Vec<TwinId>>, next: usize },
-    Cold(Arc<ColdIds>),
+    Cold(Arc<ColdTwinIds>),
 }
 
 /// A client that reads in a closed loop.
-pub(crate) struct SdkReads {
+pub(crate) struct SdkReadClient {
     gateway: Gateway,
-    which: Which,
+    which: TwinSelection,
     batch: usize,
-    looks: Looks,
+    looks: ReadAnswerCheck,
 }
 
-impl SdkReads {
+impl SdkReadClient {
     /// Calls of so many, through the hot devices of each gateway.
-    pub(crate) fn hot(fleet: &Fleet, batch: usize) -> Vec<Self> {
+    pub(crate) fn hot(fleet: &GatewayFleet, batch: usize) -> Vec<Self> {
         let calls = if batch == 1 { SINGLE_IN_FLIGHT } else { CALLS_IN_FLIGHT };
-        let of_member = |member: &crate::fleet::Member| {
+        let of_member = |member: &crate::fleet::FleetGateway| {
             let read = |at: usize| {
                 let next = at * member.devices.len() / calls;
-                let which = Which::Hot { devices: Arc::clone(&member.devices), next };
-                Self { gateway: member.gateway.clone(), which, batch, looks: Looks::default() }
+                let which = TwinSelection::Hot { devices: Arc::clone(&member.devices), next };
+                Self { gateway: member.gateway.clone(), which, batch, looks: ReadAnswerCheck::default() }
             };
             (0..calls).map(read).collect::<Vec<_>>()
         };
@@ -132,26 +132,26 @@ impl SdkReads {
     }
 
     /// Calls of so many, of cold twins.
-    pub(crate) fn cold(fleet: &Fleet, ids: &Arc<ColdIds>, batch: usize) -> Vec<Self> {
-        let read = |member: &crate::fleet::Member| Self {
+    pub(crate) fn cold(fleet: &GatewayFleet, ids: &Arc<ColdTwinIds>, batch: usize) -> Vec<Self> {
+        let read = |member: &crate::fleet::FleetGateway| Self {
             gateway: member.gateway.clone(),
-            which: Which::Cold(Arc::clone(ids)),
+            which: TwinSelection::Cold(Arc::clone(ids)),
             batch,
-            looks: Looks::default(),
+            looks: ReadAnswerCheck::default(),
         };
         fleet.members.iter().flat_map(|member| (0..CALLS_IN_FLIGHT).map(move |_| read(member))).collect()
     }
 }
 
-impl Client for SdkReads {
+impl ClosedLoopClient for SdkReadClient {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let twins: Vec<TwinId> = match &mut self.which {
-            Which::Hot { devices, next } => {
+            TwinSelection::Hot { devices, next } => {
                 let from = *next;
                 *next = (from + self.batch) % devices.len();
                 (from..from + self.batch).map(|at| devices[at % devices.len()].clone()).collect()
             }
-            Which::Cold(ids) => (0..self.batch).map(|_| ids.next()).collect::<anyhow::Result<_>>()?,
+            TwinSelection::Cold(ids) => (0..self.batch).map(|_| ids.next()).collect::<anyhow::Result<_>>()?,
         };
         let views = read_all(&self.gateway, &twins).await?;
         self.looks.at(&views)?;
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn every_cold_twin_comes_once_before_any_comes_again() {
-        let ids = ColdIds::of(1000);
+        let ids = ColdTwinIds::of(1000);
         let mut seen: Vec<String> = (0..1000).map(|_| ids.next().unwrap().as_str().to_owned()).collect();
         assert_ne!(seen[1], seeded_id(1), "neighbours must not follow each other");
         seen.sort();

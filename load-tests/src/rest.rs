@@ -23,7 +23,7 @@ const PAGE_TWINS: usize = 1000;
 
 /// The REST of one node.
 #[derive(Clone)]
-pub(crate) struct Rest {
+pub(crate) struct NodeRestClient {
     client: Client,
     /// Of the same node, without a timeout.
     patient: Client,
@@ -32,9 +32,9 @@ pub(crate) struct Rest {
 
 /// The id of the last event that an observer heard, over all its connections.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastId(Arc<Mutex<Option<String>>>);
+pub(crate) struct LastEventId(Arc<Mutex<Option<String>>>);
 
-impl LastId {
+impl LastEventId {
     fn read(&self) -> Option<String> {
         self.0.lock().ok()?.clone()
     }
@@ -48,7 +48,7 @@ impl LastId {
 
 /// The fields of a twin that the audit checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reported {
+pub(crate) struct AuditedTwinFields {
     /// The twin's id.
     pub(crate) device: String,
     /// `reported.$version`
@@ -68,7 +68,7 @@ fn request(method: &Method, path: &str, body: Option<&Value>) -> Request {
     }
 }
 
-impl Rest {
+impl NodeRestClient {
     pub(crate) fn new(http: SocketAddr, token: &str) -> anyhow::Result<Self> {
         let once = Options { retry_for: Duration::ZERO, ..Options::new(format!("http://{http}").parse()?, token) };
         let client = |timeout| {
@@ -130,7 +130,7 @@ impl Rest {
     }
 
     /// The reported state of all twins of a site.
-    pub(crate) fn reported(&self, site: &str) -> anyhow::Result<Vec<Reported>> {
+    pub(crate) fn reported(&self, site: &str) -> anyhow::Result<Vec<AuditedTwinFields>> {
         let mut all = Vec::new();
         let mut cursor = String::new();
         loop {
@@ -138,7 +138,7 @@ impl Rest {
             let page = self.insist(&Method::GET, &path, |_| None)?;
             for twin in page["twins"].as_array().context("no twins in a page")? {
                 let reported = &twin["properties"]["reported"];
-                all.push(Reported {
+                all.push(AuditedTwinFields {
                     device: twin["deviceId"].as_str().context("a twin without deviceId")?.to_owned(),
                     version: reported["$version"].as_u64().context("a twin without reported.$version")?,
                     counter: reported["counter"].as_u64().unwrap_or(0),
@@ -175,7 +175,7 @@ impl Rest {
         Ok(self.exchange(method, path, body, key)?.0)
     }
 
-    /// As [`Rest::send`]: status, and what the answer says. `etag`: sent as `If-Match`.
+    /// As [`NodeRestClient::send`]: status, and what the answer says. `etag`: sent as `If-Match`.
     pub(crate) fn ask(
         &self,
         method: Method,
@@ -192,7 +192,7 @@ impl Rest {
         Ok((answer.status.as_u16(), answer.json().unwrap_or_default()))
     }
 
-    /// As [`Rest::send`]: status, and bytes of the answer.
+    /// As [`NodeRestClient::send`]: status, and bytes of the answer.
     pub(crate) fn exchange(
         &self,
         method: Method,
@@ -216,7 +216,7 @@ impl Rest {
         &self,
         site: &str,
         kind: &'static str,
-        last: &LastId,
+        last: &LastEventId,
     ) -> anyhow::Result<impl Iterator<Item = Value> + use<>> {
         let mut connection =
             EventConnection::open(&self.patient, EventFilter::site(site).route(), last.read().as_deref())?;
@@ -229,17 +229,17 @@ impl Rest {
     }
 
     /// The sum of a metric's samples, or 0 if it has none.
-    pub(crate) fn metrics(&self) -> anyhow::Result<Metrics> {
+    pub(crate) fn metrics(&self) -> anyhow::Result<MetricsSnapshot> {
         let answer = self.client.exchange(&Request::get(ApiPath::root("metrics")))?;
-        Ok(Metrics(String::from_utf8(answer.body)?))
+        Ok(MetricsSnapshot(String::from_utf8(answer.body)?))
     }
 }
 
 /// A snapshot of `/metrics`.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics(String);
+pub(crate) struct MetricsSnapshot(String);
 
-impl Metrics {
+impl MetricsSnapshot {
     /// Of a text in Prometheus' format.
     pub(crate) fn new(text: String) -> Self {
         Self(text)
@@ -267,8 +267,9 @@ mod tests {
 
     #[test]
     fn samples_of_a_metric_are_summed_whatever_their_labels() {
-        let metrics =
-            Metrics("# TYPE a counter\na_total{x=\"} 9\"} 3\na_total{x=\"2\"} 4 17.0\na_total_more 8\nb 1.5\n".into());
+        let metrics = MetricsSnapshot(
+            "# TYPE a counter\na_total{x=\"} 9\"} 3\na_total{x=\"2\"} 4 17.0\na_total_more 8\nb 1.5\n".into(),
+        );
         assert_eq!(metrics.sum("a_total").to_string(), "7");
         assert_eq!(metrics.sum("b").to_string(), "1.5");
         assert_eq!(metrics.sum("c").to_string(), "0");

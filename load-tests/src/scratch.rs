@@ -26,12 +26,12 @@ pub(crate) fn leave_the_end_to_signals() {
 }
 
 /// A directory of one run: removed at the end unless it is kept, also when the run is interrupted or terminated.
-pub(crate) struct Scratch {
+pub(crate) struct ScratchDirectory {
     temporary: Option<TempDir>,
     path: PathBuf,
 }
 
-impl Scratch {
+impl ScratchDirectory {
     /// A new directory below the given one, or below the system's temporary one.
     pub(crate) fn new(below: Option<&Path>) -> anyhow::Result<Self> {
         let mut builder = tempfile::Builder::new();

@@ -4,50 +4,55 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::{Fleet, FleetOptions, credentials};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::{FleetOptions, GatewayFleet, credentials};
 use crate::node_process::{NodeProcess, NodeSpec};
 use crate::plan::GATEWAYS;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// The site of all load.
 pub(crate) const SITE: &str = "load";
 
 /// A node that runs, and gateways that are connected to it.
-pub(crate) struct Stage {
+pub(crate) struct NodeWithFleet {
     pub(crate) spec: NodeSpec,
-    pub(crate) rest: Rest,
-    pub(crate) fleet: Fleet,
+    pub(crate) rest: NodeRestClient,
+    pub(crate) fleet: GatewayFleet,
     node: Option<NodeProcess>,
 }
 
-impl Stage {
+impl NodeWithFleet {
     /// Ten gateways, each with `hot` attached devices, on a node with `cold` more registered twins. Stages with as many cold twins
     /// share a data directory, one after the other.
-    pub(crate) fn set(bench: &mut Bench, cold: u64, hot: u32, documents: &Arc<Documents>) -> anyhow::Result<Self> {
+    pub(crate) fn set(
+        bench: &mut BenchmarkContext,
+        cold: u64,
+        hot: u32,
+        documents: &Arc<ReportDocuments>,
+    ) -> anyhow::Result<Self> {
         Self::with(bench, cold, GATEWAYS, hot, documents)
     }
 
-    /// As [`Stage::set`], with any number of gateways.
+    /// As [`NodeWithFleet::set`], with any number of gateways.
     pub(crate) fn with(
-        bench: &mut Bench,
+        bench: &mut BenchmarkContext,
         cold: u64,
         gateways: u32,
         hot: u32,
-        documents: &Arc<Documents>,
+        documents: &Arc<ReportDocuments>,
     ) -> anyhow::Result<Self> {
         let spec = bench.seeded(SITE, cold, documents)?;
         Self::on(bench, spec, gateways, hot, documents)
     }
 
-    /// As [`Stage::with`], on this node, which does not run.
+    /// As [`NodeWithFleet::with`], on this node, which does not run.
     pub(crate) fn on(
-        bench: &mut Bench,
+        bench: &mut BenchmarkContext,
         mut spec: NodeSpec,
         gateways: u32,
         hot: u32,
-        documents: &Arc<Documents>,
+        documents: &Arc<ReportDocuments>,
     ) -> anyhow::Result<Self> {
         let node = spec.start()?;
         let rest = spec.rest()?;
@@ -70,7 +75,7 @@ impl Stage {
     }
 
     /// Checks that nothing was refused, then stops everything.
-    pub(crate) fn end(mut self, bench: &Bench) -> anyhow::Result<()> {
+    pub(crate) fn end(mut self, bench: &BenchmarkContext) -> anyhow::Result<()> {
         self.fleet.check()?;
         bench.runtime.block_on(self.fleet.shutdown());
         match self.node.take() {
@@ -83,25 +88,25 @@ impl Stage {
 /// Gateways, each with so many attached devices, that are connected to a node, or to the nodes of a cluster: `host:port` with commas
 /// between. `on_lan`: others can go through them.
 pub(crate) fn open_fleet(
-    bench: &mut Bench,
-    rest: &Rest,
+    bench: &mut BenchmarkContext,
+    rest: &NodeRestClient,
     node: String,
     size: (u32, u32),
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
     on_lan: bool,
-) -> anyhow::Result<Fleet> {
+) -> anyhow::Result<GatewayFleet> {
     open_fleet_of_site(bench, (rest, SITE), node, size, documents, on_lan)
 }
 
 /// Opens a fleet as [`open_fleet`] does, in any site.
 pub(crate) fn open_fleet_of_site(
-    bench: &mut Bench,
-    (rest, site): (&Rest, &str),
+    bench: &mut BenchmarkContext,
+    (rest, site): (&NodeRestClient, &str),
     node: String,
     (gateways, devices): (u32, u32),
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
     on_lan: bool,
-) -> anyhow::Result<Fleet> {
+) -> anyhow::Result<GatewayFleet> {
     let dir = bench.directory("stage")?;
     // New names on a node that had a fleet before: an attachment belongs to the outbox that made it.
     let prefix = dir.file_name().context("no name")?.to_string_lossy().into_owned();
@@ -109,7 +114,7 @@ pub(crate) fn open_fleet_of_site(
     let runtime = bench.runtime.handle().clone();
     let fleet = {
         let _runtime = runtime.enter();
-        Fleet::open(FleetOptions { node, credentials, dir, prefix, devices, on_lan }, documents)?
+        GatewayFleet::open(FleetOptions { node, credentials, dir, prefix, devices, on_lan }, documents)?
     };
     if devices > 0 {
         bench.doing(format!("attaching {} twins", u64::from(devices) * u64::from(gateways)));

@@ -15,8 +15,8 @@ use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::limits::HEARTBEAT_INTERVAL;
 
-use crate::hand_session::{HandSession, Run};
-use crate::rest::Rest;
+use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
+use crate::rest::NodeRestClient;
 
 /// Connections of one socket.
 pub(crate) const PER_ENDPOINT: usize = 250;
@@ -26,20 +26,25 @@ const HANDSHAKES: usize = 16;
 const REGISTRARS: u32 = 8;
 
 /// A hand-made session with its state stream.
-pub(crate) struct Thin {
-    pub(crate) session: HandSession,
+pub(crate) struct ThinGatewaySession {
+    pub(crate) session: RawGatewaySession,
     pub(crate) state: (FrameWriter<SendStream>, FrameReader<RecvStream>),
 }
 
 /// All of them; closed when dropped.
 pub(crate) struct ThinGateways {
-    sessions: Vec<Thin>,
+    sessions: Vec<ThinGatewaySession>,
     endpoints: Vec<Endpoint>,
 }
 
 /// Registers gateways, so many a site, in as many sites as they need: the first site's first. Named after the directory, as the node
 /// may have had others before.
-pub(crate) fn register(rest: &Rest, dir: &Path, gateways: u32, per_site: u32) -> anyhow::Result<Vec<Credentials>> {
+pub(crate) fn register(
+    rest: &NodeRestClient,
+    dir: &Path,
+    gateways: u32,
+    per_site: u32,
+) -> anyhow::Result<Vec<Credentials>> {
     let prefix = dir.file_name().context("no name")?.to_string_lossy();
     for site in 0..gateways.div_ceil(per_site) {
         rest.open_site(&format!("store-{site}"))?;
@@ -89,7 +94,7 @@ impl ThinGateways {
     }
 
     /// The sessions, in the order of their credentials, for scenarios that do more with them.
-    pub(crate) fn take(&mut self) -> Vec<Thin> {
+    pub(crate) fn take(&mut self) -> Vec<ThinGatewaySession> {
         std::mem::take(&mut self.sessions)
     }
 
@@ -124,8 +129,10 @@ async fn open(
     node: std::net::SocketAddr,
     credentials: Credentials,
     number: u64,
-) -> anyhow::Result<Thin> {
-    let session = HandSession::open(&endpoint, node, &credentials, Run::random(), format!("thin/{number}")).await?;
+) -> anyhow::Result<ThinGatewaySession> {
+    let session =
+        RawGatewaySession::open(&endpoint, node, &credentials, GatewayBootIdentity::random(), format!("thin/{number}"))
+            .await?;
     let state = session.state_stream().await?;
-    Ok(Thin { session, state })
+    Ok(ThinGatewaySession { session, state })
 }

@@ -19,8 +19,8 @@ use twin_transports::frames::batch::{BatchAck, StateBatch, StateMessage, WireBod
 use twin_transports::frames::device::{Attach, AttachItem, Desired, DesiredReceived};
 use twin_transports::limits::{ATTACH_ITEMS_MAX, BATCH_MESSAGES_MAX, BATCHES_IN_FLIGHT_MAX};
 
-use crate::hand_session::HandSession;
-use crate::thin::Thin;
+use crate::hand_session::RawGatewaySession;
+use crate::thin::ThinGatewaySession;
 
 /// The only stay of a device.
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
@@ -33,7 +33,7 @@ static ATTACHING: Semaphore = Semaphore::const_new(32);
 
 /// Counters that all gateways share.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct ThinDeviceCounters {
     /// Devices attached.
     pub(crate) attached: AtomicU64,
     /// Deltas received.
@@ -45,28 +45,32 @@ pub(crate) struct Progress {
 }
 
 /// A device's answer: its place, its number, and what it took over.
-type Applied = (u32, Seq, Version);
+type AppliedDesiredVersion = (u32, Seq, Version);
 
 /// The devices of one gateway.
-struct Devices {
+struct ThinGatewayDevices {
     ids: Vec<TwinId>,
     places: HashMap<TwinId, u32>,
     /// The last number of each.
     numbers: Vec<Seq>,
-    progress: Arc<Progress>,
-    waiting: VecDeque<Applied>,
-    under_way: HashMap<u64, Vec<Applied>>,
+    progress: Arc<ThinDeviceCounters>,
+    waiting: VecDeque<AppliedDesiredVersion>,
+    under_way: HashMap<u64, Vec<AppliedDesiredVersion>>,
     batches: u64,
 }
 
 /// Serves these devices until the session ends, which is an error.
-pub(crate) async fn serve(thin: Thin, ids: Vec<TwinId>, progress: Arc<Progress>) -> anyhow::Result<()> {
-    let Thin { session, state: (mut up, mut acks) } = thin;
-    let HandSession { connection: _connection, control: (mut control, mut down), .. } = session;
+pub(crate) async fn serve(
+    thin: ThinGatewaySession,
+    ids: Vec<TwinId>,
+    progress: Arc<ThinDeviceCounters>,
+) -> anyhow::Result<()> {
+    let ThinGatewaySession { session, state: (mut up, mut acks) } = thin;
+    let RawGatewaySession { connection: _connection, control: (mut control, mut down), .. } = session;
     let turn = ATTACHING.acquire().await?;
     attach(&mut control, &mut down, &ids, &progress).await?;
     drop(turn);
-    let mut devices = Devices {
+    let mut devices = ThinGatewayDevices {
         places: ids.iter().cloned().zip(0..).collect(),
         numbers: vec![Seq::default(); ids.len()],
         ids,
@@ -102,7 +106,7 @@ async fn attach(
     control: &mut FrameWriter<SendStream>,
     down: &mut FrameReader<RecvStream>,
     ids: &[TwinId],
-    progress: &Progress,
+    progress: &ThinDeviceCounters,
 ) -> anyhow::Result<()> {
     let mut left: VecDeque<Vec<TwinId>> = ids.chunks(ATTACH_ITEMS_MAX).map(<[TwinId]>::to_vec).collect();
     let mut request = 0;
@@ -138,7 +142,7 @@ async fn attach(
     Ok(())
 }
 
-impl Devices {
+impl ThinGatewayDevices {
     /// The devices follow.
     fn take(&mut self, deltas: &[Desired]) -> anyhow::Result<DesiredReceived> {
         self.progress.frames.fetch_add(1, Ordering::Relaxed);
@@ -162,8 +166,8 @@ impl Devices {
         let is_first = batch == 1;
         self.batches = batch;
         let many = self.waiting.len().min(BATCH_MESSAGES_MAX);
-        let applied: Vec<Applied> = self.waiting.drain(..many).collect();
-        let message = |&(twin, first, version): &Applied| StateMessage {
+        let applied: Vec<AppliedDesiredVersion> = self.waiting.drain(..many).collect();
+        let message = |&(twin, first, version): &AppliedDesiredVersion| StateMessage {
             twin,
             stay: STAY,
             first,
@@ -177,7 +181,7 @@ impl Devices {
     }
 
     /// Handles an ack, and returns the messages that must be sent again.
-    fn acked(&mut self, ack: BatchAck) -> anyhow::Result<Vec<Applied>> {
+    fn acked(&mut self, ack: BatchAck) -> anyhow::Result<Vec<AppliedDesiredVersion>> {
         let applied = self.under_way.remove(&ack.batch).with_context(|| format!("batch {} was not sent", ack.batch))?;
         self.progress.applied.fetch_add((applied.len() - ack.refused.len()) as u64, Ordering::Relaxed);
         ack.refused

@@ -4,58 +4,58 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use crate::bench::Bench;
-use crate::fleet::{By, Fleet};
+use crate::bench::BenchmarkContext;
+use crate::fleet::{GatewayFleet, ReportStyle};
 use crate::measure::procfs::written_bytes;
-use crate::measure::{CpuUse, CpuWatch, Loaded, closed_loop};
-use crate::rest::{Metrics, Rest};
-use crate::stage::Stage;
+use crate::measure::{ClosedLoopMeasurement, CpuTimeMeter, CpuUse, closed_loop};
+use crate::rest::{MetricsSnapshot, NodeRestClient};
+use crate::stage::NodeWithFleet;
 
 /// The measurements of one stretch.
-pub(crate) struct Slice {
-    loaded: Loaded,
+pub(crate) struct WriteLoadMeasurement {
+    loaded: ClosedLoopMeasurement,
     used: CpuUse,
     /// Bytes that the node gave to the disk, until it was quiet again.
     written_bytes: u64,
-    before: Metrics,
-    after: Metrics,
+    before: MetricsSnapshot,
+    after: MetricsSnapshot,
 }
 
 /// Nodes with the gateways that load them.
-pub(crate) struct Loading<'a> {
-    pub(crate) fleet: &'a Fleet,
+pub(crate) struct WriteLoadSetup<'a> {
+    pub(crate) fleet: &'a GatewayFleet,
     /// Of the node that serves them.
-    pub(crate) rest: &'a Rest,
+    pub(crate) rest: &'a NodeRestClient,
     /// The nodes' processes, its own first.
     pub(crate) pids: Vec<u32>,
 }
 
 /// Loads for a while, drains the outboxes and leaves the node some quiet.
 pub(crate) fn write_slice(
-    bench: &mut Bench,
-    stage: &Stage,
+    bench: &mut BenchmarkContext,
+    stage: &NodeWithFleet,
     batch: u32,
-    by: By,
+    by: ReportStyle,
     lasting: Duration,
-) -> anyhow::Result<Slice> {
-    let loading = Loading { fleet: &stage.fleet, rest: &stage.rest, pids: vec![stage.node()?.pid()] };
+) -> anyhow::Result<WriteLoadMeasurement> {
+    let loading = WriteLoadSetup { fleet: &stage.fleet, rest: &stage.rest, pids: vec![stage.node()?.pid()] };
     write_slice_of(bench, &loading, batch, by, lasting)
 }
 
 /// As [`write_slice`], of any number of nodes.
 pub(crate) fn write_slice_of(
-    bench: &mut Bench,
-    Loading { fleet, rest, pids }: &Loading<'_>,
+    bench: &mut BenchmarkContext,
+    WriteLoadSetup { fleet, rest, pids }: &WriteLoadSetup<'_>,
     batch: u32,
-    by: By,
+    by: ReportStyle,
     lasting: Duration,
-) -> anyhow::Result<Slice> {
+) -> anyhow::Result<WriteLoadMeasurement> {
     let before = rest.metrics()?;
     let serving = *pids.first().context("a node")?;
     let written_before = written_bytes(serving)?;
     let (mut watch, mut used) = (None, None);
     let mark = || match &watch {
-        None => watch = CpuWatch::begin(pids).ok(),
+        None => watch = CpuTimeMeter::begin(pids).ok(),
         Some(watch) => used = watch.end().ok(),
     };
     let runtime = bench.runtime.handle().clone();
@@ -71,10 +71,10 @@ pub(crate) fn write_slice_of(
     let after = rest.metrics()?;
     std::thread::sleep(bench.plan.settle);
     let written_bytes = written_bytes(serving)?.saturating_sub(written_before);
-    Ok(Slice { loaded, used, written_bytes, before, after })
+    Ok(WriteLoadMeasurement { loaded, used, written_bytes, before, after })
 }
 
-impl Slice {
+impl WriteLoadMeasurement {
     fn rise(&self, name: &str) -> f64 {
         self.after.sum(name) - self.before.sum(name)
     }

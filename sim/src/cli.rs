@@ -67,7 +67,7 @@ pub(crate) enum DeadLettersCommand {
     /// One a line: id, device, class, what a replay can do (open, outdated, useless), code and message of the refusal
     List {
         #[command(flatten)]
-        state: State,
+        state: StateDirectoryArgs,
         /// One JSON object a line, with what each says
         #[arg(long)]
         json: bool,
@@ -75,21 +75,21 @@ pub(crate) enum DeadLettersCommand {
     /// Say again what they said. State that a device has replaced since is `outdated`: it is replayed by its id only
     Replay {
         #[command(flatten)]
-        state: State,
+        state: StateDirectoryArgs,
         #[command(flatten)]
-        chosen: ChosenArgs,
+        chosen: DeadLetterSelectionArgs,
     },
     /// Remove them for good
     Discard {
         #[command(flatten)]
-        state: State,
+        state: StateDirectoryArgs,
         #[command(flatten)]
-        chosen: ChosenArgs,
+        chosen: DeadLetterSelectionArgs,
     },
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct State {
+pub(crate) struct StateDirectoryArgs {
     /// The gateway's state directory
     #[arg(long = "state", value_name = "DIR")]
     directory: PathBuf,
@@ -97,7 +97,7 @@ pub(crate) struct State {
 
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct ChosenArgs {
+pub(crate) struct DeadLetterSelectionArgs {
     /// All of them
     #[arg(long)]
     all: bool,
@@ -106,7 +106,7 @@ pub(crate) struct ChosenArgs {
     ids: Vec<DeadLetterId>,
 }
 
-impl ChosenArgs {
+impl DeadLetterSelectionArgs {
     fn chosen(self) -> Chosen {
         if self.all { Chosen::All } else { Chosen::These(self.ids) }
     }
@@ -147,7 +147,7 @@ pub(crate) struct StoreArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) gateways: u16,
     #[command(flatten)]
-    pub(crate) floor: FloorArgs,
+    pub(crate) floor: SimulatedDeviceArgs,
 }
 
 impl StoreArgs {
@@ -165,7 +165,7 @@ impl StoreArgs {
 
 /// What is behind the gateways.
 #[derive(Debug, Args)]
-pub(crate) struct FloorArgs {
+pub(crate) struct SimulatedDeviceArgs {
     /// Devices of the store
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) devices: u32,
@@ -188,7 +188,7 @@ pub(crate) struct StoreGatewayArgs {
     #[arg(long)]
     pub(crate) of: usize,
     #[command(flatten)]
-    pub(crate) floor: FloorArgs,
+    pub(crate) floor: SimulatedDeviceArgs,
 }
 
 #[derive(Debug, Args)]

@@ -14,7 +14,7 @@ use twin_gateway::{
     Body, Class, DeadLetter, DeadLetterId, Gateway, ListedDeadLetter, OUTBOX_FILE, Outlook, ReplayError,
 };
 
-use crate::handled::{Handled, HandledError, How};
+use crate::handled::{DeadLetterAction, HandledDeadLetters, HandledError};
 use crate::replay::is_replays;
 
 /// The action to take on dead letters.
@@ -65,7 +65,7 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
         Task::List { json } => list(gateway, json, out)?,
         Task::Replay(Chosen::All) => {
             let open = all_dead_letters(gateway).filter(|listed| listed.outlook == Outlook::Open);
-            note(state_dir, open, How::Replayed)?;
+            note(state_dir, open, DeadLetterAction::Replayed)?;
             let replayed = gateway.replay_dead_letters().await?;
             writeln!(
                 out,
@@ -79,7 +79,7 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
             }
         }
         Task::Replay(Chosen::These(ids)) => {
-            note(state_dir, those(gateway, &ids), How::Replayed)?;
+            note(state_dir, those(gateway, &ids), DeadLetterAction::Replayed)?;
             let (mut replayed, mut failed) = (0, None);
             for id in ids {
                 match gateway.replay_dead_letter(id).await {
@@ -101,7 +101,7 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
                 Chosen::These(ids) => ids,
                 Chosen::All => all_dead_letters(gateway).map(|listed| listed.id).collect(),
             };
-            note(state_dir, those(gateway, &ids), How::Discarded)?;
+            note(state_dir, those(gateway, &ids), DeadLetterAction::Discarded)?;
             let discarded = gateway.discard_dead_letters(&ids).await?;
             writeln!(out, "discarded={discarded}")?;
             if discarded < ids.len() as u64 {
@@ -123,11 +123,15 @@ fn those(gateway: &Gateway, ids: &[DeadLetterId]) -> impl Iterator<Item = Listed
 }
 
 /// Records the action about to be taken, if the folder belongs to a replay, which counts its rows.
-fn note(state_dir: &Path, letters: impl Iterator<Item = ListedDeadLetter>, how: How) -> Result<(), HandledError> {
+fn note(
+    state_dir: &Path,
+    letters: impl Iterator<Item = ListedDeadLetter>,
+    how: DeadLetterAction,
+) -> Result<(), HandledError> {
     if !is_replays(state_dir) {
         return Ok(());
     }
-    let mut handled = Handled::load(state_dir)?;
+    let mut handled = HandledDeadLetters::load(state_dir)?;
     for ListedDeadLetter { id, letter, .. } in letters {
         handled.note(id.number(), &letter, how);
     }
@@ -139,7 +143,7 @@ fn note_those_left(gateway: &Gateway, state_dir: &Path) -> Result<(), HandledErr
     if !is_replays(state_dir) {
         return Ok(());
     }
-    let mut handled = Handled::load(state_dir)?;
+    let mut handled = HandledDeadLetters::load(state_dir)?;
     all_dead_letters(gateway).for_each(|listed| handled.forget(listed.id.number()));
     handled.save(state_dir)
 }

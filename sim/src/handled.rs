@@ -21,7 +21,7 @@ const VERSION: u32 = 1;
 /// The way in which a dead letter was handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum How {
+pub(crate) enum DeadLetterAction {
     /// Said again, as a new message.
     Replayed,
     /// Thrown away.
@@ -30,17 +30,17 @@ pub(crate) enum How {
 
 /// A letter that was handled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
+pub(crate) struct HandledDeadLetter {
     pub(crate) device: String,
     /// How many messages of state it covered.
     pub(crate) rows: u64,
-    pub(crate) how: How,
+    pub(crate) how: DeadLetterAction,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Written {
+struct HandledLettersFile {
     version: u32,
-    letters: BTreeMap<u64, Entry>,
+    letters: BTreeMap<u64, HandledDeadLetter>,
 }
 
 /// Why the note cannot be used.
@@ -66,9 +66,9 @@ pub enum HandledError {
 
 /// Letters that were handled, by their number.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Handled(BTreeMap<u64, Entry>);
+pub(crate) struct HandledDeadLetters(BTreeMap<u64, HandledDeadLetter>);
 
-impl Handled {
+impl HandledDeadLetters {
     pub(crate) fn load(folder: &Path) -> Result<Self, HandledError> {
         let path = folder.join(FILE);
         let bytes = match state_file::read(&path) {
@@ -76,10 +76,10 @@ impl Handled {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(source) => return Err(HandledError::File { path, source }),
         };
-        let written: Result<Written, _> = serde_json::from_slice(&bytes);
+        let written: Result<HandledLettersFile, _> = serde_json::from_slice(&bytes);
         match written {
             Ok(written) if written.version == VERSION => Ok(Self(written.letters)),
-            Ok(Written { version, .. }) => {
+            Ok(HandledLettersFile { version, .. }) => {
                 let message = format!("version {version}, this release writes {VERSION}");
                 Err(HandledError::Content { path, message })
             }
@@ -89,7 +89,7 @@ impl Handled {
 
     pub(crate) fn save(&self, folder: &Path) -> Result<(), HandledError> {
         let path = folder.join(FILE);
-        let written = Written { version: VERSION, letters: self.0.clone() };
+        let written = HandledLettersFile { version: VERSION, letters: self.0.clone() };
         serde_json::to_vec(&written)
             .map_err(io::Error::from)
             .and_then(|bytes| state_file::write(folder, FILE, &bytes))
@@ -97,12 +97,12 @@ impl Handled {
     }
 
     /// Records how a letter was handled, replacing any earlier record of it. Past the bound the oldest are forgotten.
-    pub(crate) fn note(&mut self, number: u64, letter: &DeadLetter, how: How) {
+    pub(crate) fn note(&mut self, number: u64, letter: &DeadLetter, how: DeadLetterAction) {
         let rows = match letter.class {
             Class::State => rows_of(letter),
             Class::Event | Class::Alarm => 0,
         };
-        self.0.insert(number, Entry { device: letter.twin.to_string(), rows, how });
+        self.0.insert(number, HandledDeadLetter { device: letter.twin.to_string(), rows, how });
         while self.0.len() > HANDLED_MAX {
             self.0.pop_first();
         }
@@ -113,7 +113,7 @@ impl Handled {
         self.0.remove(&number);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Entry)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &HandledDeadLetter)> {
         self.0.iter().map(|(number, entry)| (*number, entry))
     }
 }
@@ -146,24 +146,27 @@ mod tests {
     #[test]
     fn what_is_saved_is_loaded_again_and_the_last_word_counts() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(Handled::load(folder.path()).unwrap(), Handled::default());
-        let mut handled = Handled::default();
-        handled.note(7, &letter(1, 3), How::Replayed);
-        handled.note(7, &letter(1, 3), How::Discarded);
+        assert_eq!(HandledDeadLetters::load(folder.path()).unwrap(), HandledDeadLetters::default());
+        let mut handled = HandledDeadLetters::default();
+        handled.note(7, &letter(1, 3), DeadLetterAction::Replayed);
+        handled.note(7, &letter(1, 3), DeadLetterAction::Discarded);
         handled.save(folder.path()).unwrap();
-        let loaded = Handled::load(folder.path()).unwrap();
+        let loaded = HandledDeadLetters::load(folder.path()).unwrap();
         assert_eq!(loaded, handled);
         let entries: Vec<_> = loaded.iter().collect();
-        assert_eq!(entries, [(7, &Entry { device: "d".into(), rows: 3, how: How::Discarded })]);
+        assert_eq!(
+            entries,
+            [(7, &HandledDeadLetter { device: "d".into(), rows: 3, how: DeadLetterAction::Discarded })]
+        );
         std::fs::write(folder.path().join(FILE), "{}").unwrap();
-        assert!(Handled::load(folder.path()).unwrap_err().to_string().contains("handled.json"));
+        assert!(HandledDeadLetters::load(folder.path()).unwrap_err().to_string().contains("handled.json"));
     }
 
     #[test]
     fn the_list_has_a_bound() {
-        let mut handled = Handled::default();
+        let mut handled = HandledDeadLetters::default();
         for number in 0..HANDLED_MAX as u64 + 5 {
-            handled.note(number, &letter(1, 1), How::Discarded);
+            handled.note(number, &letter(1, 1), DeadLetterAction::Discarded);
         }
         assert_eq!((handled.iter().count(), handled.iter().next().map(|(number, _)| number)), (HANDLED_MAX, Some(5)));
     }

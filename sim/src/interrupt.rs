@@ -12,16 +12,16 @@ const EXIT_TERMINATED: u8 = 143;
 
 /// Listens for the signals that end a program.
 #[derive(Clone, Debug)]
-pub(crate) struct Interrupt {
+pub(crate) struct InterruptListener {
     stop: CancellationToken,
     exit_code: Arc<AtomicU8>,
 }
 
-impl Interrupt {
+impl InterruptListener {
     /// Begins to listen. Call it within a tokio runtime.
     pub(crate) fn listen() -> std::io::Result<Self> {
         let this = Self { stop: CancellationToken::new(), exit_code: Arc::new(AtomicU8::new(EXIT_INTERRUPTED)) };
-        let mut signals = Signals::new()?;
+        let mut signals = TerminationSignals::new()?;
         let heard = this.clone();
         tokio::spawn(async move {
             heard.exit_code.store(signals.next().await, Ordering::Relaxed);
@@ -44,13 +44,13 @@ impl Interrupt {
 }
 
 #[cfg(unix)]
-struct Signals {
+struct TerminationSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
 }
 
 #[cfg(unix)]
-impl Signals {
+impl TerminationSignals {
     fn new() -> std::io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
         Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
@@ -65,10 +65,10 @@ impl Signals {
 }
 
 #[cfg(not(unix))]
-struct Signals;
+struct TerminationSignals;
 
 #[cfg(not(unix))]
-impl Signals {
+impl TerminationSignals {
     fn new() -> std::io::Result<Self> {
         Ok(Self)
     }

@@ -14,8 +14,8 @@ use twin_sim::replay::{Replay, ReplayError};
 use twin_sim::traces::{exporter, trace_batch};
 
 use crate::cli::{Cli, Command, DeadLettersCommand, ReplayArgs};
-use crate::interrupt::Interrupt;
-use crate::terminal::Bar;
+use crate::interrupt::InterruptListener;
+use crate::terminal::ReplayProgressBar;
 
 /// Exit code for what cannot work as it was asked: clap's own for wrong options.
 const EXIT_USAGE: u8 = 2;
@@ -57,7 +57,7 @@ fn dead_letters(command: DeadLettersCommand) -> ExitCode {
 }
 
 fn replay(args: ReplayArgs) -> ExitCode {
-    let bar = Bar::new();
+    let bar = ReplayProgressBar::new();
     let (result, interrupt) = match run(args, &bar) {
         Ok(ran) => ran,
         Err(error) => {
@@ -92,9 +92,9 @@ fn replay(args: ReplayArgs) -> ExitCode {
     code
 }
 
-type Ran = (Result<twin_sim::replay::Summary, ReplayError>, Interrupt);
+type ReplayOutcome = (Result<twin_sim::replay::Summary, ReplayError>, InterruptListener);
 
-fn run(args: ReplayArgs, bar: &Bar) -> anyhow::Result<Ran> {
+fn run(args: ReplayArgs, bar: &ReplayProgressBar) -> anyhow::Result<ReplayOutcome> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let traces = {
         let _on_it = runtime.enter();
@@ -109,7 +109,7 @@ fn run(args: ReplayArgs, bar: &Bar) -> anyhow::Result<Ran> {
     }
     bar.start(replay.rows());
     let ran = runtime.block_on(async {
-        let interrupt = Interrupt::listen()?;
+        let interrupt = InterruptListener::listen()?;
         let result = replay.run(interrupt.stop(), bar).await;
         if let Some(traces) = traces {
             traces.shutdown().await;

@@ -19,7 +19,7 @@ pub(crate) const SAID_EVERY: Duration = Duration::from_secs(1);
 
 /// How it is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Said {
+pub(crate) struct GatewayStatusLine {
     pub(crate) connected: bool,
     /// The gateway that it goes through.
     pub(crate) through: Option<String>,
@@ -70,7 +70,7 @@ async fn live(args: &StoreGatewayArgs, stop: CancellationToken) -> anyhow::Resul
 
 fn say(store: &Store) -> anyhow::Result<()> {
     let view = store.view();
-    let said = Said {
+    let said = GatewayStatusLine {
         connected: view.connected > 0,
         through: store.through(),
         attached: view.attached,

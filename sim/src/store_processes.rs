@@ -17,8 +17,8 @@ use twin_sim::store::{prepare, rest_client};
 use twin_small_file::read_small_file;
 
 use crate::cli::StoreArgs;
-use crate::interrupt::Interrupt;
-use crate::store_gateway::{SAID_EVERY, Said};
+use crate::interrupt::InterruptListener;
+use crate::store_gateway::{GatewayStatusLine, SAID_EVERY};
 
 /// A gateway that ended is started again after this: long enough to see the others go on without it.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
@@ -34,20 +34,20 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The latest status of each gateway, by its index.
-struct Watch {
+struct GatewayStatusBoard {
     clock: SystemClock,
-    seen: Mutex<BTreeMap<usize, Seen>>,
+    seen: Mutex<BTreeMap<usize, LatestGatewayStatus>>,
 }
 
 #[derive(Clone, Default)]
-struct Seen {
-    said: Said,
+struct LatestGatewayStatus {
+    said: GatewayStatusLine,
     at: Duration,
     /// Messages acked to this gateway's earlier processes.
     acked_before: u64,
 }
 
-impl Seen {
+impl LatestGatewayStatus {
     fn acked(&self) -> u64 {
         self.acked_before + self.said.acked
     }
@@ -59,11 +59,11 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<()> {
     let gateways = gateways(args, &folder)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let _on_it = runtime.enter();
-    let interrupt = Interrupt::listen()?;
-    let watch = Arc::new(Watch { clock: SystemClock::new(), seen: Mutex::default() });
+    let interrupt = InterruptListener::listen()?;
+    let watch = Arc::new(GatewayStatusBoard { clock: SystemClock::new(), seen: Mutex::default() });
     let mut running = Vec::new();
     for (place, credentials) in gateways.iter().enumerate() {
-        running.push(Gateway::start(args, &folder, place, credentials.name.as_str(), &watch)?);
+        running.push(GatewayProcess::start(args, &folder, place, credentials.name.as_str(), &watch)?);
     }
     let mut before = 0;
     let mut ticks = runtime.block_on(async { tokio::time::interval(SAID_EVERY) });
@@ -82,14 +82,14 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         println!("{:>5} s  {line}", now.as_secs());
         before = acked;
     }
-    running.iter_mut().for_each(Gateway::end);
+    running.iter_mut().for_each(GatewayProcess::end);
     let until = watch.clock.monotonic() + END_TIMEOUT;
     for gateway in &mut running {
         gateway.ended(&watch.clock, until)?;
     }
     let seen = watch.seen.lock();
     let (acked, waiting): (u64, u64) =
-        (seen.values().map(Seen::acked).sum(), seen.values().map(|seen| seen.said.waiting).sum());
+        (seen.values().map(LatestGatewayStatus::acked).sum(), seen.values().map(|seen| seen.said.waiting).sum());
     println!("gateways={} acked={acked} waiting={waiting}", gateways.len());
     Ok(())
 }
@@ -114,7 +114,7 @@ fn gateways(args: &StoreArgs, folder: &Path) -> anyhow::Result<Vec<Credentials>>
 }
 
 /// A gateway's process.
-struct Gateway {
+struct GatewayProcess {
     place: usize,
     name: String,
     child: Option<Child>,
@@ -123,8 +123,14 @@ struct Gateway {
     reader: Option<JoinHandle<()>>,
 }
 
-impl Gateway {
-    fn start(args: &StoreArgs, folder: &Path, place: usize, name: &str, watch: &Arc<Watch>) -> anyhow::Result<Self> {
+impl GatewayProcess {
+    fn start(
+        args: &StoreArgs,
+        folder: &Path,
+        place: usize,
+        name: &str,
+        watch: &Arc<GatewayStatusBoard>,
+    ) -> anyhow::Result<Self> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["store-gateway", "--cluster", &args.cluster, "--credentials"]);
         command.arg(folder.join(format!("{name}.json")));
@@ -158,7 +164,7 @@ impl Gateway {
     }
 
     /// Starts it again when it has been gone for a while.
-    fn look(&mut self, args: &StoreArgs, folder: &Path, watch: &Arc<Watch>) -> anyhow::Result<()> {
+    fn look(&mut self, args: &StoreArgs, folder: &Path, watch: &Arc<GatewayStatusBoard>) -> anyhow::Result<()> {
         let now = watch.clock.monotonic();
         let since = now.saturating_sub(self.turned_at);
         let Some(child) = &mut self.child else {
@@ -180,8 +186,8 @@ impl Gateway {
             drop(reader.join());
         }
         if let Some(seen) = watch.seen.lock().get_mut(&self.place) {
-            let said = Said { waiting: seen.said.waiting, ..Said::default() };
-            *seen = Seen { said, at: now, acked_before: seen.acked() };
+            let said = GatewayStatusLine { waiting: seen.said.waiting, ..GatewayStatusLine::default() };
+            *seen = LatestGatewayStatus { said, at: now, acked_before: seen.acked() };
         }
         Ok(())
     }
@@ -215,7 +221,7 @@ impl Gateway {
     }
 }
 
-impl Drop for Gateway {
+impl Drop for GatewayProcess {
     fn drop(&mut self) {
         // Only where the store itself failed: the process ends with its pipe.
         self.end();
@@ -223,8 +229,14 @@ impl Drop for Gateway {
 }
 
 /// Returns the store's status line, and the number of messages acked so far.
-fn told(seen: &BTreeMap<usize, Seen>, now: Duration, gateways: usize, devices: u64, before: u64) -> (String, u64) {
-    let (heard, silent): (Vec<&Seen>, Vec<&Seen>) =
+fn told(
+    seen: &BTreeMap<usize, LatestGatewayStatus>,
+    now: Duration,
+    gateways: usize,
+    devices: u64,
+    before: u64,
+) -> (String, u64) {
+    let (heard, silent): (Vec<&LatestGatewayStatus>, Vec<&LatestGatewayStatus>) =
         seen.values().partition(|seen| now.saturating_sub(seen.at) < SILENT_AFTER || !seen.said.connected);
     let connected = heard.iter().filter(|seen| seen.said.connected).count();
     let attached: u64 = heard.iter().map(|seen| seen.said.attached).sum();
@@ -237,7 +249,7 @@ fn told(seen: &BTreeMap<usize, Seen>, now: Duration, gateways: usize, devices: u
     if !silent.is_empty() {
         notes.push(format!(", {} silent", silent.len()));
     }
-    let acked: u64 = seen.values().map(Seen::acked).sum();
+    let acked: u64 = seen.values().map(LatestGatewayStatus::acked).sum();
     let waiting: u64 = seen.values().map(|seen| seen.said.waiting).sum();
     let lately = acked.saturating_sub(before);
     let line = format!(
@@ -256,8 +268,8 @@ mod tests {
         let now = Duration::from_secs(100);
         let seen = |through: Option<&str>, at| {
             let through = through.map(ToOwned::to_owned);
-            let said = Said { connected: true, through, attached: 10, acked: 100, waiting: 1 };
-            Seen { said, at, acked_before: 50 }
+            let said = GatewayStatusLine { connected: true, through, attached: 10, acked: 100, waiting: 1 };
+            LatestGatewayStatus { said, at, acked_before: 50 }
         };
         let seen = BTreeMap::from([
             (0, seen(None, now)),

@@ -19,20 +19,20 @@ const TEMPLATE: &str = "{bar:32.cyan/dim} {human_pos}/{human_len} rows  {per_sec
 
 /// The progress of a replay.
 #[derive(Clone, Debug)]
-pub(crate) struct Bar {
+pub(crate) struct ReplayProgressBar {
     line: ProgressBar,
     clock: SystemClock,
-    told: std::sync::Arc<Mutex<Told>>,
+    told: std::sync::Arc<Mutex<LastProgressLine>>,
 }
 
 /// The last line that was written, where there is no bar.
 #[derive(Debug, Default)]
-struct Told {
+struct LastProgressLine {
     at: Duration,
     note: String,
 }
 
-impl Told {
+impl LastProgressLine {
     /// Is it time for a line? What holds the replay up is shown as soon as it changes, within reason.
     fn is_due(&self, now: Duration, note: &str) -> bool {
         let since = now.saturating_sub(self.at);
@@ -40,7 +40,7 @@ impl Told {
     }
 }
 
-impl Bar {
+impl ReplayProgressBar {
     pub(crate) fn new() -> Self {
         // Hides itself where standard error is no terminal.
         let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
@@ -84,7 +84,7 @@ fn note(standing: &Standing) -> String {
     }
 }
 
-impl Progress for Bar {
+impl Progress for ReplayProgressBar {
     fn show(&self, standing: &Standing) {
         if !self.line.is_hidden() {
             self.line.set_position(standing.acked);
@@ -95,7 +95,7 @@ impl Progress for Bar {
         let note = note(standing);
         let mut told = self.told.lock();
         if told.is_due(now, &note) {
-            *told = Told { at: now, note: note.clone() };
+            *told = LastProgressLine { at: now, note: note.clone() };
             tracing::info!(
                 rows = standing.rows,
                 reported = standing.reported,
@@ -107,18 +107,18 @@ impl Progress for Bar {
     }
 }
 
-impl<'a> MakeWriter<'a> for Bar {
-    type Writer = AboveBar;
+impl<'a> MakeWriter<'a> for ReplayProgressBar {
+    type Writer = BarAwareStderr;
 
-    fn make_writer(&'a self) -> AboveBar {
-        AboveBar(self.line.clone())
+    fn make_writer(&'a self) -> BarAwareStderr {
+        BarAwareStderr(self.line.clone())
     }
 }
 
 /// Standard error, with the bar out of the way.
-pub(crate) struct AboveBar(ProgressBar);
+pub(crate) struct BarAwareStderr(ProgressBar);
 
-impl io::Write for AboveBar {
+impl io::Write for BarAwareStderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.suspend(|| io::stderr().write(bytes))
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use twin_storage::redb::StorageBackend;
 use twin_storage::redb::backends::InMemoryBackend;
-use twin_storage::{DataFile, Disk, OpenError, read_rows, recovered_entries};
+use twin_storage::{DataFileKind, Disk, OpenError, read_rows, recovered_entries};
 
 /// Takes any bytes.
 pub type Body = fn(&[u8]);
@@ -68,15 +68,15 @@ impl StorageBackend for MemoryFile {
 }
 
 impl Disk for MemoryFile {
-    fn open(&self, _: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, _: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         Ok(Box::new(self.clone()))
     }
 
-    fn put_in_place(&self, _: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, _: DataFileKind) -> io::Result<()> {
         Ok(())
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         PathBuf::from("/nowhere").join(file.file_name())
     }
 }

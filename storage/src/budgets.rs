@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::limits::{ALARM_HEADROOM_PART, BUDGET_RETRY_AFTER, DISK_RETRY_AFTER, LOG_HURRY_DIVISOR};
 use crate::space::DiskSpace;
 
@@ -128,7 +128,7 @@ impl StorageBudgets {
     /// Whether the log waits for room on the disk: proposals that are under way take until there is some, and no deadline should run
     /// meanwhile.
     pub fn log_waits_for_room(&self) -> bool {
-        self.space.file_waits(DataFile::Journal)
+        self.space.file_waits(DataFileKind::Journal)
     }
 
     /// How full the fuller of the two budgets is, in thousandths; 1000 where there is no room on the disk.

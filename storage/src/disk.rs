@@ -8,27 +8,27 @@ use std::path::{Path, PathBuf};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 
 /// Hands out the backends of a node's files.
 pub trait Disk: Debug + Send + Sync {
     /// Opens the file, or an empty one that is not in its place yet. Called once per file and open storage, but for a state file of an
     /// earlier release. `WouldBlock`: another process has it.
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>>;
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>>;
 
     /// Opens an empty one that [`Self::put_in_place`] puts in the place of the one that is there. Only for state files of earlier
     /// releases, which a disk that is none of the system's does not have.
-    fn replace(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let _ = file;
         Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Puts a file that was opened empty in its place, for good. Called when it is complete and durable, so that what is in
     /// its place is always complete: a crash before leaves no file, and the next start begins anew.
-    fn put_in_place(&self, file: DataFile) -> io::Result<()>;
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()>;
 
     /// The path that names the file in messages.
-    fn path(&self, file: DataFile) -> PathBuf;
+    fn path(&self, file: DataFileKind) -> PathBuf;
 
     /// Bytes that this user can still write to the disk; `None` if that cannot be known.
     fn free_bytes(&self) -> io::Result<Option<u64>> {
@@ -59,7 +59,7 @@ impl DirectoryDisk {
 
 impl DirectoryDisk {
     /// The temporary path at which a file is created.
-    fn new_path(&self, file: DataFile) -> PathBuf {
+    fn new_path(&self, file: DataFileKind) -> PathBuf {
         self.directory.join(format!("{}.new", file.file_name()))
     }
 
@@ -77,8 +77,8 @@ impl DirectoryDisk {
         })
     }
 
-    fn of(file: DataFile, path: &Path, backend: FileBackend) -> io::Result<Box<dyn StorageBackend>> {
-        if file != DataFile::Journal {
+    fn of(file: DataFileKind, path: &Path, backend: FileBackend) -> io::Result<Box<dyn StorageBackend>> {
+        if file != DataFileKind::Journal {
             return Ok(Box::new(backend));
         }
         // A handle of its own: closing it lets go of no lock, as locks belong to handles.
@@ -90,7 +90,7 @@ impl DirectoryDisk {
     ///
     /// **Invariant:** the process that holds the lock of an empty file opened it by its first name, and there is none in its place. Hence
     /// the look at that place under the lock: another process may have put this very file there since it was opened.
-    fn emptied(&self, file: DataFile, backend: &FileBackend) -> io::Result<()> {
+    fn emptied(&self, file: DataFileKind, backend: &FileBackend) -> io::Result<()> {
         let all = (Bound::Included(0), Bound::Unbounded);
         let locked = match backend.try_lock_range(all.0, all.1) {
             Ok(locked) => locked,
@@ -168,7 +168,7 @@ impl StorageBackend for AllocatedFile {
 }
 
 impl Disk for DirectoryDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         self.make_directory()?;
         match Self::backend(&self.path(file), false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -180,14 +180,14 @@ impl Disk for DirectoryDisk {
         Self::of(file, &path, backend)
     }
 
-    fn replace(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let path = self.new_path(file);
         let backend = Self::backend(&path, true)?;
         backend.set_len(0)?;
         Self::of(file, &path, backend)
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         match std::fs::rename(self.new_path(file), self.path(file)) {
             // It was empty in its place.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -196,7 +196,7 @@ impl Disk for DirectoryDisk {
         std::fs::File::open(&self.directory)?.sync_all()
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         self.directory.join(file.file_name())
     }
 

@@ -93,7 +93,7 @@ pub enum EntryError {
 
 /// The data of one entry. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Unchecked")]
+#[serde(try_from = "UncheckedEntryData")]
 pub struct EntryData {
     chain: ChainLink,
     change: EntryChange,
@@ -101,16 +101,16 @@ pub struct EntryData {
 
 /// An entry's data as read from a disk or a peer, before its bounds are checked.
 #[derive(Deserialize)]
-struct Unchecked {
+struct UncheckedEntryData {
     chain: ChainLink,
     change: EntryChange,
 }
 
-impl TryFrom<Unchecked> for EntryData {
+impl TryFrom<UncheckedEntryData> for EntryData {
     type Error = EntryError;
 
-    fn try_from(unchecked: Unchecked) -> Result<Self, EntryError> {
-        let Unchecked { chain, change } = unchecked;
+    fn try_from(unchecked: UncheckedEntryData) -> Result<Self, EntryError> {
+        let UncheckedEntryData { chain, change } = unchecked;
         if let EntryChange::Batch(rows) = &change {
             check(rows)?;
         }

@@ -13,7 +13,7 @@ pub const RESTORE_A_BACKUP: &str =
 
 /// The data files of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum DataFile {
+pub enum DataFileKind {
     /// `log.redb`: whose log it is, how it is sealed, and where it begins.
     Log,
     /// `log.journal`: the log itself. Entries, votes and committed ids of all groups.
@@ -22,7 +22,7 @@ pub enum DataFile {
     State,
 }
 
-impl DataFile {
+impl DataFileKind {
     /// All data files.
     pub const ALL: [Self; 3] = [Self::Log, Self::Journal, Self::State];
 
@@ -36,7 +36,7 @@ impl DataFile {
     }
 }
 
-impl fmt::Display for DataFile {
+impl fmt::Display for DataFileKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.file_name())
     }
@@ -47,7 +47,7 @@ impl fmt::Display for DataFile {
 #[error("{file} failed: {cause}; nothing is acked from here on, {}", self.way_out())]
 pub struct StorageFailure {
     /// The file.
-    pub file: DataFile,
+    pub file: DataFileKind,
     /// The error from the disk or the file format.
     pub cause: String,
     /// The file's content differs from what was written, which another disk would not fix.
@@ -93,9 +93,9 @@ impl FailureFlag {
     }
 
     /// Records a failure like [`Self::set`], from redb's error.
-    pub(crate) fn set_error(&self, file: DataFile, error: &redb::Error) -> StorageFailure {
+    pub(crate) fn set_error(&self, file: DataFileKind, error: &redb::Error) -> StorageFailure {
         // redb gives the error itself to the first caller only, and `PreviousIo` to later ones, one of which may be the first here.
-        if let (DataFile::State, redb::Error::PreviousIo, Some(damage)) = (file, error, self.damage.get()) {
+        if let (DataFileKind::State, redb::Error::PreviousIo, Some(damage)) = (file, error, self.damage.get()) {
             return self.set_io(file, &(*damage).into());
         }
         // What leads behind the end of the file was never written there.
@@ -109,13 +109,13 @@ impl FailureFlag {
     }
 
     /// Records a failure like [`Self::set`], from an I/O error.
-    pub(crate) fn set_io(&self, file: DataFile, error: &io::Error) -> StorageFailure {
+    pub(crate) fn set_io(&self, file: DataFileKind, error: &io::Error) -> StorageFailure {
         let damaged = error.kind() == io::ErrorKind::InvalidData;
         self.fail(StorageFailure { file, cause: error.to_string(), damaged, no_room: is_no_room(error) })
     }
 
     /// The first failure stays: it is the cause, later ones are its echoes.
-    pub(crate) fn set(&self, file: DataFile, cause: String) -> StorageFailure {
+    pub(crate) fn set(&self, file: DataFileKind, cause: String) -> StorageFailure {
         self.fail(StorageFailure { file, cause, damaged: false, no_room: false })
     }
 

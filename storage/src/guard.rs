@@ -14,7 +14,7 @@ use std::sync::{Arc, Once};
 use redb::Database;
 use twin_summed_file::FirstChecksumMismatch;
 
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::pace::CheckpointPacer;
 
 thread_local! {
@@ -58,7 +58,7 @@ pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
 /// its own, at the start and when the node stops; the next one finds it as after a kill, which is a matter of a millisecond.
 #[derive(Debug)]
 pub(crate) struct OpenDatabase {
-    file: DataFile,
+    file: DataFileKind,
     /// The database; `None` once it is closed.
     database: Option<Database>,
     /// Ends all reading and writing of the file.
@@ -71,7 +71,7 @@ pub(crate) struct OpenDatabase {
 
 impl OpenDatabase {
     pub(crate) fn new(
-        file: DataFile,
+        file: DataFileKind,
         database: Database,
         over: Arc<AtomicBool>,
         damage: FirstChecksumMismatch,
@@ -94,7 +94,7 @@ impl OpenDatabase {
     }
 
     fn let_go(&mut self) -> Result<(), redb::StorageError> {
-        if self.file == DataFile::Log {
+        if self.file == DataFileKind::Log {
             self.over.store(true, Ordering::Relaxed);
         }
         let database = self.database.take();

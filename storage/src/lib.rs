@@ -42,7 +42,7 @@ mod unsummed;
 pub use budgets::{Backpressure, StorageBudgets};
 pub use disk::{DirectoryDisk, Disk};
 pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
-pub use failure::{DataFile, RESTORE_A_BACKUP, StorageFailure};
+pub use failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};
 pub use families::Family;
 #[doc(hidden)]
 pub use log::recovered_entries;
@@ -57,9 +57,9 @@ pub use redb;
 pub use restore::{RestoreError, Restorer};
 pub use seal::{InvalidStateKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOptions, StateKey};
 pub use state::{
-    Backup, BackupChunk, BackupError, BackupRow, BackupSource, GroupReader, JoinedPage, JoinedRows, ReadError,
-    RowBytes, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver, StateMachine,
-    StateReader, read_rows, write_rows,
+    Backup, BackupChunk, BackupError, BackupRow, BackupSource, GroupReader, JoinedPage, ReadError, RowBytes,
+    SameKeyRows, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver,
+    StateMachine, StateReader, read_rows, write_rows,
 };
 pub use stats::{InProgressTimer, LATENCY_BUCKETS_US, LatencyHistogram, StatCounter, StorageStats};
 pub use storage::{GroupStores, OpenedFiles, Storage, StorageOpenStats};

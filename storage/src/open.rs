@@ -11,7 +11,7 @@ use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch,
 use twin_waiting_file::SpaceWaitingFile;
 
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::guard::{OpenDatabase, contradiction, guarded, quietly};
 use crate::open_error::OpenError;
 use crate::pace::CheckpointPacer;
@@ -40,11 +40,11 @@ const NODE: TableDefinition<'static, &str, &str> = TableDefinition::new("file_of
 /// Key of the table's only row.
 const NODE_ID: &str = "id";
 
-fn kind(file: DataFile) -> &'static str {
+fn kind(file: DataFileKind) -> &'static str {
     match file {
-        DataFile::Log => "twinmesh-log",
-        DataFile::Journal => "twinmesh-journal",
-        DataFile::State => "twinmesh-state",
+        DataFileKind::Log => "twinmesh-log",
+        DataFileKind::Journal => "twinmesh-journal",
+        DataFileKind::State => "twinmesh-state",
     }
 }
 
@@ -61,7 +61,7 @@ pub struct FileOpenStats {
 pub(crate) fn open_file(
     disk: &dyn Disk,
     space: &Arc<DiskSpace>,
-    file: DataFile,
+    file: DataFileKind,
     cache_bytes: usize,
     seal: Option<&SealOptions>,
     make_tables: impl Fn(&redb::WriteTransaction) -> Result<(), redb::Error>,
@@ -81,7 +81,7 @@ pub(crate) fn open_file(
     let database = |backend, sums| database(backend, sums, file, cache_bytes, space, &walked).map_err(refused);
     // redb checks its own structures with assertions: on a damaged file they become an error, not a crash.
     let opened = quietly(|| {
-        if file == DataFile::State && is_plain(&*backend).map_err(io)? {
+        if file == DataFileKind::State && is_plain(&*backend).map_err(io)? {
             let mut plain = database(backend, false)?;
             check_format(&plain, file, path.clone(), seal, &make_tables)?;
             // What was damaged before would be so with the right sum.
@@ -90,10 +90,10 @@ pub(crate) fn open_file(
             give_sums(disk, file)?;
             backend = open()?;
         }
-        let mut database = database(backend, file == DataFile::State)?;
+        let mut database = database(backend, file == DataFileKind::State)?;
         if check_format(&database, file, path.clone(), seal, &make_tables)? == FoundContent::Nothing {
             disk.put_in_place(file).map_err(io)?;
-        } else if file == DataFile::Log {
+        } else if file == DataFileKind::Log {
             // Small, and read now or never: all of its pages, with their sums.
             database.check_integrity().map_err(refused)?;
         }
@@ -106,7 +106,7 @@ pub(crate) fn open_file(
 fn database(
     backend: Box<dyn StorageBackend>,
     sums: bool,
-    file: DataFile,
+    file: DataFileKind,
     cache_bytes: usize,
     space: &Arc<DiskSpace>,
     walked: &Arc<AtomicBool>,
@@ -187,7 +187,7 @@ enum FoundContent {
 
 fn check_format(
     database: &Database,
-    file: DataFile,
+    file: DataFileKind,
     path: PathBuf,
     seal: Option<&SealOptions>,
     make_tables: impl Fn(&redb::WriteTransaction) -> Result<(), redb::Error>,
@@ -215,7 +215,7 @@ fn check_format(
     if found > FORMAT_READ {
         return Err(OpenError::Newer { path: path.clone(), found, reads: FORMAT_READ });
     }
-    if file == DataFile::Log && found < JOURNAL_SINCE {
+    if file == DataFileKind::Log && found < JOURNAL_SINCE {
         return Err(OpenError::Older { path: path.clone(), found });
     }
     if found < FORMAT_VERSION {
@@ -227,7 +227,7 @@ fn check_format(
 }
 
 /// Keeps releases from opening the file that do not read [`FORMAT_READ`].
-pub(crate) fn raise_format(database: &Database, file: DataFile) -> Result<(), redb::Error> {
+pub(crate) fn raise_format(database: &Database, file: DataFileKind) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
     raise_format_with(&write, file)?;
@@ -236,20 +236,20 @@ pub(crate) fn raise_format(database: &Database, file: DataFile) -> Result<(), re
 }
 
 /// Was the file's format [raised](raise_format), as it is for a second cell?
-pub(crate) fn has_raised_format(database: &Database, file: DataFile) -> Result<bool, redb::Error> {
+pub(crate) fn has_raised_format(database: &Database, file: DataFileKind) -> Result<bool, redb::Error> {
     let format = database.begin_read()?.open_table(FORMAT)?.get(kind(file))?;
     Ok(format.is_some_and(|format| format.value() >= FORMAT_READ))
 }
 
 /// Raises the file's format within an open write transaction.
-pub(crate) fn raise_format_with(write: &redb::WriteTransaction, file: DataFile) -> Result<(), redb::Error> {
+pub(crate) fn raise_format_with(write: &redb::WriteTransaction, file: DataFileKind) -> Result<(), redb::Error> {
     write.open_table(FORMAT)?.insert(kind(file), FORMAT_READ)?;
     Ok(())
 }
 
 fn make(
     database: &Database,
-    file: DataFile,
+    file: DataFileKind,
     seal: Option<&SealOptions>,
     make_tables: impl Fn(&redb::WriteTransaction) -> Result<(), redb::Error>,
 ) -> Result<(), redb::Error> {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use twin_core::numbers::CellId;
 
-use crate::failure::{DataFile, RESTORE_A_BACKUP, is_no_room};
+use crate::failure::{DataFileKind, RESTORE_A_BACKUP, is_no_room};
 
 /// Why a storage could not be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -209,7 +209,7 @@ pub enum OpenError {
     #[error("cannot start the thread of {file}: {cause}; raise the limit of threads")]
     Thread {
         /// The file that the thread would serve.
-        file: DataFile,
+        file: DataFileKind,
         /// The operating system's error.
         cause: io::Error,
     },

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::disk::{DirectoryDisk, Disk};
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::limits::{
     CACHE_BYTES, CHECKPOINT_INTERVAL, DIRTY_BYTES_MAX, DISK_RESERVE_BYTES, FIRST_FILES_BYTES, LOG_BYTES_MAX,
     LOG_SLOT_BYTES,
@@ -50,8 +50,8 @@ impl StorageOptions {
     /// that it needs to begin. What one that was cut short, or a restore, left counts as far as it goes.
     pub fn first_start_bytes_left(&self) -> Option<u64> {
         let bytes = |file| std::fs::metadata(self.disk.path(file)).map(|found| found.len()).ok();
-        let files: Vec<Option<u64>> = DataFile::ALL.into_iter().map(bytes).collect();
-        let log_bytes = bytes(DataFile::Journal).unwrap_or(0);
+        let files: Vec<Option<u64>> = DataFileKind::ALL.into_iter().map(bytes).collect();
+        let log_bytes = bytes(DataFileKind::Journal).unwrap_or(0);
         let is_first = files.iter().any(Option::is_none) || log_bytes < self.log_slot_bytes;
         is_first.then(|| self.first_start_bytes().saturating_sub(log_bytes))
     }

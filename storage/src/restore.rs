@@ -12,7 +12,7 @@ use twin_core::numbers::CellId;
 use crate::codec;
 use crate::consensus::{Membership, ReplicaId, StoredMembership};
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::guard::OpenDatabase;
 use crate::limits::{LOG_CACHE_BYTES, RESTORE_COMMIT_BYTES};
 use crate::log;
@@ -85,9 +85,10 @@ impl Restorer {
         let space = Arc::new(DiskSpace::new(Arc::clone(&options.disk), Arc::new(StorageStats::default()), 0));
         let disk = options.disk;
         let seal = options.seal.as_ref();
-        let log = open_file(&*disk, &space, DataFile::Log, LOG_CACHE_BYTES, seal, log::make_tables)?.0;
-        let state = open_file(&*disk, &space, DataFile::State, options.state_cache_bytes, seal, state::make_tables)?.0;
-        let state_seal = ValueCipher::open(&state, &*disk, DataFile::State, seal)?;
+        let log = open_file(&*disk, &space, DataFileKind::Log, LOG_CACHE_BYTES, seal, log::make_tables)?.0;
+        let state =
+            open_file(&*disk, &space, DataFileKind::State, options.state_cache_bytes, seal, state::make_tables)?.0;
+        let state_seal = ValueCipher::open(&state, &*disk, DataFileKind::State, seal)?;
         Ok(Self { disk, state, state_seal, log, write: None, unwritten_bytes: 0, groups: Vec::new() })
     }
 
@@ -95,15 +96,15 @@ impl Restorer {
     pub fn put(&mut self, group: CellId, rows: Vec<BackupRow>) -> Result<(), RestoreError> {
         let write = match self.write.take() {
             Some(write) => write,
-            None => self.state.begin_write().map_err(|error| self.failed(DataFile::State, error.into()))?,
+            None => self.state.begin_write().map_err(|error| self.failed(DataFileKind::State, error.into()))?,
         };
         match put_rows(&write, self.state_seal.as_deref(), group, rows) {
             Ok(bytes) => self.unwritten_bytes += bytes,
-            Err(error) => return Err(self.failed(DataFile::State, error)),
+            Err(error) => return Err(self.failed(DataFileKind::State, error)),
         }
         if self.unwritten_bytes >= RESTORE_COMMIT_BYTES {
             self.unwritten_bytes = 0;
-            return write.commit().map_err(|error| self.failed(DataFile::State, error.into()));
+            return write.commit().map_err(|error| self.failed(DataFileKind::State, error.into()));
         }
         self.write = Some(write);
         Ok(())
@@ -130,25 +131,25 @@ impl Restorer {
             Some(write) => Ok(write),
             None => self.state.begin_write(),
         };
-        let mut write = write.map_err(|error| self.failed(DataFile::State, error.into()))?;
+        let mut write = write.map_err(|error| self.failed(DataFileKind::State, error.into()))?;
         // So that the first start opens it at once.
         write.set_quick_repair(true);
         let covered =
             self.groups.iter().try_for_each(|(group, covered)| state::put_covered(&write, group.get(), covered));
-        covered.and_then(|()| claim_with(&write, node)).map_err(|error| self.failed(DataFile::State, error))?;
-        write.commit().map_err(|error| self.failed(DataFile::State, error.into()))?;
-        let mut write = self.log.begin_write().map_err(|error| self.failed(DataFile::Log, error.into()))?;
+        covered.and_then(|()| claim_with(&write, node)).map_err(|error| self.failed(DataFileKind::State, error))?;
+        write.commit().map_err(|error| self.failed(DataFileKind::State, error.into()))?;
+        let mut write = self.log.begin_write().map_err(|error| self.failed(DataFileKind::Log, error.into()))?;
         write.set_quick_repair(true);
         for (group, covered) in &self.groups {
             let Some(applied) = covered.applied else { continue };
             log::begin_behind(&write, group.get(), applied, RESTORED_REPLICA)
-                .map_err(|error| self.failed(DataFile::Log, error))?;
+                .map_err(|error| self.failed(DataFileKind::Log, error))?;
         }
-        claim_with(&write, node).map_err(|error| self.failed(DataFile::Log, error))?;
-        write.commit().map_err(|error| self.failed(DataFile::Log, error.into()))
+        claim_with(&write, node).map_err(|error| self.failed(DataFileKind::Log, error))?;
+        write.commit().map_err(|error| self.failed(DataFileKind::Log, error.into()))
     }
 
-    fn failed(&self, file: DataFile, cause: redb::Error) -> RestoreError {
+    fn failed(&self, file: DataFileKind, cause: redb::Error) -> RestoreError {
         RestoreError::Write { path: self.disk.path(file), cause }
     }
 }

@@ -14,7 +14,7 @@ use twin_waiting_file::{FreeSpace, WriteWaitSwitch};
 
 use crate::budgets::Backpressure;
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::limits::{DISK_LOOK_BYTES, DISK_RETRY_INTERVAL};
 use crate::stats::StorageStats;
 
@@ -29,15 +29,15 @@ pub(crate) struct DiskSpace {
     reserve_bytes: u64,
     free_bytes: AtomicU64,
     /// Does a write of this file wait?
-    waits: [AtomicBool; DataFile::ALL.len()],
+    waits: [AtomicBool; DataFileKind::ALL.len()],
     patience: WriteWaitSwitch,
 }
 
-const fn at(file: DataFile) -> usize {
+const fn at(file: DataFileKind) -> usize {
     match file {
-        DataFile::Log => 0,
-        DataFile::State => 1,
-        DataFile::Journal => 2,
+        DataFileKind::Log => 0,
+        DataFileKind::State => 1,
+        DataFileKind::Journal => 2,
     }
 }
 
@@ -72,7 +72,7 @@ impl DiskSpace {
     }
 
     /// Does a write of this file wait?
-    pub(crate) fn file_waits(&self, file: DataFile) -> bool {
+    pub(crate) fn file_waits(&self, file: DataFileKind) -> bool {
         self.waits[at(file)].load(Ordering::Relaxed)
     }
 
@@ -85,7 +85,7 @@ impl DiskSpace {
     fn pressure_below(&self, reserve_bytes: u64) -> Option<Backpressure> {
         let (waits, free_bytes) = (self.waits(), self.free_bytes.load(Ordering::Relaxed));
         (waits || free_bytes < reserve_bytes).then(|| Backpressure::Disk {
-            directory: self.disk.path(DataFile::State).parent().unwrap_or(Path::new(".")).to_path_buf(),
+            directory: self.disk.path(DataFileKind::State).parent().unwrap_or(Path::new(".")).to_path_buf(),
             // A write that found none knows better than the file system.
             free_bytes: if waits { 0 } else { free_bytes },
             reserve_bytes,
@@ -114,7 +114,7 @@ impl DiskSpace {
     }
 
     /// A write of `file` found no room. Waits a moment, and says whether it is worth another try.
-    fn wait(&self, file: DataFile) -> bool {
+    fn wait(&self, file: DataFileKind) -> bool {
         let patient = self.patience.wait(DISK_RETRY_INTERVAL, || {
             if !self.waits[at(file)].swap(true, Ordering::Relaxed) {
                 self.stats.disk_waits.add(1);
@@ -132,7 +132,7 @@ impl DiskSpace {
     }
 
     /// A write of `file` went through.
-    fn went_through(&self, file: DataFile) {
+    fn went_through(&self, file: DataFileKind) {
         // Looked at first: this is asked at every write.
         if self.waits[at(file)].load(Ordering::Relaxed) && self.waits[at(file)].swap(false, Ordering::Relaxed) {
             self.look();
@@ -144,7 +144,7 @@ impl DiskSpace {
 /// The room of one of the files.
 #[derive(Debug)]
 pub(crate) struct FileSpace {
-    file: DataFile,
+    file: DataFileKind,
     space: Arc<DiskSpace>,
     written_bytes: AtomicU64,
     /// Nothing touches the file any more.
@@ -152,7 +152,7 @@ pub(crate) struct FileSpace {
 }
 
 impl FileSpace {
-    pub(crate) fn new(file: DataFile, space: Arc<DiskSpace>) -> Self {
+    pub(crate) fn new(file: DataFileKind, space: Arc<DiskSpace>) -> Self {
         Self { file, space, written_bytes: AtomicU64::new(0), is_over: Arc::default() }
     }
 

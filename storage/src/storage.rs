@@ -15,7 +15,7 @@ use twin_core::numbers::CellId;
 
 use crate::budgets::StorageBudgets;
 use crate::consensus::LogId;
-use crate::failure::{DataFile, FailureFlag, StorageFailure};
+use crate::failure::{DataFileKind, FailureFlag, StorageFailure};
 use crate::log::{self, GroupLog, LogStore, SharedFile, StoredGroup};
 use crate::open_error::OpenError;
 use crate::options::StorageOptions;
@@ -225,6 +225,6 @@ impl Drop for Storage {
 }
 
 fn shut_down() -> StorageFailure {
-    let (file, cause) = (DataFile::State, "the storage is shut down".to_owned());
+    let (file, cause) = (DataFileKind::State, "the storage is shut down".to_owned());
     StorageFailure { file, cause, damaged: false, no_room: false }
 }

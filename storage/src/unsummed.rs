@@ -6,12 +6,12 @@ use redb::StorageBackend;
 use twin_summed_file::copy_plain;
 
 use crate::disk::Disk;
-use crate::failure::{DataFile, is_no_room};
+use crate::failure::{DataFileKind, is_no_room};
 use crate::open_error::OpenError;
 
 /// Puts a copy with sums in the place of `file`, which is whole and closed, or leaves it as it is. A crash before that leaves both, and
 /// the next start begins anew. No other process comes in between: the log is opened first, and this process holds it.
-pub(crate) fn give_sums(disk: &dyn Disk, file: DataFile) -> Result<(), OpenError> {
+pub(crate) fn give_sums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenError> {
     let path = disk.path(file);
     let failed = |cause| OpenError::Io { path: path.clone(), cause };
     let plain = disk.open(file).map_err(failed)?;
@@ -26,7 +26,7 @@ pub(crate) fn give_sums(disk: &dyn Disk, file: DataFile) -> Result<(), OpenError
     }
 }
 
-fn copy(disk: &dyn Disk, file: DataFile, plain: &dyn StorageBackend) -> io::Result<()> {
+fn copy(disk: &dyn Disk, file: DataFileKind, plain: &dyn StorageBackend) -> io::Result<()> {
     copy_plain(plain, disk.replace(file)?).inspect_err(|_| {
         // What there is of it is of no use, and may be all the room that was left.
         let _ = disk.replace(file);

@@ -14,7 +14,7 @@ use twin_core::rules::{check_ops, check_section};
 use twin_core::section::{OverwriteOutcome, PackedReported, Reported, Section, SectionKind, Versioned};
 use twin_core::twin::Twin;
 use twin_core::value::Value;
-use twin_core::view::{Audience, StoredTwin, TwinView};
+use twin_core::view::{StoredTwin, TwinView, ViewAudience};
 
 /// Takes any bytes.
 pub type Body = fn(&[u8]);
@@ -109,7 +109,7 @@ fn rows(bytes: &[u8]) {
     read_fields(&rows);
     let id = TwinId::new("twin").expect("an id");
     let Ok(mut twin) = Twin::load(id.clone(), rows) else { return };
-    let _absent = (twin.document(), twin.view(&Audience::BackOffice).map(|view| read_all(&view)));
+    let _absent = (twin.document(), twin.view(&ViewAudience::BackOffice).map(|view| read_all(&view)));
     let mut again = TwinRows::default();
     again.apply(twin.encode(ChangedRows::ALL));
     assert_eq!(Twin::load(id, again).expect("our own rows"), twin);

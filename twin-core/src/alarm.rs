@@ -92,7 +92,7 @@ impl Alarm {
 crate::record! {
     /// An alarm that the twin took.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct TakenAlarm {
+    pub struct RecordedAlarm {
         /// Rises by one with each alarm of the twin, whichever gateway raised it: a hole in a list is alarms that had to go.
         pub number: AlarmNo,
         /// The gateway that raised the alarm.
@@ -104,7 +104,7 @@ crate::record! {
     }
 }
 
-impl TakenAlarm {
+impl RecordedAlarm {
     /// Bytes that the alarm counts against [`ALARMS_BYTES_MAX`].
     fn weight_bytes(&self) -> usize {
         self.alarm.name.len() + crate::json::compact_len(&self.alarm.payload)
@@ -118,16 +118,16 @@ crate::record! {
         /// Number of the last; 0: none in this life.
         last: AlarmNo,
         /// Oldest first, at most [`ALARMS_MAX`].
-        kept: VecDeque<TakenAlarm>,
+        kept: VecDeque<RecordedAlarm>,
     }
 }
 
 impl Alarms {
     /// Adds an alarm, and evicts as many of the oldest as needed. `base`: what the numbers of this life start above.
-    pub(crate) fn take(&mut self, base: u64, gateway: GatewayId, taken_at: WallTime, alarm: Alarm) -> &TakenAlarm {
+    pub(crate) fn take(&mut self, base: u64, gateway: GatewayId, taken_at: WallTime, alarm: Alarm) -> &RecordedAlarm {
         self.last = self.last.max(AlarmNo::new(base)).next();
-        self.kept.push_back(TakenAlarm { number: self.last, gateway, taken_at, alarm });
-        let mut bytes: usize = self.kept.iter().map(TakenAlarm::weight_bytes).sum();
+        self.kept.push_back(RecordedAlarm { number: self.last, gateway, taken_at, alarm });
+        let mut bytes: usize = self.kept.iter().map(RecordedAlarm::weight_bytes).sum();
         // The newest always fits: see `check`.
         while self.kept.len() > ALARMS_MAX || (bytes > ALARMS_BYTES_MAX && self.kept.len() > 1) {
             bytes -= self.kept.pop_front().map_or(0, |gone| gone.weight_bytes());
@@ -141,17 +141,17 @@ impl Alarms {
     }
 
     /// The latest, oldest first.
-    pub fn kept(&self) -> impl DoubleEndedIterator<Item = &TakenAlarm> + ExactSizeIterator {
+    pub fn kept(&self) -> impl DoubleEndedIterator<Item = &RecordedAlarm> + ExactSizeIterator {
         self.kept.iter()
     }
 
     /// The newest alarm taken since then that nothing has ended: one of severity `info` and the same name ends those before it.
-    pub fn latest_open(&self, since: WallTime) -> Option<&TakenAlarm> {
-        let is_newest = |taken: &&TakenAlarm| {
+    pub fn latest_open(&self, since: WallTime) -> Option<&RecordedAlarm> {
+        let is_newest = |taken: &&RecordedAlarm| {
             let of_that_name = self.kept.iter().rev().find(|other| other.alarm.name == taken.alarm.name);
             of_that_name.is_some_and(|newest| newest.number == taken.number)
         };
-        let is_open = |taken: &&TakenAlarm| taken.alarm.severity > Severity::Info && is_newest(taken);
+        let is_open = |taken: &&RecordedAlarm| taken.alarm.severity > Severity::Info && is_newest(taken);
         self.kept.iter().rev().take_while(|taken| taken.taken_at >= since).find(is_open)
     }
 

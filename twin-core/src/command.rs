@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::alarm::Alarm;
 use crate::credentials::DeviceCredentials;
-use crate::fleet_change::FleetStep;
+use crate::fleet_change::FleetChangeStep;
 use crate::history::{Author, AuthoredCommand};
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{AttachmentNo, Boot, CallNo, OutboxId, Seq, Stay, Version};
@@ -16,7 +16,7 @@ use crate::path::Path;
 use crate::payload::Payload;
 use crate::report::PackedReport;
 use crate::value::Value;
-use crate::view::Audience;
+use crate::view::ViewAudience;
 use crate::will::WillChange;
 
 pub use self::answer::{CommandAnswer, DesiredDelta, LatestAttachment};
@@ -161,7 +161,7 @@ pub enum TwinCommand {
         state_version: Option<u64>,
     },
     /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`CommandAnswer::Done`].
-    FleetStep(Box<FleetStep>),
+    FleetStep(Box<FleetChangeStep>),
     /// A change of the kinds above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<IdempotentChange>),
     /// A change with the author that the twin's history names. Made by [`TwinCommand::by`].
@@ -188,7 +188,7 @@ pub enum TwinCommand {
     /// Reads the whole document in packed form: see [`crate::view`].
     View {
         /// The audience that the view is made for.
-        audience: Audience,
+        audience: ViewAudience,
     },
     /// Changes of `desired` since a version, as path operations or a snapshot.
     ReadDelta {

@@ -15,13 +15,13 @@
 use crate::limits::{REJECTIONS_BYTES_MAX, REJECTIONS_MAX};
 use crate::numbers::Version;
 use crate::path::Path;
-use crate::section::{Node, Object, Reported, Section, Timed, Versioned};
+use crate::section::{Reported, Section, SectionTreeNode, SectionTreeObject, TimestampMetadata, Versioned};
 use crate::value::{Members, Value};
 
 crate::record! {
     /// A device's rejection of a desired property.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct Rejection {
+    pub struct DesiredRejection {
         /// The property, or an object above several.
         pub path: Path,
         /// The version of `desired` that the device looked at.
@@ -74,19 +74,19 @@ pub struct ConvergenceInputs<'a> {
     /// The device acknowledged up to this version.
     pub acked: Version,
     /// The device's rejections, oldest first.
-    pub rejections: &'a [Rejection],
+    pub rejections: &'a [DesiredRejection],
 }
 
 impl ConvergenceInputs<'_> {
     /// State of `version` of the property at `path`.
     pub fn state_of(&self, path: &Path, version: Version) -> Convergence {
         match self.desired.node(path) {
-            Some(Node::Leaf { value, stamp }) if stamp.version == version => {
+            Some(SectionTreeNode::Leaf { value, stamp }) if stamp.version == version => {
                 let same = self.reported.node(path).is_some_and(|node| node.equals(value));
                 self.derive(path, version, same)
             }
-            Some(Node::Object(object)) if object.members.is_empty() && object.stamp.version == version => {
-                self.derive(path, version, matches!(self.reported.node(path), Some(Node::Object(_))))
+            Some(SectionTreeNode::Object(object)) if object.members.is_empty() && object.stamp.version == version => {
+                self.derive(path, version, matches!(self.reported.node(path), Some(SectionTreeNode::Object(_))))
             }
             _ => Convergence::Superseded,
         }
@@ -103,18 +103,24 @@ impl ConvergenceInputs<'_> {
         Value::Object(members)
     }
 
-    fn walk(&self, object: &Object<Versioned>, reported: Option<&Object<Timed>>, path: &Path, members: &mut Members) {
+    fn walk(
+        &self,
+        object: &SectionTreeObject<Versioned>,
+        reported: Option<&SectionTreeObject<TimestampMetadata>>,
+        path: &Path,
+        members: &mut Members,
+    ) {
         for (key, node) in object.members() {
             let path = path.child(key);
             let shown = reported.and_then(|object| object.members.get(key));
             let (version, same) = match node {
-                Node::Leaf { value, stamp } => (stamp.version, shown.is_some_and(|node| node.equals(value))),
-                Node::Object(child) if child.members.is_empty() => {
-                    (child.stamp.version, matches!(shown, Some(Node::Object(_))))
+                SectionTreeNode::Leaf { value, stamp } => (stamp.version, shown.is_some_and(|node| node.equals(value))),
+                SectionTreeNode::Object(child) if child.members.is_empty() => {
+                    (child.stamp.version, matches!(shown, Some(SectionTreeNode::Object(_))))
                 }
-                Node::Object(child) => {
+                SectionTreeNode::Object(child) => {
                     let reported = match shown {
-                        Some(Node::Object(object)) => Some(object),
+                        Some(SectionTreeNode::Object(object)) => Some(object),
                         _ => None,
                     };
                     self.walk(child, reported, &path, members);
@@ -135,7 +141,7 @@ impl ConvergenceInputs<'_> {
 
 /// The rules above, for one property. Its path matters to rejections only.
 pub(crate) fn derive(
-    rejections: &[Rejection],
+    rejections: &[DesiredRejection],
     path: Option<&Path>,
     version: Version,
     same_reported: bool,
@@ -145,7 +151,7 @@ pub(crate) fn derive(
     if same_reported {
         return Convergence::Applied;
     }
-    let rejects = |r: &&Rejection| r.version >= version && path.is_some_and(|path| r.path.covers(path));
+    let rejects = |r: &&DesiredRejection| r.version >= version && path.is_some_and(|path| r.path.covers(path));
     if let Some(rejection) = rejections.iter().rev().find(rejects) {
         return Convergence::Rejected { reason: rejection.reason.clone() };
     }
@@ -159,8 +165,8 @@ pub(crate) fn derive(
 }
 
 /// Does any property at or below the path stand at this version or an older one, so that a rejection means it?
-pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &Rejection) -> bool {
-    fn oldest_leaf(object: &Object<Versioned>) -> Option<Version> {
+pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &DesiredRejection) -> bool {
+    fn oldest_leaf(object: &SectionTreeObject<Versioned>) -> Option<Version> {
         if object.members.is_empty() {
             return Some(object.stamp.version);
         }
@@ -168,8 +174,8 @@ pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &Rejection) -> b
             .members
             .values()
             .filter_map(|node| match node {
-                Node::Leaf { stamp, .. } => Some(stamp.version),
-                Node::Object(child) => oldest_leaf(child),
+                SectionTreeNode::Leaf { stamp, .. } => Some(stamp.version),
+                SectionTreeNode::Object(child) => oldest_leaf(child),
             })
             .min()
     }
@@ -177,8 +183,8 @@ pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &Rejection) -> b
         oldest_leaf(desired.root())
     } else {
         match desired.node(&rejection.path) {
-            Some(Node::Leaf { stamp, .. }) => Some(stamp.version),
-            Some(Node::Object(object)) => oldest_leaf(object),
+            Some(SectionTreeNode::Leaf { stamp, .. }) => Some(stamp.version),
+            Some(SectionTreeNode::Object(object)) => oldest_leaf(object),
             None => None,
         }
     };
@@ -186,10 +192,10 @@ pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &Rejection) -> b
 }
 
 /// Keeps a rejection; the last word about a path counts, and the oldest go where there are too many.
-pub(crate) fn keep(rejections: &mut Vec<Rejection>, rejection: Rejection) {
+pub(crate) fn keep(rejections: &mut Vec<DesiredRejection>, rejection: DesiredRejection) {
     rejections.retain(|standing| standing.path != rejection.path);
     rejections.push(rejection);
-    let bytes = |all: &[Rejection]| -> usize {
+    let bytes = |all: &[DesiredRejection]| -> usize {
         all.iter().map(|r| r.reason.len() + r.path.keys().iter().map(|key| key.len() + 2).sum::<usize>()).sum()
     };
     while rejections.len() > 1 && (rejections.len() > REJECTIONS_MAX || bytes(rejections) > REJECTIONS_BYTES_MAX) {

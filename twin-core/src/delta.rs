@@ -19,7 +19,7 @@ use crate::op::Op;
 use crate::path::Path;
 use crate::recovery::CounterRaise;
 use crate::refusal::Refusal;
-use crate::section::{Node, Object, Section, Versioned};
+use crate::section::{Section, SectionTreeNode, SectionTreeObject, Versioned};
 
 /// A removed property.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,7 +99,7 @@ impl Desired {
         let effective = apply(&mut self.section, ops, now)?;
         for op in effective.iter().flatten() {
             self.keep_graves(op);
-            let ended = |stood: &Section<Versioned>| matches!(stood.node(op.path()), Some(Node::Object(_)));
+            let ended = |stood: &Section<Versioned>| matches!(stood.node(op.path()), Some(SectionTreeNode::Object(_)));
             if !matches!(op, Op::Replace { .. }) && stood.as_ref().is_some_and(ended) {
                 self.objects_gone.retain(|gone| gone.path != *op.path());
                 self.objects_gone.push(Tombstone { path: op.path().clone(), version: self.section.version() });
@@ -111,7 +111,7 @@ impl Desired {
 
     /// A replacement is carried out as what differs, which may be anywhere below it.
     fn may_end_objects(&self, op: &Op) -> bool {
-        matches!(op, Op::Replace { .. }) || matches!(self.section.node(op.path()), Some(Node::Object(_)))
+        matches!(op, Op::Replace { .. }) || matches!(self.section.node(op.path()), Some(SectionTreeNode::Object(_)))
     }
 
     fn keep_graves(&mut self, op: &Op) {
@@ -124,7 +124,7 @@ impl Desired {
             Op::Set { path, .. } => self.fill_graves(path),
             Op::Replace { path, .. } => {
                 let born = match self.section.node(path) {
-                    Some(Node::Object(object)) => object.born(),
+                    Some(SectionTreeNode::Object(object)) => object.born(),
                     _ => Version::default(),
                 };
                 if born == version {
@@ -182,21 +182,21 @@ impl Desired {
     }
 }
 
-fn newer(object: &Object<Versioned>, path: &Path, since: Version, ops: &mut Vec<Op>) {
+fn newer(object: &SectionTreeObject<Versioned>, path: &Path, since: Version, ops: &mut Vec<Op>) {
     // A change below stamps all above, so an older object holds nothing newer.
     if object.stamp().version <= since {
         return;
     }
     for (key, node) in object.members() {
         match node {
-            Node::Leaf { value, stamp } if stamp.version > since => {
+            SectionTreeNode::Leaf { value, stamp } if stamp.version > since => {
                 ops.push(Op::Set { path: path.child(key), value: value.clone() });
             }
-            Node::Leaf { .. } => {}
-            Node::Object(child) if child.born() > since => {
+            SectionTreeNode::Leaf { .. } => {}
+            SectionTreeNode::Object(child) if child.born() > since => {
                 ops.push(Op::Replace { path: path.child(key), value: child.to_value() });
             }
-            Node::Object(child) => newer(child, &path.child(key), since, ops),
+            SectionTreeNode::Object(child) => newer(child, &path.child(key), since, ops),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Events published to observers and gateways after the commit.
 
-use crate::alarm::TakenAlarm;
+use crate::alarm::RecordedAlarm;
 use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::json::compact_len_at_most;
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
@@ -116,7 +116,7 @@ pub enum TwinEventKind {
     /// An alarm.
     Alarm {
         /// The alarm as the twin took it.
-        alarm: Box<TakenAlarm>,
+        alarm: Box<RecordedAlarm>,
     },
     /// An event of the device.
     Event {

@@ -10,23 +10,23 @@ use crate::numbers::Version;
 use crate::op::Op;
 use crate::path::Path;
 use crate::recovery::CounterRaise;
-use crate::section::{Section, Stamp, Versioned};
+use crate::section::{PropertyMetadata, Section, Versioned};
 use crate::value::Value;
 
 /// A single twin's step in a change of many twins.
 #[derive(Clone, Debug, PartialEq)]
-pub struct FleetStep {
+pub struct FleetChangeStep {
     /// Number of the change.
     pub change: u64,
     /// Site at which the change found the twin. One that is elsewhere now is not changed.
     pub site: SiteId,
     /// Work to do.
-    pub work: FleetWork,
+    pub work: FleetChangeAction,
 }
 
 /// Work that a change has for a twin.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum FleetWork {
+pub enum FleetChangeAction {
     /// RFC 7396 merge patches.
     Merge {
         /// Merge patch of `tags`.
@@ -35,7 +35,7 @@ pub enum FleetWork {
         desired: Option<Value>,
     },
     /// Sets back what an earlier change set, where nothing else was set since.
-    Undo(Vec<Touched>),
+    Undo(Vec<FleetChangedProperty>),
 }
 
 /// Record of a step that was carried out, to be committed together with it.
@@ -46,19 +46,19 @@ pub struct FleetStepDone {
     /// Site of the twin.
     pub site: SiteId,
     /// Properties that the change was about.
-    pub touched: Vec<Touched>,
+    pub touched: Vec<FleetChangedProperty>,
 }
 
 crate::record! {
     /// A property that a change was about.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Touched {
+    pub struct FleetChangedProperty {
         /// The property's path in its section.
         pub path: Path,
         /// State in which the change left the property.
         pub left: PropertyAfterChange,
         /// The way to set the property back; `None`: it was so before.
-        pub before: Option<Before> = None,
+        pub before: Option<ValueBeforeChange> = None,
     }
 }
 
@@ -76,7 +76,7 @@ pub enum PropertyAfterChange {
 crate::record! {
     /// Value that stood where a change set something.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Before {
+    pub struct ValueBeforeChange {
         /// How many keys of the path lead there: a change may have put an object where there was none.
         pub keys: usize,
         /// The value; `None`: there was nothing.
@@ -84,7 +84,7 @@ crate::record! {
     }
 }
 
-impl Touched {
+impl FleetChangedProperty {
     /// Raises the recorded version into a later lineage.
     pub fn raise(&mut self, raise: CounterRaise) {
         if let PropertyAfterChange::Desired(version) | PropertyAfterChange::Undesired(version) = &mut self.left {
@@ -93,7 +93,7 @@ impl Touched {
     }
 }
 
-impl FleetWork {
+impl FleetChangeAction {
     /// Approximate size of the work for admission, in bytes.
     pub fn size_bytes(&self) -> usize {
         let value = |value: &Option<Value>| value.as_ref().map_or(0, crate::json::compact_len);
@@ -108,24 +108,24 @@ impl FleetWork {
 }
 
 /// Value that stands where an operation will act, or where the first of its keys leads to nothing that it could go through.
-pub(crate) fn before<S: Stamp>(section: &Section<S>, op: &Op) -> Before {
+pub(crate) fn before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> ValueBeforeChange {
     let path = op.path();
     for keys in 1..=path.keys().len() {
         let place = Path::from_keys(path.keys()[..keys].iter().cloned());
         match section.node(&place) {
-            Some(crate::section::Node::Object(_)) if keys < path.keys().len() => {}
-            node => return Before { keys, value: node.map(crate::section::Node::to_value) },
+            Some(crate::section::SectionTreeNode::Object(_)) if keys < path.keys().len() => {}
+            node => return ValueBeforeChange { keys, value: node.map(crate::section::SectionTreeNode::to_value) },
         }
     }
-    Before { keys: path.keys().len(), value: None }
+    ValueBeforeChange { keys: path.keys().len(), value: None }
 }
 
 /// The merge patch that sets back what is still as a change left it; `None`: nothing is. `is_left` says whether the property at a path, which
 /// is the change's, has the same state as all that stands at another one above it.
-pub(crate) fn undoing<S: Stamp>(
+pub(crate) fn undoing<S: PropertyMetadata>(
     section: &Section<S>,
-    touched: &[Touched],
-    is_left: impl Fn(&Section<S>, &Touched, &Path) -> bool,
+    touched: &[FleetChangedProperty],
+    is_left: impl Fn(&Section<S>, &FleetChangedProperty, &Path) -> bool,
 ) -> Option<Value> {
     let mut patch = None;
     for property in touched {
@@ -163,7 +163,7 @@ pub(crate) fn combine(patch: &mut Value, other: Value) {
 }
 
 /// Is a property of `desired`, or all that stands above it, still as the change left it?
-pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &Touched, at: &Path) -> bool {
+pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &FleetChangedProperty, at: &Path) -> bool {
     match (&touched.left, section.node(at)) {
         (PropertyAfterChange::Desired(version), Some(node)) => node.stamp().version == *version,
         (PropertyAfterChange::Undesired(_), None) => true,
@@ -172,7 +172,11 @@ pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &Touched
 }
 
 /// Whether `tags` still holds at this path what the change left there.
-pub(crate) fn is_left_in_tags<S: Stamp>(section: &Section<S>, touched: &Touched, at: &Path) -> bool {
+pub(crate) fn is_left_in_tags<S: PropertyMetadata>(
+    section: &Section<S>,
+    touched: &FleetChangedProperty,
+    at: &Path,
+) -> bool {
     let PropertyAfterChange::Tag(left) = &touched.left else { return false };
     let below = touched.path.keys().iter().skip(at.keys().len()).rev();
     let left = left.as_ref().map(|left| {

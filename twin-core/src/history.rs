@@ -16,7 +16,7 @@ use crate::command::TwinCommand;
 use crate::fleet_change::combine;
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::op::Op;
-use crate::section::{Node, Object, Section, Stamp};
+use crate::section::{PropertyMetadata, Section, SectionTreeNode, SectionTreeObject};
 use crate::value::Value;
 
 crate::record! {
@@ -92,7 +92,7 @@ pub struct NewHistoryEntry {
 
 impl SectionDiff {
     /// Describes the effective operations that took a section from `old` to `version`.
-    pub(crate) fn of_ops<S: Stamp>(old: &Section<S>, ops: &[Op], version: Version) -> Self {
+    pub(crate) fn of_ops<S: PropertyMetadata>(old: &Section<S>, ops: &[Op], version: Version) -> Self {
         let mut patch = Value::empty_object();
         for op in ops {
             let value = match op {
@@ -106,18 +106,18 @@ impl SectionDiff {
     }
 
     /// Describes the first version of a new twin's section.
-    pub(crate) fn of_first<S: Stamp>(section: &Section<S>) -> Self {
+    pub(crate) fn of_first<S: PropertyMetadata>(section: &Section<S>) -> Self {
         let patch = section.to_value();
         Self { version: section.version(), before: values_under::<S>(&patch, None), patch, omitted: None }
     }
 }
 
 /// The values that `old` has at the places that a merge patch touches, as a merge patch.
-fn values_under<S: Stamp>(patch: &Value, old: Option<&Object<S>>) -> Value {
+fn values_under<S: PropertyMetadata>(patch: &Value, old: Option<&SectionTreeObject<S>>) -> Value {
     let members = patch.as_object().into_iter().flatten().map(|(key, new)| {
         let value = match (old.and_then(|old| old.node(std::slice::from_ref(key))), new) {
-            (Some(Node::Object(object)), Value::Object(_)) => values_under(new, Some(object)),
-            (node, _) => node.map_or(Value::Null, Node::to_value),
+            (Some(SectionTreeNode::Object(object)), Value::Object(_)) => values_under(new, Some(object)),
+            (node, _) => node.map_or(Value::Null, SectionTreeNode::to_value),
         };
         (key.clone(), value)
     });

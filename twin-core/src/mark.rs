@@ -6,7 +6,7 @@
 
 mod marks;
 
-pub use marks::Marks;
+pub use marks::HighWaterMarks;
 
 use crate::command::MessageSender;
 use crate::ids::GatewayId;
@@ -16,7 +16,7 @@ use crate::refusal::Refusal;
 crate::record! {
     /// A twin's high-water mark for one gateway.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Mark {
+    pub struct HighWaterMark {
         /// The gateway that the mark is for.
         pub gateway: GatewayId,
         /// The outbox that `stay` was opened on.
@@ -75,7 +75,7 @@ pub fn check_range(first: Seq, last: Seq) -> Result<(), Refusal> {
     Ok(())
 }
 
-impl Mark {
+impl HighWaterMark {
     /// A gateway that attached its first stay, or that the twin hears an event from.
     pub(crate) fn new(gateway: GatewayId, outbox: OutboxId, events: Option<Seq>) -> Self {
         Self {

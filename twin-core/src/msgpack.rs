@@ -1,10 +1,10 @@
 //! Reading MessagePack where it lies, without building anything: what a report passes on its way need not become a tree.
 //!
-//! Nothing here allocates or recurses. What cannot be read is [`Malformed`], never a panic.
+//! Nothing here allocates or recurses. What cannot be read is [`MalformedMsgpack`], never a panic.
 
 /// Bytes that are no MessagePack of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Malformed {
+pub enum MalformedMsgpack {
     /// The bytes end inside a value.
     #[error("it ends inside a value")]
     Truncated,
@@ -97,31 +97,31 @@ impl<'a> MsgpackReader<'a> {
     }
 
     #[inline]
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Malformed> {
-        let end = self.at.checked_add(length).ok_or(Malformed::Truncated)?;
-        let taken = self.bytes.get(self.at..end).ok_or(Malformed::Truncated)?;
+    fn take(&mut self, length: usize) -> Result<&'a [u8], MalformedMsgpack> {
+        let end = self.at.checked_add(length).ok_or(MalformedMsgpack::Truncated)?;
+        let taken = self.bytes.get(self.at..end).ok_or(MalformedMsgpack::Truncated)?;
         self.at = end;
         Ok(taken)
     }
 
-    fn uint<const N: usize>(&mut self) -> Result<u64, Malformed> {
+    fn uint<const N: usize>(&mut self) -> Result<u64, MalformedMsgpack> {
         let mut wide = [0; 8];
         wide[8 - N..].copy_from_slice(self.take(N)?);
         Ok(u64::from_be_bytes(wide))
     }
 
-    fn sint<const N: usize>(&mut self) -> Result<i64, Malformed> {
+    fn sint<const N: usize>(&mut self) -> Result<i64, MalformedMsgpack> {
         let unused = 64 - 8 * N as u32;
         Ok((self.uint::<N>()?.cast_signed() << unused) >> unused)
     }
 
-    fn length<const N: usize>(&mut self) -> Result<usize, Malformed> {
-        usize::try_from(self.uint::<N>()?).map_err(|_| Malformed::Truncated)
+    fn length<const N: usize>(&mut self) -> Result<usize, MalformedMsgpack> {
+        usize::try_from(self.uint::<N>()?).map_err(|_| MalformedMsgpack::Truncated)
     }
 
     /// The next step.
-    pub fn next_item(&mut self) -> Result<MsgpackToken<'a>, Malformed> {
-        let marker = *self.bytes.get(self.at).ok_or(Malformed::Truncated)?;
+    pub fn next_item(&mut self) -> Result<MsgpackToken<'a>, MalformedMsgpack> {
+        let marker = *self.bytes.get(self.at).ok_or(MalformedMsgpack::Truncated)?;
         self.at += 1;
         Ok(match marker {
             0x00..=0x7f => MsgpackToken::Integer(i64::from(marker)),
@@ -139,7 +139,7 @@ impl<'a> MsgpackReader<'a> {
             0xce => MsgpackToken::Integer(self.uint::<4>()?.cast_signed()),
             0xcf => {
                 let wide = self.uint::<8>()?;
-                MsgpackToken::Integer(i64::try_from(wide).map_err(|_| Malformed::Integer(wide))?)
+                MsgpackToken::Integer(i64::try_from(wide).map_err(|_| MalformedMsgpack::Integer(wide))?)
             }
             0xd0 => MsgpackToken::Integer(self.sint::<1>()?),
             0xd1 => MsgpackToken::Integer(self.sint::<2>()?),
@@ -155,7 +155,7 @@ impl<'a> MsgpackReader<'a> {
             0xdd => MsgpackToken::Array(self.length::<4>()?),
             0xde => MsgpackToken::Map(self.length::<2>()?),
             0xdf => MsgpackToken::Map(self.length::<4>()?),
-            _ => return Err(Malformed::Marker(marker)),
+            _ => return Err(MalformedMsgpack::Marker(marker)),
         })
     }
 
@@ -169,43 +169,43 @@ impl<'a> MsgpackReader<'a> {
 
     /// The elements of the array that comes next.
     #[inline]
-    pub fn array(&mut self) -> Result<usize, Malformed> {
+    pub fn array(&mut self) -> Result<usize, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xf0 == 0x90) {
             return Ok(usize::from(marker & 0x0f));
         }
         match self.next_item()? {
             MsgpackToken::Array(elements) => Ok(elements),
-            _ => Err(Malformed::Expected("an array")),
+            _ => Err(MalformedMsgpack::Expected("an array")),
         }
     }
 
     /// The pairs of the map that comes next.
     #[inline]
-    pub fn map(&mut self) -> Result<usize, Malformed> {
+    pub fn map(&mut self) -> Result<usize, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xf0 == 0x80) {
             return Ok(usize::from(marker & 0x0f));
         }
         match self.next_item()? {
             MsgpackToken::Map(pairs) => Ok(pairs),
-            _ => Err(Malformed::Expected("a map")),
+            _ => Err(MalformedMsgpack::Expected("a map")),
         }
     }
 
     /// The text that comes next.
     #[inline]
-    pub fn text(&mut self) -> Result<&'a [u8], Malformed> {
+    pub fn text(&mut self) -> Result<&'a [u8], MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xe0 == 0xa0) {
             return self.take(usize::from(marker & 0x1f));
         }
         match self.next_item()? {
             MsgpackToken::Text(text) => Ok(text),
-            _ => Err(Malformed::Expected("a string")),
+            _ => Err(MalformedMsgpack::Expected("a string")),
         }
     }
 
     /// The integer that comes next.
     #[inline]
-    pub fn integer(&mut self) -> Result<i64, Malformed> {
+    pub fn integer(&mut self) -> Result<i64, MalformedMsgpack> {
         match self.bytes[self.at..] {
             [marker @ ..0x80, ..] => {
                 self.at += 1;
@@ -223,31 +223,31 @@ impl<'a> MsgpackReader<'a> {
         }
         match self.next_item()? {
             MsgpackToken::Integer(integer) => Ok(integer),
-            _ => Err(Malformed::Expected("an integer")),
+            _ => Err(MalformedMsgpack::Expected("an integer")),
         }
     }
 
     /// The number from 0 up that comes next; the full range of 64 bits.
     #[inline]
-    pub fn unsigned(&mut self) -> Result<u64, Malformed> {
+    pub fn unsigned(&mut self) -> Result<u64, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker < 0x80) {
             return Ok(u64::from(marker));
         }
         match self.next_item() {
             Ok(MsgpackToken::Integer(integer)) => {
-                u64::try_from(integer).map_err(|_| Malformed::Expected("a number from 0 up"))
+                u64::try_from(integer).map_err(|_| MalformedMsgpack::Expected("a number from 0 up"))
             }
-            Err(Malformed::Integer(wide)) => Ok(wide),
-            Ok(_) => Err(Malformed::Expected("a number from 0 up")),
+            Err(MalformedMsgpack::Integer(wide)) => Ok(wide),
+            Ok(_) => Err(MalformedMsgpack::Expected("a number from 0 up")),
             Err(error) => Err(error),
         }
     }
 
     /// The truth value that comes next.
-    pub fn bool(&mut self) -> Result<bool, Malformed> {
+    pub fn bool(&mut self) -> Result<bool, MalformedMsgpack> {
         match self.next_item()? {
             MsgpackToken::Bool(bool) => Ok(bool),
-            _ => Err(Malformed::Expected("true or false")),
+            _ => Err(MalformedMsgpack::Expected("true or false")),
         }
     }
 
@@ -272,14 +272,14 @@ impl<'a> MsgpackReader<'a> {
 
     /// Passes one value with all inside it, and returns its bytes.
     #[inline]
-    pub fn raw(&mut self) -> Result<&'a [u8], Malformed> {
+    pub fn raw(&mut self) -> Result<&'a [u8], MalformedMsgpack> {
         match self.scalar_bytes(self.at).or_else(|| self.pair_bytes()) {
             Some(length) => self.take(length),
             None => self.raw_walk(),
         }
     }
 
-    fn raw_walk(&mut self) -> Result<&'a [u8], Malformed> {
+    fn raw_walk(&mut self) -> Result<&'a [u8], MalformedMsgpack> {
         let from = self.at;
         let mut left: usize = 1;
         while left > 0 {
@@ -290,14 +290,14 @@ impl<'a> MsgpackReader<'a> {
             }
             let inside = match self.next_item() {
                 Ok(MsgpackToken::Array(elements)) => elements,
-                Ok(MsgpackToken::Map(pairs)) => pairs.checked_mul(2).ok_or(Malformed::Truncated)?,
-                Ok(_) | Err(Malformed::Integer(_)) => 0,
+                Ok(MsgpackToken::Map(pairs)) => pairs.checked_mul(2).ok_or(MalformedMsgpack::Truncated)?,
+                Ok(_) | Err(MalformedMsgpack::Integer(_)) => 0,
                 Err(error) => return Err(error),
             };
-            left = left.checked_add(inside).ok_or(Malformed::Truncated)?;
+            left = left.checked_add(inside).ok_or(MalformedMsgpack::Truncated)?;
             // Each element takes a byte at least: a claim beyond that is refused before it is walked.
             if left > self.bytes.len() - self.at {
-                return Err(Malformed::Truncated);
+                return Err(MalformedMsgpack::Truncated);
             }
         }
         Ok(&self.bytes[from..self.at])
@@ -319,7 +319,7 @@ mod tests {
             assert_eq!(MsgpackReader::new(&bytes).next_item(), Ok(MsgpackToken::Integer(integer)), "{bytes:?}");
         }
         let wide = rmp_serde::to_vec(&u64::MAX).unwrap();
-        assert_eq!(MsgpackReader::new(&wide).next_item(), Err(Malformed::Integer(u64::MAX)));
+        assert_eq!(MsgpackReader::new(&wide).next_item(), Err(MalformedMsgpack::Integer(u64::MAX)));
         assert_eq!(MsgpackReader::new(&wide).unsigned(), Ok(u64::MAX));
     }
 
@@ -334,7 +334,7 @@ mod tests {
         assert_eq!(reader.next_item(), Ok(MsgpackToken::Null));
         assert!(reader.is_at_end());
         for claim in [[0xdd, 0xff, 0xff, 0xff, 0xff], [0xdf, 0xff, 0xff, 0xff, 0xff], [0xdb, 0xff, 0xff, 0xff, 0xff]] {
-            assert_eq!(MsgpackReader::new(&claim).raw(), Err(Malformed::Truncated));
+            assert_eq!(MsgpackReader::new(&claim).raw(), Err(MalformedMsgpack::Truncated));
         }
     }
 

@@ -147,7 +147,7 @@ impl From<StoredAnswer> for CallAnswer {
 record! {
     /// A method call that had a key.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct KnownCall {
+    pub struct IdempotentCall {
         /// The call's number.
         pub call: CallNo,
         /// The device's answer, once it is known.
@@ -176,7 +176,7 @@ record! {
         /// Time at which the record was made, in milliseconds.
         pub made_at_ms: u64,
         /// The method call, if the key was used for one.
-        pub call: Option<KnownCall> = None,
+        pub call: Option<IdempotentCall> = None,
     }
 }
 

@@ -9,18 +9,18 @@
 //! - attachments: a gateway that was attached after the backup has *seen more* than the twin knows. What it saw counts as the number in
 //!   the same place of this lineage (`carried_over`), so that of two such gateways the one that attached last still wins;
 //! - marks: numbers that the twin took after the backup are missing here. Of state and alarms the gateway hears of the gap, declares
-//!   them lost and counts them; of events, whose numbers are one each, the first that comes is taken ([`Mark::recovered`]);
+//!   them lost and counts them; of events, whose numbers are one each, the first that comes is taken ([`HighWaterMark::recovered`]);
 //! - alarms: their numbers, too, go on above; those that are kept have the numbers under which they were sent;
 //! - what the device acknowledged is forgotten: it may have taken over something newer since, which nobody knows here.
 //!
-//! [`Mark::recovered`]: crate::mark::Mark::recovered
+//! [`HighWaterMark::recovered`]: crate::mark::HighWaterMark::recovered
 
 use bytes::Bytes;
 
 use crate::alarm::Alarms;
-use crate::convergence::Rejection;
+use crate::convergence::DesiredRejection;
 use crate::delta::Desired;
-use crate::mark::{Mark, Marks};
+use crate::mark::{HighWaterMark, HighWaterMarks};
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version};
 use crate::rows::{HeadRow, HomeRow, HotRow, RowError, RowKind, decode, encode};
 
@@ -92,7 +92,7 @@ impl CounterRaise {
                 Ok(encode(&desired))
             }
             RowKind::Marks => {
-                let mut marks: Marks = decode(kind, row)?;
+                let mut marks: HighWaterMarks = decode(kind, row)?;
                 marks.recover(self);
                 Ok(encode(&marks))
             }
@@ -126,13 +126,13 @@ impl CounterRaise {
         head.last_call = CallNo::new(self.number(head.last_call.get()));
         // The callers that waited for them are gone.
         head.open_calls.clear();
-        for Rejection { version, .. } in &mut head.rejections {
+        for DesiredRejection { version, .. } in &mut head.rejections {
             *version = self.version(*version);
         }
         head
     }
 
-    pub(crate) fn mark(self, mark: &mut Mark) {
+    pub(crate) fn mark(self, mark: &mut HighWaterMark) {
         mark.attachment = AttachmentNo::new(self.some(mark.attachment.get()));
         mark.recovered = true;
     }

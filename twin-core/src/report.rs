@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::op::Op;
 use crate::path::Path;
 use crate::value::Value;
@@ -19,7 +19,7 @@ use crate::value::Value;
 pub enum ReportError {
     /// The bytes do not have the form of a report.
     #[error("a report's operations cannot be read: {0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMsgpack),
     /// An index that no path was added under.
     #[error("there is no path {index}, the table has {known}")]
     UnknownPath {
@@ -119,7 +119,7 @@ impl PackedReport {
         let mut reader = MsgpackReader::new(ops);
         let read = PackedOps::read(&mut reader, ops)?;
         if !reader.is_at_end() {
-            return Err(Malformed::Expected("the report's end").into());
+            return Err(MalformedMsgpack::Expected("the report's end").into());
         }
         Self::over(paths, read)
     }
@@ -259,15 +259,15 @@ fn write_marker<T, E>(written: Result<T, E>) {
 
 /// Enters `[path, operation]` as far as the path.
 #[inline]
-fn path_index(reader: &mut MsgpackReader<'_>) -> Result<u64, Malformed> {
+fn path_index(reader: &mut MsgpackReader<'_>) -> Result<u64, MalformedMsgpack> {
     if reader.array()? != 2 {
-        return Err(Malformed::Expected("[path, operation]"));
+        return Err(MalformedMsgpack::Expected("[path, operation]"));
     }
     reader.unsigned()
 }
 
 #[inline]
-fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, Malformed> {
+fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, MalformedMsgpack> {
     // Nearly all of them.
     if reader.pass(&[0x81, 0xa1, b's']) {
         return Ok(RawOp::Set(reader.raw()?));
@@ -277,9 +277,9 @@ fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, Malformed> {
         MsgpackToken::Map(1) => match reader.text()? {
             b"s" => Ok(RawOp::Set(reader.raw()?)),
             b"o" => Ok(RawOp::Replace(reader.raw()?)),
-            _ => Err(Malformed::Expected("an operation")),
+            _ => Err(MalformedMsgpack::Expected("an operation")),
         },
-        _ => Err(Malformed::Expected("an operation")),
+        _ => Err(MalformedMsgpack::Expected("an operation")),
     }
 }
 
@@ -302,7 +302,7 @@ fn check_value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<(), Repo
         MsgpackToken::Float(float) if float.is_finite() => Ok(()),
         MsgpackToken::Float(_) => Err(ReportError::NotFinite),
         MsgpackToken::Text(text) => check_text(text),
-        MsgpackToken::Binary(_) => Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Binary(_) => Err(MalformedMsgpack::Expected("a JSON value").into()),
         MsgpackToken::Array(elements) => {
             let levels = levels.checked_sub(1).ok_or(ReportError::Nesting)?;
             (0..elements).try_for_each(|_| check_value(reader, levels))

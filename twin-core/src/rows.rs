@@ -13,7 +13,7 @@ mod hot_head;
 
 pub use hot::HotRow;
 
-use crate::convergence::Rejection;
+use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{CallNo, Incarnation, Version, WallTime};
 use crate::once::KeyRecord;
@@ -176,7 +176,7 @@ record! {
 record! {
     /// A method call that waits for its answer.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct OpenCall {
+    pub struct UnansweredCall {
         /// The call's number.
         pub call: CallNo,
         /// The method.
@@ -203,9 +203,9 @@ record! {
         /// The latest method call.
         pub last_call: CallNo,
         /// Calls that wait for an answer.
-        pub open_calls: Vec<OpenCall> = Vec::new(),
+        pub open_calls: Vec<UnansweredCall> = Vec::new(),
         /// The device's rejections, oldest first.
-        pub rejections: Vec<Rejection> = Vec::new(),
+        pub rejections: Vec<DesiredRejection> = Vec::new(),
         /// Changes that had an idempotency key, oldest first.
         pub keys: Vec<KeyRecord> = Vec::new(),
         /// The subscriptions of an MQTT device, kept while it is disconnected. The bits are MQTT's (`transports/mqtt`).

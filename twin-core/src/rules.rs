@@ -12,8 +12,8 @@ use crate::section::SectionKind;
 use crate::value::{Number, Value};
 
 /// The way from the document's root to a value, on the stack: a pointer is only written where a rule is broken.
-struct PointerTrail<'a> {
-    before: Option<&'a PointerTrail<'a>>,
+struct JsonPointerStack<'a> {
+    before: Option<&'a JsonPointerStack<'a>>,
     step: PointerStep<'a>,
 }
 
@@ -22,7 +22,7 @@ enum PointerStep<'a> {
     Index(usize),
 }
 
-impl<'a> PointerTrail<'a> {
+impl<'a> JsonPointerStack<'a> {
     fn section(kind: SectionKind) -> Self {
         Self { before: None, step: PointerStep::Key(kind.name()) }
     }
@@ -53,7 +53,7 @@ impl<'a> PointerTrail<'a> {
     }
 }
 
-fn check_key(key: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_key(key: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if key.len() > KEY_BYTES_MAX {
         let message = format!("a key has {} bytes, the limit is {KEY_BYTES_MAX}", key.len());
         return Err(here.broken("key", message, Some(KEY_BYTES_MAX)));
@@ -66,14 +66,14 @@ fn check_key(key: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
     Ok(())
 }
 
-fn check_depth(depth: usize, max: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_depth(depth: usize, max: usize, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if depth > max {
         return Err(here.broken("depth", format!("this is nested {depth} deep, the limit is {max}"), Some(max)));
     }
     Ok(())
 }
 
-fn check_number(number: Number, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_number(number: Number, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     match number {
         Number::Integer(integer) if !(-INTEGER_MAX..=INTEGER_MAX).contains(&integer) => {
             let message = format!("the integer {integer} is beyond +-2^52 ({INTEGER_MAX}): send it as a string");
@@ -86,7 +86,7 @@ fn check_number(number: Number, here: &PointerTrail<'_>) -> Result<(), RuleViola
     }
 }
 
-fn check_string(text: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_string(text: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     if text.len() > STRING_BYTES_MAX {
         let message = format!("a string has {} bytes, the limit is {STRING_BYTES_MAX}", text.len());
         return Err(here.broken("string-length", message, Some(STRING_BYTES_MAX)));
@@ -95,7 +95,7 @@ fn check_string(text: &str, here: &PointerTrail<'_>) -> Result<(), RuleViolation
 }
 
 /// A value of a section that stands `depth` keys below the section's own object.
-fn check_value(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_value(value: &Value, depth: usize, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     check_depth(depth, DEPTH_MAX, here)?;
     match value {
         Value::Null | Value::Bool(_) => Ok(()),
@@ -115,8 +115,8 @@ fn check_value(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(
 /// Calls `check` with the trail to a path whose keys obey the rules.
 fn at_path(
     keys: &[Box<str>],
-    here: &PointerTrail<'_>,
-    check: &mut dyn FnMut(&PointerTrail<'_>) -> Result<(), RuleViolation>,
+    here: &JsonPointerStack<'_>,
+    check: &mut dyn FnMut(&JsonPointerStack<'_>) -> Result<(), RuleViolation>,
 ) -> Result<(), RuleViolation> {
     match keys.split_first() {
         None => check(here),
@@ -131,19 +131,19 @@ fn at_path(
 /// Keys and depth of a path that something is to be written to.
 pub fn check_path(path: &Path, kind: SectionKind) -> Result<(), RuleViolation> {
     let depth = path.keys().len();
-    at_path(path.keys(), &PointerTrail::section(kind), &mut |here| check_depth(depth, DEPTH_MAX, here))
+    at_path(path.keys(), &JsonPointerStack::section(kind), &mut |here| check_depth(depth, DEPTH_MAX, here))
 }
 
 /// A whole section: an object that obeys every rule but size and number of nodes.
 pub fn check_section(value: &Value, kind: SectionKind) -> Result<(), RuleViolation> {
-    let here = PointerTrail::section(kind);
+    let here = JsonPointerStack::section(kind);
     match value {
         Value::Object(_) => check_value(value, 0, &here),
         _ => Err(not_an_object(&here, value)),
     }
 }
 
-fn not_an_object(here: &PointerTrail<'_>, value: &Value) -> RuleViolation {
+fn not_an_object(here: &JsonPointerStack<'_>, value: &Value) -> RuleViolation {
     here.broken("not-an-object", format!("an object is needed here, this is {}", type_name(value)), None)
 }
 
@@ -164,7 +164,7 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
         let message = format!("a change of {} operations, the limit is {OPS_MAX}", ops.len());
-        return Err(PointerTrail::section(kind).broken("operations", message, Some(OPS_MAX)));
+        return Err(JsonPointerStack::section(kind).broken("operations", message, Some(OPS_MAX)));
     }
     check_ops_unbounded(ops, kind)
 }
@@ -173,7 +173,7 @@ pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
 pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     ops.iter().try_for_each(|op| {
         let depth = op.path().keys().len();
-        at_path(op.path().keys(), &PointerTrail::section(kind), &mut |here| match op {
+        at_path(op.path().keys(), &JsonPointerStack::section(kind), &mut |here| match op {
             Op::Remove { path } if path.is_root() => {
                 Err(here.broken("not-an-object", "a section is not removed: replace it with {}".to_owned(), None))
             }
@@ -200,7 +200,7 @@ pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), R
     })
 }
 
-fn check_no_nulls(members: &crate::value::Members, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+fn check_no_nulls(members: &crate::value::Members, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     members.iter().try_for_each(|(key, value)| match value {
         Value::Null => Err(here.key(key).broken("null", "null is not set: leave the property out".to_owned(), None)),
         Value::Object(members) => check_no_nulls(members, &here.key(key)),
@@ -228,7 +228,7 @@ pub fn check_payload(payload: &Value, what: &'static str) -> Result<(), Refusal>
 
 /// Checks a payload like [`check_payload`], with another bound in bytes.
 pub fn check_payload_within(payload: &Value, what: &'static str, bytes_max: usize) -> Result<(), Refusal> {
-    fn check(value: &Value, depth: usize, here: &PointerTrail<'_>) -> Result<(), RuleViolation> {
+    fn check(value: &Value, depth: usize, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
         // An empty array or object is a level too: a reader of the payload counts it before seeing that it is empty.
         let levels = depth + usize::from(matches!(value, Value::Array(_) | Value::Object(_)));
         check_depth(levels, NESTING_MAX, here)?;
@@ -243,7 +243,7 @@ pub fn check_payload_within(payload: &Value, what: &'static str, bytes_max: usiz
             _ => Ok(()),
         }
     }
-    check(payload, 0, &PointerTrail { before: None, step: PointerStep::Key("payload") })?;
+    check(payload, 0, &JsonPointerStack { before: None, step: PointerStep::Key("payload") })?;
     let size_bytes = compact_len(payload);
     if size_bytes > bytes_max {
         return Err(Refusal::TooLarge {

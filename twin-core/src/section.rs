@@ -16,10 +16,10 @@ mod sound;
 mod stamp;
 
 pub(crate) use encode::STAMP_KEY;
-pub use node::{Node, Object};
+pub use node::{SectionTreeNode, SectionTreeObject};
 pub use packed::{OverwriteOutcome, PackedReported};
 pub use render::{METADATA_KEY, VERSION_KEY};
-pub use stamp::{Base, SectionKind, Stamp, Timed, Unstamped, Versioned};
+pub use stamp::{MetadataBase, NoMetadata, PropertyMetadata, SectionKind, TimestampMetadata, Versioned};
 
 use crate::json::compact_len;
 use crate::numbers::{Version, WallTime};
@@ -27,35 +27,35 @@ use crate::path::Path;
 use crate::value::Value;
 
 /// The back office's labels. No metadata.
-pub type Tags = Section<Unstamped>;
+pub type Tags = Section<NoMetadata>;
 /// The `reported` section: the device's latest values, with a time per node.
-pub type Reported = Section<Timed>;
+pub type Reported = Section<TimestampMetadata>;
 
 /// A versioned JSON object.
 #[derive(Clone, Debug)]
-pub struct Section<S: Stamp> {
+pub struct Section<S: PropertyMetadata> {
     version: Version,
     updated: WallTime,
-    root: Object<S>,
+    root: SectionTreeObject<S>,
     /// Length as compact JSON; kept with each change, computed on load.
     size_bytes: usize,
     /// Object members and array elements at any depth; likewise.
     nodes: usize,
 }
 
-impl<S: Stamp> PartialEq for Section<S> {
+impl<S: PropertyMetadata> PartialEq for Section<S> {
     fn eq(&self, other: &Self) -> bool {
         (self.version, self.updated, &self.root) == (other.version, other.updated, &other.root)
     }
 }
 
-impl<S: Stamp> Section<S> {
+impl<S: PropertyMetadata> Section<S> {
     /// An empty section at its first version.
     pub fn new(version: Version, now: WallTime) -> Self {
-        Self::from_root(version, now, Object::new(version, now))
+        Self::from_root(version, now, SectionTreeObject::new(version, now))
     }
 
-    fn from_root(version: Version, updated: WallTime, root: Object<S>) -> Self {
+    fn from_root(version: Version, updated: WallTime, root: SectionTreeObject<S>) -> Self {
         let (size_bytes, nodes) = (root.compact_len(), root.node_count());
         Self { version, updated, root, size_bytes, nodes }
     }
@@ -71,7 +71,7 @@ impl<S: Stamp> Section<S> {
     }
 
     /// The tree.
-    pub fn root(&self) -> &Object<S> {
+    pub fn root(&self) -> &SectionTreeObject<S> {
         &self.root
     }
 
@@ -91,17 +91,17 @@ impl<S: Stamp> Section<S> {
     }
 
     /// The node at a path; `None` for the root (which is no node) and where nothing is.
-    pub fn node(&self, path: &Path) -> Option<&Node<S>> {
+    pub fn node(&self, path: &Path) -> Option<&SectionTreeNode<S>> {
         self.root.node(path.keys())
     }
 
     /// The plain value at a path; the whole section at the root.
     pub fn get(&self, path: &Path) -> Option<Value> {
-        if path.is_root() { Some(self.to_value()) } else { self.node(path).map(Node::to_value) }
+        if path.is_root() { Some(self.to_value()) } else { self.node(path).map(SectionTreeNode::to_value) }
     }
 }
 
-impl<S: Stamp> Object<S> {
+impl<S: PropertyMetadata> SectionTreeObject<S> {
     /// Length as compact JSON.
     fn compact_len(&self) -> usize {
         let members: usize =
@@ -115,7 +115,7 @@ impl<S: Stamp> Object<S> {
     }
 }
 
-impl<S: Stamp> Node<S> {
+impl<S: PropertyMetadata> SectionTreeNode<S> {
     fn compact_len(&self) -> usize {
         match self {
             Self::Leaf { value, .. } => compact_len(value),

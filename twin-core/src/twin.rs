@@ -28,7 +28,7 @@ use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
-use crate::view::Audience;
+use crate::view::ViewAudience;
 use crate::will::StoredWillUpdate;
 use attach::AttachAttempt;
 use both::DesiredAndReportedChange;
@@ -218,7 +218,7 @@ impl Twin {
             TwinCommand::ChangeBoth { site, may_create, desired, reported, state_version } => {
                 let changes = DesiredAndReportedChange { desired, reported, state_version };
                 let (effect, before) = self.change_both(site, may_create, changes, context)?;
-                let view = self.view(&Audience::BackOffice)?;
+                let view = self.view(&ViewAudience::BackOffice)?;
                 Ok(CommandEffect { answer: CommandAnswer::BothChanged { view, before }, ..effect })
             }
             TwinCommand::Delete { .. }

@@ -17,7 +17,7 @@ use crate::refusal::Refusal;
 record! {
     /// A key that was used.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct UsedKey {
+    pub struct UsedIdempotencyKey {
         /// The key.
         pub key: IdempotencyKey,
         /// Fingerprint of the change.
@@ -43,9 +43,9 @@ pub struct KeyedChange {
 /// The keys that a row remembers, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct UsedKeys(Vec<UsedKey>);
+pub struct UsedIdempotencyKeys(Vec<UsedIdempotencyKey>);
 
-impl UsedKeys {
+impl UsedIdempotencyKeys {
     /// Has this key been used?
     pub fn holds(&self, key: &IdempotencyKey) -> bool {
         self.0.iter().any(|used| used.key == *key)
@@ -59,7 +59,7 @@ impl UsedKeys {
         time: OwnerTime,
         keys_max: usize,
         of: &dyn fmt::Display,
-    ) -> Result<Option<&UsedKey>, Refusal> {
+    ) -> Result<Option<&UsedIdempotencyKey>, Refusal> {
         if let Some(used) = self.0.iter().find(|used| used.key == change.key) {
             if used.fingerprint != change.fingerprint {
                 return Err(Refusal::KeyReused { key: change.key.to_string(), used_for: format!("one of the {of}") });
@@ -75,14 +75,14 @@ impl UsedKeys {
         Err(Refusal::KeysUsedUp { keys: keys_max as u64, of: of.to_string(), retry_after_ms })
     }
 
-    /// Remembers a change, in place of the oldest if there are too many, which [`UsedKeys::find`] allowed. To be committed together
+    /// Remembers a change, in place of the oldest if there are too many, which [`UsedIdempotencyKeys::find`] allowed. To be committed together
     /// with the change.
     pub fn remember(&mut self, change: KeyedChange, created: bool, time: OwnerTime, keys_max: usize) {
         let KeyedChange { key, fingerprint } = change;
         let made_at_ms = time.now.as_millis() as u64;
         let forgotten = (self.0.len() + 1).saturating_sub(keys_max);
         self.0.drain(..forgotten.min(self.0.len()));
-        self.0.push(UsedKey { key, fingerprint, created, owner: time.owner, made_at_ms });
+        self.0.push(UsedIdempotencyKey { key, fingerprint, created, owner: time.owner, made_at_ms });
     }
 }
 
@@ -101,13 +101,17 @@ mod tests {
         OwnerTime { now, ..OwnerTime::default() }
     }
 
-    fn find<'a>(keys: &'a UsedKeys, change: &KeyedChange, time: OwnerTime) -> Result<Option<&'a UsedKey>, Refusal> {
+    fn find<'a>(
+        keys: &'a UsedIdempotencyKeys,
+        change: &KeyedChange,
+        time: OwnerTime,
+    ) -> Result<Option<&'a UsedIdempotencyKey>, Refusal> {
         keys.find(change, time, 2, &"changes of x")
     }
 
     #[test]
     fn a_key_is_found_again_and_stands_for_one_change() {
-        let mut keys = UsedKeys::default();
+        let mut keys = UsedIdempotencyKeys::default();
         assert_eq!(find(&keys, &change(1, 1), at(Duration::ZERO)), Ok(None));
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
         let found = find(&keys, &change(1, 1), at(Duration::ZERO)).map(|used| used.map(|used| used.created));
@@ -119,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_young_key_is_not_forgotten_for_a_new_one_and_an_old_one_is() {
-        let mut keys = UsedKeys::default();
+        let mut keys = UsedIdempotencyKeys::default();
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
         keys.remember(change(2, 1), true, at(Duration::from_secs(1)), 2);
         let later = at(Duration::from_secs(100));

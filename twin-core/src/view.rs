@@ -20,23 +20,23 @@ mod stored;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
-use crate::convergence::Rejection;
+use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
 use crate::path::Path;
 use crate::section::{Reported, Section, Versioned};
 use crate::value::Value;
 
-pub use converge::Unapplied;
+pub use converge::UnappliedDesired;
 pub use fields::{Scalar, StoredTwin};
 pub(crate) use pack::{ViewFields, pack};
 use stored::{StoredSection, StoredSectionKind};
 
 /// The reader for whom a view is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum ViewAudience {
     /// Shown everything.
     BackOffice,
     /// A gateway of this site: tags are not shown, and twins of other sites do not exist.
@@ -48,7 +48,7 @@ pub enum Audience {
 pub enum ViewError {
     /// The bytes do not have the form of a view.
     #[error("a twin's view cannot be read: {0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMsgpack),
     /// A text that is not UTF-8.
     #[error("a twin's view holds a text that is not UTF-8")]
     Utf8,
@@ -123,7 +123,7 @@ impl TwinView {
     fn parts(&self) -> Result<ViewParts<'_>, ViewError> {
         let mut reader = MsgpackReader::new(&self.packed);
         if reader.array()? < 9 {
-            return Err(Malformed::Expected("a view of 9 fields or more").into());
+            return Err(MalformedMsgpack::Expected("a view of 9 fields or more").into());
         }
         Ok(ViewParts {
             incarnation: reader.unsigned()?,
@@ -220,8 +220,8 @@ impl TwinView {
     }
 
     /// Sums up how far the device has followed `desired`.
-    pub fn unapplied(&self) -> Result<Unapplied, ViewError> {
-        Ok(Unapplied::of(&converge::properties(&self.parts()?)?))
+    pub fn unapplied(&self) -> Result<UnappliedDesired, ViewError> {
+        Ok(UnappliedDesired::of(&converge::properties(&self.parts()?)?))
     }
 
     /// See [`OpenView::office`].
@@ -272,7 +272,7 @@ impl OpenView<'_> {
 }
 
 impl<'a> ViewParts<'a> {
-    fn rejections(&self) -> Result<Vec<Rejection>, ViewError> {
+    fn rejections(&self) -> Result<Vec<DesiredRejection>, ViewError> {
         record(self.rejections)
     }
 
@@ -288,15 +288,15 @@ impl<'a> ViewParts<'a> {
                 }
                 Ok(Some((from, StoredSection::read(binary(&mut reader)?, StoredSectionKind::Tags)?)))
             }
-            _ => Err(Malformed::Expected("what the back office is shown").into()),
+            _ => Err(MalformedMsgpack::Expected("what the back office is shown").into()),
         }
     }
 }
 
-fn binary<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], Malformed> {
+fn binary<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], MalformedMsgpack> {
     match reader.next_item()? {
         MsgpackToken::Binary(bytes) => Ok(bytes),
-        _ => Err(Malformed::Expected("the bytes of a section")),
+        _ => Err(MalformedMsgpack::Expected("the bytes of a section")),
     }
 }
 

@@ -15,7 +15,7 @@ use super::cell::Cell;
 use crate::FIRST_CELL;
 use crate::events::arrival::SiteArrival;
 use crate::events::event_ring::{EventId, StoredEventCursor};
-use crate::events::replay::KeptRow;
+use crate::events::replay::KeptEventsBookkeeping;
 
 impl Cell {
     /// The life that ids of events name: half of the cluster's random name, changed by the number and lineage of a further cell. So no cell takes
@@ -42,9 +42,9 @@ impl Cell {
     /// **Invariant:** an observer of all cells that began before this cell was made misses none of its events, however late it learns of it.
     pub(super) fn observe_if_new(&self, lead: &LeaderHandle) {
         let Some(directory) = self.directory.get().filter(|_| self.reader.cell() != FIRST_CELL) else { return };
-        let is_observed = |row: KeptRow| row.events.is_kept || row.alarms.is_kept;
-        if KeptRow::read(directory.registry().reader()).is_ok_and(is_observed)
-            && KeptRow::read(&self.reader).is_ok_and(|row| row == KeptRow::default())
+        let is_observed = |row: KeptEventsBookkeeping| row.events.is_kept || row.alarms.is_kept;
+        if KeptEventsBookkeeping::read(directory.registry().reader()).is_ok_and(is_observed)
+            && KeptEventsBookkeeping::read(&self.reader).is_ok_and(|row| row == KeptEventsBookkeeping::default())
             && self.reader.scan(Family::Site, &[], None, 1).is_ok_and(|sites| sites.rows.is_empty())
         {
             self.kept_events.keep_from_beginning(lead);

@@ -21,7 +21,7 @@ use twin_storage::families::home_slot::HomeSlot;
 use twin_storage::families::{Family, cell as cell_family, home_slot};
 use twin_storage::{GroupReader, RowChange, StorageBudgets};
 use twin_transports::credit::NodeLoad;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::admission::{AdmissionControl, AdmissionPermit};
 use super::committed_read::or_committed;
@@ -249,18 +249,18 @@ impl Cell {
     }
 
     /// Gives a batch of commands to their twins, in order; they are admitted together, or refused each by itself.
-    pub(crate) fn submit_all(&self, batch: Vec<Submission>) {
+    pub(crate) fn submit_all(&self, batch: Vec<SubmittedMessage>) {
         self.submit_all_to(self.leadership.read().clone(), batch);
     }
 
     /// Submits, like [`Self::submit_all`], commands that rest on rows that were read under this lead: refused where it
     /// is over.
-    pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<Submission>) {
+    pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<SubmittedMessage>) {
         let now = self.leadership.read().clone();
         self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);
     }
 
-    fn submit_all_to(&self, owner: Option<Arc<CellLeadership>>, batch: Vec<Submission>) {
+    fn submit_all_to(&self, owner: Option<Arc<CellLeadership>>, batch: Vec<SubmittedMessage>) {
         let bytes = batch.iter().map(|submission| submission.bytes + COMMAND_OVERHEAD_BYTES).sum();
         let owner = owner.ok_or_else(owner_changed);
         let claim =
@@ -269,7 +269,7 @@ impl Cell {
             Err(refusal) => batch.into_iter().for_each(|submission| submission.reply.send(Err(refusal.clone()))),
             Ok((admitted, leadership)) => {
                 let stalled = leadership.lead.is_stalled();
-                let commands = batch.into_iter().map(|Submission { twin, command, reply, .. }| {
+                let commands = batch.into_iter().map(|SubmittedMessage { twin, command, reply, .. }| {
                     let reply = if stalled { or_committed(&leadership, &twin, &command, reply) } else { reply };
                     (twin, command, reply)
                 });

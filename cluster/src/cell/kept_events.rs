@@ -21,7 +21,7 @@ use twin_storage::families::cluster::{self, EventKind};
 use twin_storage::{GroupReader, RowChange};
 
 use crate::events::EventBroadcaster;
-use crate::events::replay::{KeptKindRow, KeptRow, kind_of, scan};
+use crate::events::replay::{KeptEventsBookkeeping, KeptKindRow, kind_of, scan};
 use crate::limits::{
     KEPT_ALARMS_PART, KEPT_EVENTS_COUNTED_BYTES, KEPT_EVENTS_DELETED_MAX, KEPT_EVENTS_FREED_PART,
     KEPT_EVENTS_READ_BYTES,
@@ -86,7 +86,7 @@ impl EventCounters {
     /// The row that a commit takes along which is given to the committer before the numbers are given back.
     fn row(&mut self, lead: &LeaderHandle) -> RowChange {
         self.uncounted_bytes = 0;
-        let row = KeptRow {
+        let row = KeptEventsBookkeeping {
             gone_term: self.gone.term,
             gone_n: self.gone.n,
             events: self.events.row,
@@ -185,7 +185,8 @@ impl EventRetention {
     /// An epoch begins. All events that were committed before have a lower number than this.
     pub(super) fn begin(&self, lead: &LeaderHandle, reader: &GroupReader) -> EventNo {
         // Where it cannot be read, which the log says, nothing is kept until there is an observer, and those of before hear of a gap.
-        let (row, uncounted_bytes) = KeptRow::read(reader).and_then(|row| counted(reader, row)).unwrap_or_default();
+        let (row, uncounted_bytes) =
+            KeptEventsBookkeeping::read(reader).and_then(|row| counted(reader, row)).unwrap_or_default();
         let mut numbers = self.numbers.write();
         let last = numbers.last + 1;
         let of_kind = |row| EventKindState { row, alone_since: None };
@@ -337,7 +338,7 @@ impl Drop for EventDeletionGuard {
 }
 
 /// Adds what was committed behind the row's last count, which is little, and says how much it was.
-fn counted(reader: &GroupReader, mut row: KeptRow) -> Result<(KeptRow, u64), Refusal> {
+fn counted(reader: &GroupReader, mut row: KeptEventsBookkeeping) -> Result<(KeptEventsBookkeeping, u64), Refusal> {
     let mut uncounted_bytes = 0;
     let counted = EventNo { term: row.counted_term, n: row.counted_n };
     for (kind, of_kind) in EventKind::ALL.into_iter().zip([&mut row.events, &mut row.alarms]) {

@@ -12,12 +12,12 @@ mod tally;
 mod timeline;
 mod waves;
 
-pub use plan::{ChangeMethod, ChangePlan, ChangeTargets, Job, RolloutWave, Rule};
-pub(crate) use rows::{ChangeRow, ChangeStage, ChangeTwinRow, GatherCursor};
-pub use rows::{PauseReason, Share};
+pub use plan::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
+pub(crate) use rows::{ChangeRow, ChangeStage, ChangeTwinRow, TargetSearchCursor};
+pub use rows::{PauseReason, SiteChangeShare};
 pub(crate) use rule::{RolloutDecision, WavePhase, halt_reason, judge};
-pub use tally::Tally;
+pub use tally::ChangeTwinCounts;
 pub(crate) use tally::TwinRolloutState;
+pub(crate) use timeline::ChangeProgressTimeline;
 pub use timeline::ChangeSample;
-pub(crate) use timeline::Timeline;
 pub(crate) use waves::assign;

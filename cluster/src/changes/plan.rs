@@ -21,18 +21,18 @@ record! {
         /// In this order. None: all twins at once.
         pub waves: Vec<RolloutWave>,
         /// When it goes on, and when it stops.
-        pub rule: Rule,
+        pub rule: WaveAdvanceRule,
         /// Method that is called of each device, in place of the patches.
         pub method: Option<ChangeMethod> = None,
         /// Present where the change was asked for as a scheduled job of Azure IoT Hub.
-        pub job: Option<Job> = None,
+        pub job: Option<AzureJobFields> = None,
     }
 }
 
 record! {
     /// The parts of a scheduled job of Azure IoT Hub that other changes lack.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct Job {
+    pub struct AzureJobFields {
         /// The job's `queryCondition`, as it was written.
         pub condition: String,
         /// Time after which no more twins have their turn, in milliseconds. A new leader, and a resumed job, count anew. `None`: no limit.
@@ -76,7 +76,7 @@ pub enum RolloutWave {
 record! {
     /// When a change goes on to its next wave, and when it stops. Parts are in hundredths of a percent of the devices that answered.
     #[derive(Clone, Debug, PartialEq)]
-    pub struct Rule {
+    pub struct WaveAdvanceRule {
         /// So many must have applied it before the next wave.
         pub next_applied: Option<u32>,
         /// The change stops where more than this refuse it.

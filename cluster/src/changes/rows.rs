@@ -1,7 +1,7 @@
 //! Rows of changes.
 
 use serde::{Deserialize, Serialize};
-use twin_core::fleet_change::{FleetStepDone, FleetWork, Touched};
+use twin_core::fleet_change::{FleetChangeAction, FleetChangedProperty, FleetStepDone};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
@@ -11,7 +11,7 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::plan::ChangePlan;
-use super::tally::Tally;
+use super::tally::ChangeTwinCounts;
 use crate::rows::encode;
 
 record! {
@@ -57,7 +57,7 @@ pub(crate) enum ChangeStage {
     /// The list is awaited.
     Listing,
     /// Twins are being looked for, from this cursor on.
-    Gathering(Option<GatherCursor>),
+    Gathering(Option<TargetSearchCursor>),
     /// The present wave's twins are being changed.
     Changing,
     /// The present wave's devices have time to answer.
@@ -71,7 +71,7 @@ pub(crate) enum ChangeStage {
 record! {
     /// Position of a pass over all cells that looks for the twins of a change.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub(crate) struct GatherCursor {
+    pub(crate) struct TargetSearchCursor {
         /// Number of moves of sites when the pass began.
         pub(crate) placement: u64,
         /// The cell that is looking.
@@ -95,13 +95,13 @@ pub enum PauseReason {
 record! {
     /// A site's share of a change.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct Share {
+    pub struct SiteChangeShare {
         /// Wave that the site is in, from 0 on.
         pub wave: u32,
         /// Number of twins.
         pub twins: u64,
         /// How far they were when the change was put away; `None`: each twin's state is still known.
-        pub last: Option<Tally> = None,
+        pub last: Option<ChangeTwinCounts> = None,
     }
 }
 
@@ -109,9 +109,9 @@ record! {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum ChangeTwinRow {
     /// Not changed yet. `None`: as the plan says.
-    Waiting(Option<FleetWork>),
+    Waiting(Option<FleetChangeAction>),
     /// Changed, at these properties.
-    Changed(Vec<Touched>),
+    Changed(Vec<FleetChangedProperty>),
     /// Deleted before it was changed, or at another site.
     Gone,
     /// The twin could not take the change.
@@ -131,7 +131,7 @@ pub(crate) enum ChangeTwinRow {
 impl ChangeRow {
     #[cfg(test)]
     pub(crate) fn for_tests(stage: ChangeStage) -> Self {
-        let rule = super::Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
+        let rule = super::WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
         let targets = super::ChangeTargets::Where("tags.a = 1".to_owned());
         let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
         Self {
@@ -194,7 +194,7 @@ impl ChangeTwinRow {
 
     /// The row with its versions raised into a later lineage.
     pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
-        if let Self::Changed(touched) | Self::Waiting(Some(FleetWork::Undo(touched))) = &mut self {
+        if let Self::Changed(touched) | Self::Waiting(Some(FleetChangeAction::Undo(touched))) = &mut self {
             for touched in touched.iter_mut() {
                 touched.raise(raise);
             }

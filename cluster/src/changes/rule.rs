@@ -1,7 +1,7 @@
 //! Whether a change goes on to its next wave, waits or stops: decided by counts alone.
 
-use super::plan::{Rule, WHOLE};
-use super::tally::Tally;
+use super::plan::{WHOLE, WaveAdvanceRule};
+use super::tally::ChangeTwinCounts;
 
 /// How far a wave is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub(crate) enum RolloutDecision {
 
 /// Decides by the twins of the present wave. Only devices that answered count, and only where enough did: one label of a thousand that refuses
 /// first must not stop all, and a store whose gateway is off must not pass for one that is well.
-pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDecision {
+pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: WavePhase) -> RolloutDecision {
     if let Some(why) = halt_reason(rule, wave) {
         return RolloutDecision::Pause(why);
     }
@@ -60,7 +60,7 @@ pub(crate) fn judge(rule: &Rule, wave: &Tally, moment: WavePhase) -> RolloutDeci
 }
 
 /// Says why a wave's rejections stop the change; `None`: they do not, or too few devices have answered to tell.
-pub(crate) fn halt_reason(rule: &Rule, wave: &Tally) -> Option<String> {
+pub(crate) fn halt_reason(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts) -> Option<String> {
     let (most, answered, rejected) = (rule.halt_rejected?, wave.answered(), wave.rejected);
     let halts = answered >= answers_needed(rule, wave) && rejected * u64::from(WHOLE) > u64::from(most) * answered;
     halts.then(|| {
@@ -68,7 +68,7 @@ pub(crate) fn halt_reason(rule: &Rule, wave: &Tally) -> Option<String> {
     })
 }
 
-fn answers_needed(rule: &Rule, wave: &Tally) -> u64 {
+fn answers_needed(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts) -> u64 {
     rule.at_least.min(wave.concerned()).max(1)
 }
 
@@ -80,10 +80,11 @@ fn shown(hundredths: u32) -> f64 {
 mod tests {
     use super::*;
 
-    const RULE: Rule = Rule { next_applied: Some(9_800), halt_rejected: Some(200), at_least: 50, settle_ms: 0 };
+    const RULE: WaveAdvanceRule =
+        WaveAdvanceRule { next_applied: Some(9_800), halt_rejected: Some(200), at_least: 50, settle_ms: 0 };
 
-    fn wave(applied: u64, rejected: u64, pending: u64) -> Tally {
-        Tally { pending, applied, rejected, ..Tally::default() }
+    fn wave(applied: u64, rejected: u64, pending: u64) -> ChangeTwinCounts {
+        ChangeTwinCounts { pending, applied, rejected, ..ChangeTwinCounts::default() }
     }
 
     fn is_pause(verdict: &RolloutDecision, why: &str) -> bool {
@@ -115,28 +116,28 @@ mod tests {
 
     #[test]
     fn a_wave_of_calls_that_reached_nobody_does_not_pass() {
-        let unreached = Tally { failed: 2, unknown: 1, ..Tally::default() };
+        let unreached = ChangeTwinCounts { failed: 2, unknown: 1, ..ChangeTwinCounts::default() };
         assert!(is_pause(&judge(&RULE, &unreached, WavePhase::Settling), "0 of 3"));
     }
 
     #[test]
     fn too_few_that_applied_it_stop_it() {
-        let lenient = Rule { halt_rejected: None, ..RULE };
+        let lenient = WaveAdvanceRule { halt_rejected: None, ..RULE };
         assert!(is_pause(&judge(&lenient, &wave(97, 3, 0), WavePhase::Settling), "97 of 100"));
         assert_eq!(judge(&lenient, &wave(98, 2, 0), WavePhase::Settling), RolloutDecision::Next);
     }
 
     #[test]
     fn without_a_rule_or_devices_it_goes_on() {
-        let none = Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
+        let none = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
         assert_eq!(judge(&none, &wave(0, 7, 3), WavePhase::Settled), RolloutDecision::Next);
-        let all_gone = Tally { gone: 5, superseded: 3, ..Tally::default() };
+        let all_gone = ChangeTwinCounts { gone: 5, superseded: 3, ..ChangeTwinCounts::default() };
         assert_eq!(judge(&RULE, &all_gone, WavePhase::Settling), RolloutDecision::Next);
     }
 
     #[test]
     fn a_silent_wave_does_not_pass_a_rule_that_only_halts() {
-        let only_halts = Rule { next_applied: None, ..RULE };
+        let only_halts = WaveAdvanceRule { next_applied: None, ..RULE };
         assert!(is_pause(&judge(&only_halts, &wave(0, 0, 100), WavePhase::Settled), "0 of 100"));
         assert!(is_pause(&judge(&only_halts, &wave(0, 49, 51), WavePhase::Settled), "49 of 100"));
         assert_eq!(judge(&only_halts, &wave(50, 0, 50), WavePhase::Settled), RolloutDecision::Next);
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn no_refusal_is_rounded_away() {
-        let strict = Rule { halt_rejected: Some(0), ..RULE };
+        let strict = WaveAdvanceRule { halt_rejected: Some(0), ..RULE };
         assert!(is_pause(&judge(&strict, &wave(999_999, 1, 0), WavePhase::Settling), "1 of 1000000"));
         assert_eq!(judge(&strict, &wave(1_000_000, 0, 0), WavePhase::Settling), RolloutDecision::Next);
     }

@@ -7,7 +7,7 @@ use twin_core::record;
 record! {
     /// Twins of a change by their state. Each is in one of them, and `away` and `unfit` say something more of some.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct Tally {
+    pub struct ChangeTwinCounts {
         /// Not changed yet: its wave has not come.
         pub waiting: u64 = 0,
         /// Changed, and not yet with the device's gateway.
@@ -85,7 +85,7 @@ impl TwinRolloutState {
     }
 }
 
-impl Tally {
+impl ChangeTwinCounts {
     /// Counts a twin.
     pub(crate) fn add(&mut self, state: TwinRolloutState, is_away: bool) {
         *match state {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use twin_core::numbers::WallTime;
 
-use super::Tally;
+use super::ChangeTwinCounts;
 use crate::limits::CHANGE_SAMPLES_MAX;
 
 /// The twins of a change at one time. Those whose wave has not come are in none of the numbers.
@@ -24,17 +24,17 @@ pub struct ChangeSample {
 
 /// The samples of a change. A leader counts the present wave alone, so earlier waves stand in a sample as they were counted last.
 #[derive(Debug, Default)]
-pub(crate) struct Timeline {
+pub(crate) struct ChangeProgressTimeline {
     /// Latest tally of each wave.
-    waves: BTreeMap<u32, Tally>,
+    waves: BTreeMap<u32, ChangeTwinCounts>,
     samples: Vec<ChangeSample>,
 }
 
-impl Timeline {
+impl ChangeProgressTimeline {
     /// Takes the tallies of some waves. Makes a sample where all up to the `present` one are known, and a number has changed.
-    pub(crate) fn note(&mut self, at: WallTime, present: u32, waves: BTreeMap<u32, Tally>) {
+    pub(crate) fn note(&mut self, at: WallTime, present: u32, waves: BTreeMap<u32, ChangeTwinCounts>) {
         self.waves.extend(waves);
-        let mut all = Tally::default();
+        let mut all = ChangeTwinCounts::default();
         for wave in 0..=present {
             let Some(tally) = self.waves.get(&wave) else { return };
             all.add_all(tally);
@@ -74,17 +74,21 @@ impl Timeline {
 mod tests {
     use super::*;
 
-    fn note(timeline: &mut Timeline, at: u64, wave: u32, applied: u64) {
-        timeline.note(WallTime::new(at.cast_signed()), wave, [(wave, Tally { applied, ..Tally::default() })].into());
+    fn note(timeline: &mut ChangeProgressTimeline, at: u64, wave: u32, applied: u64) {
+        timeline.note(
+            WallTime::new(at.cast_signed()),
+            wave,
+            [(wave, ChangeTwinCounts { applied, ..ChangeTwinCounts::default() })].into(),
+        );
     }
 
-    fn done(timeline: &Timeline) -> Vec<(u64, u64)> {
+    fn done(timeline: &ChangeProgressTimeline) -> Vec<(u64, u64)> {
         timeline.samples().iter().map(|sample| (sample.at.get().unsigned_abs(), sample.done)).collect()
     }
 
     #[test]
     fn a_sample_sums_all_waves_so_far_and_is_left_out_where_one_is_unknown_or_nothing_changed() {
-        let mut timeline = Timeline::default();
+        let mut timeline = ChangeProgressTimeline::default();
         note(&mut timeline, 1, 0, 5);
         note(&mut timeline, 2, 0, 5);
         note(&mut timeline, 3, 1, 20);
@@ -95,7 +99,7 @@ mod tests {
 
     #[test]
     fn samples_are_bounded_and_cover_the_whole_time() {
-        let mut timeline = Timeline::default();
+        let mut timeline = ChangeProgressTimeline::default();
         for at in 0..5_000 {
             note(&mut timeline, at, u32::from(at >= 1_234), at);
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use twin_consensus::FOUNDING_REPLICA;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
-use twin_core::used_keys::UsedKeys;
+use twin_core::used_keys::UsedIdempotencyKeys;
 use twin_storage::consensus::ReplicaId;
 
 use super::sites::{ConflictPolicy, EnrolmentPolicy};
@@ -28,7 +28,7 @@ record! {
         /// made again.
         pub site_epoch_floor: u64 = 0,
         /// Idempotency keys that made tokens. Here, and not with the tokens: a repeat must not make one again that was revoked.
-        pub token_keys: UsedKeys = UsedKeys::default(),
+        pub token_keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The cluster's present [life](twin_consensus::peers::wire::ClusterIncarnation), and the lineage that it was drawn for.
         pub life: [u8; 16] = [0; 16],
         /// Zero: none was drawn.
@@ -182,7 +182,7 @@ record! {
         /// Whether the site is being deleted, with all that hangs on it: nothing new comes in, and the row goes last.
         pub deleting: bool = false,
         /// Idempotency keys of the site's changes.
-        pub keys: UsedKeys = UsedKeys::default(),
+        pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The mode and holder of the site's uplink.
         pub uplink: UplinkRow = UplinkRow::default(),
         /// Title for people; empty: they call it by its id.
@@ -202,7 +202,7 @@ impl SiteRow {
             enrolment,
             conflict,
             deleting: false,
-            keys: UsedKeys::default(),
+            keys: UsedIdempotencyKeys::default(),
             uplink: UplinkRow::default(),
             title: String::new(),
             claims_from: 0,

@@ -9,7 +9,7 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::event_ring::EventWithId;
-use super::wanted_reports::ReportInterestGuard;
+use super::wanted_reports::ReportSubscriptionGuard;
 
 /// An observer's stream of all events since its observation began.
 #[derive(Debug)]
@@ -18,11 +18,11 @@ pub struct EventStream {
     /// The first event after a run of missed ones.
     next: Option<Arc<EventWithId>>,
     /// Keeps the reports coming that the observer wants.
-    _hold: ReportInterestGuard,
+    _hold: ReportSubscriptionGuard,
 }
 
 impl EventStream {
-    pub(super) fn new(events: Receiver<Weak<EventWithId>>, hold: ReportInterestGuard) -> Self {
+    pub(super) fn new(events: Receiver<Weak<EventWithId>>, hold: ReportSubscriptionGuard) -> Self {
         Self { events, next: None, _hold: hold }
     }
 

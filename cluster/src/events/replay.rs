@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use twin_consensus::refusals::owner_changed;
-use twin_core::alarm::TakenAlarm;
+use twin_core::alarm::RecordedAlarm;
 use twin_core::event::{EventNo, TwinEvent, TwinEventKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::json::{JsonText, parse, to_compact};
@@ -37,7 +37,7 @@ record! {
         /// The event's name, and its payload as JSON: the payload's limit applies to that text, and the row must fit into an entry. Earlier
         /// releases read it as a value, and do not go on at a text that has none: there it is that text as a string.
         event: Option<(String, String)>,
-        alarm: Option<Box<TakenAlarm>>,
+        alarm: Option<Box<RecordedAlarm>>,
         /// The payload is the JSON that stands in the string.
         is_quoted: bool = false,
     }
@@ -54,7 +54,7 @@ record! {
 record! {
     /// The bookkeeping of kept events, stored in the row beside them.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
-    pub(crate) struct KeptRow {
+    pub(crate) struct KeptEventsBookkeeping {
         /// The last that was deleted.
         pub(crate) gone_term: u64,
         pub(crate) gone_n: u64,
@@ -77,7 +77,7 @@ record! {
     }
 }
 
-impl KeptRow {
+impl KeptEventsBookkeeping {
     /// Reads the current row.
     pub(crate) fn read(reader: &GroupReader) -> Result<Self, Refusal> {
         let row = reader.get(Family::Cluster, &cluster::events_gone());
@@ -235,7 +235,7 @@ fn read_page(
     rows.retain(|(no, _)| *no <= up_to);
     rows.sort_unstable_by_key(|(no, _)| *no);
     // Looked at behind the page: what was deleted before the page was read is known here.
-    let lacks_some = KeptRow::read(reader)?.gone() > after;
+    let lacks_some = KeptEventsBookkeeping::read(reader)?.gone() > after;
     let mut page = ReplayPage { events: Vec::new(), arrival: None, lacks_some, more: up_to < newest };
     for (no, row) in rows {
         // Payloads are parsed of what is wanted only.
@@ -281,7 +281,7 @@ mod tests {
             raised_at: WallTime::new(1),
             payload: payload.clone(),
         };
-        let alarm = Box::new(TakenAlarm { number: AlarmNo::new(4), gateway, taken_at: WallTime::new(5), alarm });
+        let alarm = Box::new(RecordedAlarm { number: AlarmNo::new(4), gateway, taken_at: WallTime::new(5), alarm });
         let event = |payload| TwinEventKind::Event { name: "button".into(), payload: Payload::Text(payload) };
         let text = |text: &str| JsonText::parse(text.as_bytes(), "test").unwrap();
         // Of the last two an earlier release reads a string.

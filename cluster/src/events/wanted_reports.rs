@@ -28,20 +28,20 @@ pub enum ReportSelection {
 
 /// An observer's hold on a wish for reports.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReportInterestGuard(Arc<()>);
+pub(super) struct ReportSubscriptionGuard(Arc<()>);
 
 #[derive(Debug)]
-struct ReportInterest {
-    hold: ReportInterestGuard,
+struct ReportSubscription {
+    hold: ReportSubscriptionGuard,
     /// Number in the ring behind which no report is missing.
     since: u64,
     /// The time at which it was first seen that no observer holds this interest.
     left_at: Option<Duration>,
 }
 
-impl ReportInterest {
+impl ReportSubscription {
     fn new(since: u64) -> Self {
-        Self { hold: ReportInterestGuard::default(), since, left_at: None }
+        Self { hold: ReportSubscriptionGuard::default(), since, left_at: None }
     }
 
     fn lasts(&mut self, now: Duration) -> bool {
@@ -50,16 +50,16 @@ impl ReportInterest {
 }
 
 #[derive(Debug, Default)]
-struct ReportInterests {
-    all: Option<ReportInterest>,
-    sites: HashMap<SiteId, ReportInterest>,
-    twins: HashMap<TwinId, ReportInterest>,
+struct ReportSubscriptions {
+    all: Option<ReportSubscription>,
+    sites: HashMap<SiteId, ReportSubscription>,
+    twins: HashMap<TwinId, ReportSubscription>,
 }
 
 /// The wishes of a cell's observers.
 #[derive(Debug, Default)]
 pub(super) struct WantedReports {
-    wishes: RwLock<ReportInterests>,
+    wishes: RwLock<ReportSubscriptions>,
     /// Copies of what `wishes` says, which spare most reports the lock.
     has_all: AtomicBool,
     has_named: AtomicBool,
@@ -79,14 +79,14 @@ impl WantedReports {
 
     /// Adds an observer's wish, and returns its hold and the number behind which the ring lacks none of these reports. `begin` gives that
     /// number where nobody wanted them so far.
-    pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportInterestGuard, u64) {
+    pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportSubscriptionGuard, u64) {
         let mut guard = self.wishes.write();
         let wishes = &mut *guard;
         let of_all = wishes.all.as_ref().map(|wish| wish.since);
-        let new = || ReportInterest::new(of_all.unwrap_or_else(begin));
+        let new = || ReportSubscription::new(of_all.unwrap_or_else(begin));
         let has_room = wishes.sites.len() + wishes.twins.len() < WANTED_REPORTS_NAMED_MAX;
         let wish = match wanted {
-            ReportSelection::None => return (ReportInterestGuard::default(), 0),
+            ReportSelection::None => return (ReportSubscriptionGuard::default(), 0),
             ReportSelection::Site(site) if has_room || wishes.sites.contains_key(site) => {
                 wishes.sites.entry(site.clone()).or_insert_with(new)
             }
@@ -115,11 +115,11 @@ impl WantedReports {
     /// Drops all wishes: the ring is not kept any more, or its numbers begin anew.
     pub(super) fn clear(&self) {
         let mut wishes = self.wishes.write();
-        *wishes = ReportInterests::default();
+        *wishes = ReportSubscriptions::default();
         self.publish(&wishes);
     }
 
-    fn publish(&self, wishes: &ReportInterests) {
+    fn publish(&self, wishes: &ReportSubscriptions) {
         self.has_all.store(wishes.all.is_some(), Ordering::Relaxed);
         self.has_named.store(!wishes.sites.is_empty() || !wishes.twins.is_empty(), Ordering::Relaxed);
     }

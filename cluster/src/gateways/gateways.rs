@@ -10,13 +10,13 @@ use twin_consensus::{LeaderHandle, WriteGuard};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{Boot, WallTime};
 use twin_core::refusal::Refusal;
-use twin_core::used_keys::{KeyedChange, UsedKeys};
+use twin_core::used_keys::{KeyedChange, UsedIdempotencyKeys};
 use twin_storage::RowChange;
 use twin_storage::families::{Family, gateway as gateway_family};
 use twin_transports::auth::GatewayKey;
 use twin_transports::server::VerifiedHello;
 
-use super::rows::{EndingKey, GatewayRow};
+use super::rows::{GatewayRow, ReplacedGatewayKey};
 use crate::cell::Cell;
 use crate::directory::ConflictPolicy;
 use crate::limits::{GATEWAY_KEYS_MAX, SITE_GATEWAYS_MAX};
@@ -216,7 +216,7 @@ impl CellGateways {
         row.set_key(key);
         let until = now.plus(overlap);
         // A certificate that was renewed for its key is the same key: nothing of it ends.
-        row.ending = (!overlap.is_zero() && before != key).then(|| EndingKey::new(before, until));
+        row.ending = (!overlap.is_zero() && before != key).then(|| ReplacedGatewayKey::new(before, until));
         put(&writing, gateway, &row).await?;
         Ok((secret, row))
     }
@@ -225,7 +225,12 @@ impl CellGateways {
     ///
     /// **Invariant:** a key makes credentials of a gateway once, also where the gateway was removed since: the secret of the first time
     /// is stored nowhere and cannot be shown again, and second ones would put an end to the first, which may be in use.
-    fn spend(&self, gateway: &GatewayId, keys: &mut UsedKeys, once: Option<KeyedChange>) -> Result<(), Refusal> {
+    fn spend(
+        &self,
+        gateway: &GatewayId,
+        keys: &mut UsedIdempotencyKeys,
+        once: Option<KeyedChange>,
+    ) -> Result<(), Refusal> {
         let Some(once) = once else { return Ok(()) };
         let time = self.cell.time()?;
         let GatewayId { site, name } = gateway;
@@ -339,7 +344,7 @@ pub(crate) struct CommittedHello<'a> {
 }
 
 /// The row before it, the used keys, and the row that goes.
-type RoomForGateway = (Option<GatewayRow>, UsedKeys, Option<RowChange>);
+type RoomForGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
 
 pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
     Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() }
@@ -417,7 +422,7 @@ mod tests {
             ending: None,
             removed: false,
             by_certificate: false,
-            keys: UsedKeys::default(),
+            keys: UsedIdempotencyKeys::default(),
             loses_twins: false,
             title: String::new(),
         }

@@ -2,7 +2,7 @@
 
 use twin_core::numbers::{Boot, OutboxId, WallTime};
 use twin_core::record;
-use twin_core::used_keys::UsedKeys;
+use twin_core::used_keys::UsedIdempotencyKeys;
 use twin_transports::auth::GatewayKey;
 use twin_transports::server::GatewayCredential;
 
@@ -25,14 +25,14 @@ record! {
         /// Outboxes used before, newest last: a disk from the drawer is not taken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
         /// The previous key, while it still works.
-        pub ending: Option<EndingKey> = None,
+        pub ending: Option<ReplacedGatewayKey> = None,
         /// The gateway's credentials were removed. The row stays while there is room, for a gateway that gets the same name: its outboxes
         /// may be the same as well.
         pub removed: bool = false,
         /// The key is that of a certificate.
         pub by_certificate: bool = false,
         /// Idempotency keys that made credentials for the gateway.
-        pub keys: UsedKeys = UsedKeys::default(),
+        pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The gateway was removed, and the twins that it served last are being deleted.
         pub loses_twins: bool = false,
         /// Title for people; empty: they call it by its name.
@@ -43,7 +43,7 @@ record! {
 record! {
     /// A key of a gateway that was replaced, and works a while longer.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct EndingKey {
+    pub struct ReplacedGatewayKey {
         /// The public key, as in [`GatewayRow`].
         pub public_key: [u8; 32],
         /// Time from which the key is refused. (As with admin tokens: the wall clock decides about credentials, and about
@@ -66,7 +66,7 @@ fn parts(key: GatewayKey) -> ([u8; 32], bool) {
     }
 }
 
-impl EndingKey {
+impl ReplacedGatewayKey {
     /// The key that works until then.
     pub(crate) fn new(key: GatewayKey, until: WallTime) -> Self {
         let (public_key, by_certificate) = parts(key);
@@ -91,7 +91,7 @@ impl GatewayRow {
     }
 
     /// The previous key, if it is still valid.
-    pub(crate) fn ending_now(&self, now: WallTime) -> Option<EndingKey> {
+    pub(crate) fn ending_now(&self, now: WallTime) -> Option<ReplacedGatewayKey> {
         self.ending.filter(|ending| now < ending.until)
     }
 

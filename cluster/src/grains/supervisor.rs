@@ -76,7 +76,7 @@ mod tests {
     use twin_core::refusal::Refusal;
     use twin_core::value::Value;
     use twin_storage::{Storage, StorageOptions};
-    use twin_transports::server::Submission;
+    use twin_transports::server::SubmittedMessage;
 
     use super::super::grains::GrainTable;
     use super::*;
@@ -112,7 +112,7 @@ mod tests {
     fn submit(cluster: &Cluster, twins: &[TwinId]) -> mpsc::UnboundedReceiver<Result<CommandAnswer, Refusal>> {
         let (sender, answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(Collected(sender));
-        let submission = |twin: &TwinId| Submission {
+        let submission = |twin: &TwinId| SubmittedMessage {
             twin: twin.clone(),
             command: put(),
             bytes: 10,

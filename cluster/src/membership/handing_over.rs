@@ -15,7 +15,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use twin_consensus::peers::PeerLinks;
-use twin_consensus::peers::wire::Condition;
+use twin_consensus::peers::wire::DiskCondition;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 
@@ -156,12 +156,12 @@ fn successor(
     metrics: &RaftMetrics,
     wanted: SuccessorRequirement,
     drained: &BTreeSet<ReplicaId>,
-    conditions: &BTreeMap<ReplicaId, Condition>,
+    conditions: &BTreeMap<ReplicaId, DiskCondition>,
 ) -> Option<SuccessorCandidate> {
     let has_room = |replica: &ReplicaId| conditions.get(replica).map(|condition| condition.has_room);
-    let takes_writes = |replica: &ReplicaId| conditions.get(replica).map(Condition::takes_writes);
-    let log_round = |replica: &ReplicaId| conditions.get(replica).and_then(Condition::log_round);
-    let quickest = conditions.values().filter_map(Condition::log_round).min();
+    let takes_writes = |replica: &ReplicaId| conditions.get(replica).map(DiskCondition::takes_writes);
+    let log_round = |replica: &ReplicaId| conditions.get(replica).and_then(DiskCondition::log_round);
+    let quickest = conditions.values().filter_map(DiskCondition::log_round).min();
     let is_slow = |replica: &ReplicaId| {
         log_round(replica).zip(quickest).is_some_and(|(own, quickest)| is_slow_beside(own, quickest))
     };
@@ -230,10 +230,10 @@ mod tests {
 
     #[test]
     fn the_lead_goes_to_a_disk_that_takes_writes_now_and_last_to_one_that_was_full_lately() {
-        let well = Condition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false };
-        let was_full = Condition { has_room: false, ..well };
-        let full = Condition { has_room_now: Some(false), ..was_full };
-        let hangs = Condition { hangs: true, ..well };
+        let well = DiskCondition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false };
+        let was_full = DiskCondition { has_room: false, ..well };
+        let full = DiskCondition { has_room_now: Some(false), ..was_full };
+        let hangs = DiskCondition { hangs: true, ..well };
         let next = |second, third| {
             let conditions = [(20, second), (30, third)].into();
             let next =

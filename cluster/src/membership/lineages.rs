@@ -73,13 +73,13 @@ fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Optio
 
 /// Answers that decide nothing until all nodes were asked.
 #[derive(Debug, Default)]
-struct Answers {
+struct LineageAnswers {
     later: Option<LineageMismatch>,
     /// Nodes of the cluster that this one was just recovered from, which run and do not lead.
     earlier: Vec<String>,
 }
 
-impl Answers {
+impl LineageAnswers {
     /// Takes one node's answer, and gives the verdict if no other answer can change it.
     fn hear(
         &mut self,
@@ -122,7 +122,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
     });
     let ask = async |ClusterMember { peer, .. }: ClusterMember| (peers.ask_presence(&peer).await, peer);
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
-    let (mut all_said, mut heard) = (true, Answers::default());
+    let (mut all_said, mut heard) = (true, LineageAnswers::default());
     while let Some((answer, peer)) = answers.next().await {
         match answer.map(|other| heard.hear(cell.lineage, is_recovered, &peer, other)) {
             Ok(Some(verdict)) => return verdict.map(|()| true),
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_recovered_node_starts_beside_one_old_node_and_not_beside_two_that_elect() {
         let verdict = |is_recovered, lineages: &[u64]| {
-            let mut heard = Answers::default();
+            let mut heard = LineageAnswers::default();
             for (peer, lineage) in ["n1:9443", "n2:9443", "n3:9443"].into_iter().zip(lineages) {
                 assert_eq!(heard.hear(5, is_recovered, peer, PeerPresence { lineage: *lineage, leads: false }), None);
             }

@@ -7,7 +7,7 @@ use openraft::async_runtime::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::Serialize;
 use twin_consensus::peers::PeerLinks;
-use twin_consensus::peers::wire::Condition;
+use twin_consensus::peers::wire::DiskCondition;
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
@@ -72,10 +72,10 @@ impl DiskView {
     }
 }
 
-impl From<Condition> for DiskView {
-    fn from(condition: Condition) -> Self {
+impl From<DiskCondition> for DiskView {
+    fn from(condition: DiskCondition) -> Self {
         match condition {
-            Condition { hangs: true, .. } => Self::Hangs,
+            DiskCondition { hangs: true, .. } => Self::Hangs,
             condition if condition.takes_writes() => Self::Well,
             _ => Self::Full,
         }
@@ -200,7 +200,7 @@ impl Membership {
                 (false, false) => None,
             };
             let follows_closely = || answers(&metrics, member.replica) && has_caught_up(lag_entries, lag);
-            if condition.is_none_or(Condition::takes_writes)
+            if condition.is_none_or(DiskCondition::takes_writes)
                 && (state == NodeState::Active || state == NodeState::Standby && follows_closely())
             {
                 present.insert(member.replica);

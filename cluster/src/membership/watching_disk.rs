@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
-use twin_consensus::peers::wire::Condition;
+use twin_consensus::peers::wire::DiskCondition;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::Raft;
 use twin_storage::{StorageBudgets, StorageStats};
@@ -54,16 +54,16 @@ impl StepDownReason {
 
 /// How this node's disk is, for those who ask and for the other nodes.
 #[derive(Debug)]
-pub(crate) struct LocalDiskCondition(Mutex<Condition>);
+pub(crate) struct LocalDiskCondition(Mutex<DiskCondition>);
 
 impl Default for LocalDiskCondition {
     fn default() -> Self {
-        Self(Mutex::new(Condition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false }))
+        Self(Mutex::new(DiskCondition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false }))
     }
 }
 
 impl LocalDiskCondition {
-    pub(super) fn get(&self) -> Condition {
+    pub(super) fn get(&self) -> DiskCondition {
         *self.0.lock()
     }
 }
@@ -136,7 +136,7 @@ impl Membership {
             // A round that waits for room has its own remedy.
             let hangs = stats.round_under_way.elapsed().filter(|_| !budgets.log_waits_for_room());
             let hangs = hangs.filter(|elapsed| *elapsed >= ROUND_HANGS_AFTER);
-            *self.condition.0.lock() = Condition {
+            *self.condition.0.lock() = DiskCondition {
                 has_room: disk.has_room(now),
                 log_round_us: rounds.slowest().map(|round| round.as_micros() as u64),
                 has_room_now: Some(!disk.is_full_now()),

@@ -17,7 +17,7 @@ use twin_transports::frames::survey::SurveyAnswer;
 use twin_transports::frames::uplink::{Claim, HolderAnswer, Release};
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{
-    Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher, VerifiedHello, WatchGuard,
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
 use super::claim_queue::SubmittedCommand;
@@ -304,7 +304,7 @@ impl SessionBackend for Cluster {
         self.submit_as(twin, command, bytes, reply, true);
     }
 
-    fn submit_all(&self, batch: Vec<Submission>) {
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
         self.inner.cell.submit_all(batch);
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-use twin_consensus::peers::wire::Condition;
+use twin_consensus::peers::wire::DiskCondition;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::FORMAT_READ;
@@ -99,7 +99,7 @@ impl Cluster {
             nodes.iter().any(|(_, node)| node.replica == *voter && node.zone == row.zone)
                 && answers(&metrics, *voter)
                 && !drained.contains(voter)
-                && conditions.get(voter).is_none_or(Condition::takes_writes)
+                && conditions.get(voter).is_none_or(DiskCondition::takes_writes)
         };
         metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).filter(is_fit).collect()
     }

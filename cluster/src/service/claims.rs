@@ -27,7 +27,7 @@ use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
 use twin_core::refusal::Refusal;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
@@ -143,7 +143,7 @@ impl Cluster {
     }
 
     /// Gives a batch at once where none of it concerns claims.
-    pub(super) fn give_all(&self, batch: Vec<Submission>) {
+    pub(super) fn give_all(&self, batch: Vec<SubmittedMessage>) {
         if self.inner.id == FIRST_CELL {
             let makes = batch.iter().any(|submission| may_make(&submission.command));
             // As in `give`: looked at while nothing new is granted.
@@ -154,7 +154,7 @@ impl Cluster {
                 return self.inner.cell.submit_all(batch);
             }
         }
-        for Submission { twin, command, bytes, reply } in batch {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
             self.give(&twin, SubmittedCommand { command, bytes, reply, urgent: false });
         }
     }
@@ -358,7 +358,7 @@ impl Cluster {
         let answer: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(answer));
         let look = |(at, (twin, _)): (usize, &(TwinId, Option<u64>))| {
             let reply = ReplyHandle::shared(Arc::clone(&answer), at as u32);
-            Submission { twin: twin.clone(), command: TwinCommand::Read, bytes: 0, reply }
+            SubmittedMessage { twin: twin.clone(), command: TwinCommand::Read, bytes: 0, reply }
         };
         self.inner.cell.submit_all_under(&lead, ids.iter().enumerate().map(look).collect());
         drop(answer);

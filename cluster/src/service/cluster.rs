@@ -16,7 +16,7 @@ use super::claim_queue::ClaimQueue;
 use super::hosts::GroupHosts;
 use super::moves::SiteMoveLocks;
 use super::node::ClusterNode;
-use super::removals::Removals;
+use super::removals::RunningDeletions;
 use crate::cell::Cell;
 use crate::directory::{Directory, SiteGates};
 use crate::events::EventBroadcaster;
@@ -36,7 +36,7 @@ pub(crate) struct ClusterInner {
     pub(crate) methods: Arc<MethodCalls>,
     pub(crate) uplinks: UplinkArbiter,
     pub(crate) gates: Arc<SiteGates>,
-    pub(crate) removals: Removals,
+    pub(crate) removals: RunningDeletions,
     pub(super) changes: FleetChanges,
     /// Commands that wait for a claim; empty in the first cell.
     pub(super) waiting_for_claims: ClaimQueue,

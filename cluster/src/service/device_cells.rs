@@ -20,7 +20,7 @@ use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::link;
 use twin_transports::server::{
-    Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher, VerifiedHello, WatchGuard,
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher, VerifiedHello, WatchGuard,
 };
 
 use super::cluster::Cluster;
@@ -219,8 +219,8 @@ impl SessionBackend for DeviceCells {
         );
     }
 
-    fn submit_all(&self, batch: Vec<Submission>) {
-        for Submission { twin, command, bytes, reply } in batch {
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
             self.submit(&twin, command, bytes, reply);
         }
     }

@@ -16,7 +16,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin};
 
 use super::cluster::Cluster;
-use super::removals::{Removal, RemovalTarget};
+use super::removals::{DeletionHandle, RemovalTarget};
 use crate::grains::load_many;
 use crate::limits::REMOVAL_TWINS_AT_ONCE_MAX;
 use crate::refusals::unreadable;
@@ -27,7 +27,11 @@ type GatewayTwinPage = (Vec<TwinId>, Option<Bytes>);
 impl Cluster {
     /// Removes a gateway as [`Self::remove_gateway`] does, and begins to delete the twins that it was the last to serve. Asked again, also of
     /// a gateway that was removed before, it joins in.
-    pub async fn remove_gateway_with_twins(&self, site: &SiteId, name: &GatewayName) -> Result<Removal, Refusal> {
+    pub async fn remove_gateway_with_twins(
+        &self,
+        site: &SiteId,
+        name: &GatewayName,
+    ) -> Result<DeletionHandle, Refusal> {
         let (cluster, gateway) = (self.clone(), self.gateway_of(site, name).await?);
         self.to_the_end(async move {
             let lead = cluster.inner.directory.lead()?;

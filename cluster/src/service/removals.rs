@@ -32,7 +32,7 @@ pub(super) enum RemovalTarget {
 
 /// The deletions that this node carries out.
 #[derive(Debug, Default)]
-pub(crate) struct Removals {
+pub(crate) struct RunningDeletions {
     under_way: Mutex<HashMap<RemovalTarget, RemovalTask>>,
     /// Gateways' twins are deleted for one gateway at a time: each deletion reads all twins of a site.
     pub(super) gateway_turn: tokio::sync::Mutex<()>,
@@ -54,12 +54,12 @@ fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalT
 
 /// A deletion, which goes on also where no caller waits for it.
 #[derive(Clone, Debug)]
-pub struct Removal {
+pub struct DeletionHandle {
     /// `None`: it was done at once.
     is_done: Option<watch::Receiver<bool>>,
 }
 
-impl Removal {
+impl DeletionHandle {
     /// Creates a removal that is done already.
     pub(super) fn of_nothing() -> Self {
         Self { is_done: None }
@@ -77,11 +77,11 @@ impl Removal {
 
 impl Cluster {
     /// The task that deletes what is marked; started if there is none.
-    pub(super) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> Removal {
+    pub(super) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> DeletionHandle {
         let mut under_way = self.inner.removals.under_way.lock();
         // One of an earlier lead ends by itself.
         if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
-            return Removal { is_done: Some(task.is_done.clone()) };
+            return DeletionHandle { is_done: Some(task.is_done.clone()) };
         }
         let (done, is_done) = watch::channel(false);
         under_way.insert(marked.clone(), RemovalTask { epoch: lead.epoch, is_done: is_done.clone() });
@@ -100,7 +100,7 @@ impl Cluster {
             // What is left stays marked.
             forget(&mut cluster.inner.removals.under_way.lock(), &marked, lead.epoch);
         });
-        Removal { is_done: Some(is_done) }
+        DeletionHandle { is_done: Some(is_done) }
     }
 
     /// Resolves when nothing is left and the task is no longer in the table.

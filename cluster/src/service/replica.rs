@@ -19,7 +19,7 @@ use super::hosts::GroupHosts;
 use super::moves::SiteMoveLocks;
 use super::node::ClusterNode;
 use super::options::{ClusterOptions, StartError};
-use super::removals::Removals;
+use super::removals::RunningDeletions;
 use super::start::{first, random_bytes};
 use crate::cell::{AdmissionControl, Cell};
 use crate::directory::{Directory, MemberRoster, SiteGates, gateway_address};
@@ -147,7 +147,7 @@ impl RunningCell {
             methods: hosts.methods.clone(),
             uplinks: UplinkArbiter::default(),
             gates: SiteGates::new(hosts.directory.sealed.clone()),
-            removals: Removals::default(),
+            removals: RunningDeletions::default(),
             changes: FleetChanges::default(),
             waiting_for_claims: ClaimQueue::default(),
             listing_devices: tokio::sync::Mutex::default(),

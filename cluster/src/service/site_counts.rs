@@ -10,9 +10,9 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_core::view::{StoredTwin, Unapplied};
+use twin_core::view::{StoredTwin, UnappliedDesired};
 use twin_storage::families::{Family, twin_alarms, twin_head};
-use twin_storage::{GroupReader, JoinedRows};
+use twin_storage::{GroupReader, SameKeyRows};
 
 use super::cluster::Cluster;
 use crate::grains::load_many;
@@ -54,7 +54,7 @@ pub struct SiteAlarm {
 }
 
 impl SiteCounts {
-    fn add_twin(&mut self, rows: &JoinedRows, unapplied: Unapplied, now: WallTime) -> Result<(), Refusal> {
+    fn add_twin(&mut self, rows: &SameKeyRows, unapplied: UnappliedDesired, now: WallTime) -> Result<(), Refusal> {
         let id = || twin_head::decode(&rows.key).map_err(|error| unreadable("a twin's id", error));
         self.twins += 1;
         if unapplied.is_rejected {

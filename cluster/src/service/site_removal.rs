@@ -18,10 +18,10 @@ use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin};
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::cluster::Cluster;
-use super::removals::{Removal, RemovalTarget};
+use super::removals::{DeletionHandle, RemovalTarget};
 use crate::FIRST_CELL;
 use crate::directory::SiteChange;
 use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_HANGING_SHOWN_MAX};
@@ -30,7 +30,7 @@ use crate::refusals::unreadable;
 impl Cluster {
     /// Begins to delete a site. Without `cascade` a site on which something hangs is refused; with it, all of that goes as well.
     /// Asked again while it is being deleted, it joins in.
-    pub async fn remove_site(&self, site: &SiteId, cascade: bool) -> Result<Removal, Refusal> {
+    pub async fn remove_site(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
         if *site == SiteId::default_site() {
             return Err(Refusal::SiteNeeded { site: site.clone() });
         }
@@ -40,7 +40,7 @@ impl Cluster {
         begun.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    async fn begin_removal(&self, site: &SiteId, cascade: bool) -> Result<Removal, Refusal> {
+    async fn begin_removal(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
         let directory = &self.inner.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
@@ -80,7 +80,7 @@ impl Cluster {
                 self.settle_mark(Some(closed));
             }
             if !begun? {
-                return Ok(Removal::of_nothing());
+                return Ok(DeletionHandle::of_nothing());
             }
         }
         Ok(self.delete_marked(&lead, RemovalTarget::Site(site.clone())))
@@ -144,7 +144,7 @@ impl Cluster {
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(AnswerSender(sender));
         let mut deleted = 0;
-        let batch = twins.into_iter().zip(0..).map(|(twin, index)| Submission {
+        let batch = twins.into_iter().zip(0..).map(|(twin, index)| SubmittedMessage {
             twin,
             command: TwinCommand::Delete { precondition: precondition.clone() },
             bytes: 0,

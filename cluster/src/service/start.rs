@@ -15,7 +15,7 @@ use twin_consensus::{FOUNDING_REPLICA, is_sole_voter};
 use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_core::used_keys::UsedKeys;
+use twin_core::used_keys::UsedIdempotencyKeys;
 use twin_storage::consensus::{Raft, ReplicaId};
 use twin_storage::{Storage, StorageBudgets};
 
@@ -322,7 +322,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         product_key: format!("pk-{product_key:016x}"),
         handed_over: None,
         site_epoch_floor: 0,
-        token_keys: UsedKeys::default(),
+        token_keys: UsedIdempotencyKeys::default(),
         life: [0; 16],
         life_lineage: 0,
         last_node: 1,

@@ -6,7 +6,7 @@ use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
@@ -46,18 +46,18 @@ impl Cluster {
     }
 
     /// Gives many commands to their twins at once, in their order, at less cost: as [`Cluster::submit`] for each.
-    pub fn submit_all(&self, mut batch: Vec<Submission>) {
+    pub fn submit_all(&self, mut batch: Vec<SubmittedMessage>) {
         if self.has_further_cells() || self.site_limit.is_some() {
-            for Submission { twin, command, bytes, reply } in batch {
+            for SubmittedMessage { twin, command, bytes, reply } in batch {
                 self.submit(&twin, command, bytes, reply);
             }
             return;
         }
         if batch.iter().any(|submission| submission.command.names_site().is_some()) {
-            let inside = |submission: Submission| {
-                let Submission { twin, command, bytes, reply } = submission;
+            let inside = |submission: SubmittedMessage| {
+                let SubmittedMessage { twin, command, bytes, reply } = submission;
                 let reply = self.inside_its_site(&command, reply)?;
-                Some(Submission { twin, command, bytes, reply })
+                Some(SubmittedMessage { twin, command, bytes, reply })
             };
             batch = batch.into_iter().filter_map(inside).collect();
         }

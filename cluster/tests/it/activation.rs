@@ -11,13 +11,13 @@ use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{Database, ReadableTable as _, TableDefinition};
 use twin_summed_file::ChecksummedFile;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use crate::world::{World, document, put, report, sender, twin};
 
-struct Told(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
+struct AnswerChannel(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl AnswerReceiver for Told {
+impl AnswerReceiver for AnswerChannel {
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send((index, answer)).unwrap();
     }
@@ -32,8 +32,8 @@ async fn a_thousand_cold_twins_are_made_together() {
     let world = World::new().await;
     let before = world.cluster.stats();
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
-    let submission = |at| Submission {
+    let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
+    let submission = |at| SubmittedMessage {
         twin: twin(&format!("s{at}")),
         command: put(Precondition::None),
         bytes: 10,
@@ -70,7 +70,7 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
     tokio::task::spawn_blocking(move || held.recv_timeout(Duration::from_secs(60))).await.unwrap().unwrap();
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
     for number in 1..=REPORTS {
         let command = report(&gateway, number.into(), number.into());
         world.cluster.submit(&twin("s"), command, 100, ReplyHandle::shared(told.clone(), number));
@@ -128,8 +128,8 @@ async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_
     let world = World::open(directory, ClusterOptions::default()).await;
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
-    let submission = |at: u32| Submission {
+    let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
+    let submission = |at: u32| SubmittedMessage {
         twin: twin(if at.is_multiple_of(2) { "damaged" } else { "sound" }),
         command: TwinCommand::Read,
         bytes: 10,

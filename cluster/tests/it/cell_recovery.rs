@@ -6,7 +6,7 @@ use twin_cluster::membership::JoinedCluster;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::recovery::RecoveryError;
 use twin_cluster::stored_cells::StoredCells;
-use twin_cluster::{CellChangeError, ChangeError, Cluster, EnrolmentPolicy, MovePoint, PauseReason};
+use twin_cluster::{CellChangeError, ChangeError, Cluster, EnrolmentPolicy, MoveBreakpoint, PauseReason};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
@@ -75,7 +75,7 @@ async fn has(part: &Cluster, id: &str, number: i64) {
 /// Has a site given to the cell of `to`, and holds its move before the old cell forgets it.
 async fn give(first: &[Cluster], site: &SiteId, to: &Cluster) {
     for node in first {
-        node.hold_moves(Some(MovePoint::Opened));
+        node.hold_moves(Some(MoveBreakpoint::Opened));
     }
     let begun = Instant::now();
     while !first.iter().any(Cluster::holds_move) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use twin_cluster::limits::CHANGES_WHOLE_MAX;
 use twin_cluster::{
     ChangeError, ChangePlan, ChangeState, ChangeTargets, ChangeView, Cluster, ClusterOptions, EnrolmentPolicy,
-    PauseReason, RolloutWave, Rule,
+    PauseReason, RolloutWave, WaveAdvanceRule,
 };
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
@@ -63,7 +63,7 @@ pub(super) fn plan(condition: &str, desired: &str) -> ChangePlan {
         job: None,
         start_at: None,
         waves: Vec::new(),
-        rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },
+        rule: WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },
     }
 }
 

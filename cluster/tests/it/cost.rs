@@ -11,7 +11,7 @@ use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use crate::world::{World, sender, twin};
 
@@ -21,9 +21,9 @@ const ALLOCATIONS_MAX: f64 = 3.7;
 /// With fewer on this thread, the turns were taken elsewhere.
 const ALLOCATIONS_MIN: f64 = 2.5;
 
-struct Told(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
+struct AnswerChannel(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-impl AnswerReceiver for Told {
+impl AnswerReceiver for AnswerChannel {
     fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send(answer).unwrap();
     }
@@ -50,14 +50,14 @@ async fn a_report_to_an_active_twin_costs_a_few_allocations() {
     let mut per_update: f64 = 0.0;
     for round in 1..=6 {
         let (told, mut answers) = mpsc::unbounded_channel();
-        let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
-        let submission = |at| Submission {
+        let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
+        let submission = |at| SubmittedMessage {
             twin: twin(&format!("s{at}")),
             command: report(&gateway, round),
             bytes: 300,
             reply: ReplyHandle::shared(told.clone(), at as u32),
         };
-        let batch: Vec<Submission> = (0..TWINS).map(submission).collect();
+        let batch: Vec<SubmittedMessage> = (0..TWINS).map(submission).collect();
         // Turns in place are this thread's, so that counting what this thread allocates counts all of them.
         let cost = allocation_counter::measure(|| world.cluster.submit_all(batch));
         drop(told);

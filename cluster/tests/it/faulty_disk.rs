@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 use twin_faulty_disk::FaultyDisk;
 use twin_gateway::{OUTBOX_FILE, OutboxDisk};
 use twin_storage::redb::StorageBackend;
-use twin_storage::{DataFile, Disk};
+use twin_storage::{DataFileKind, Disk};
 
 /// Of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeDisk(pub(crate) FaultyDisk);
 
 impl Disk for NodeDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         self.0.open(file.file_name()).map(|(backend, _)| backend)
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         self.0.put_in_place(file.file_name())
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         Path::new("/faulty").join(file.file_name())
     }
 

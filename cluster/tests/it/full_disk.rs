@@ -15,7 +15,7 @@ use twin_core::command::CommandAnswer;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{BackendError, StorageBackend};
-use twin_storage::{DataFile, DirectoryDisk, Disk, Storage, StorageOptions};
+use twin_storage::{DataFileKind, DirectoryDisk, Disk, Storage, StorageOptions};
 
 use crate::world::{World, reported, sender};
 
@@ -55,16 +55,16 @@ struct SharedDisk {
 }
 
 impl Disk for SharedDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let inner = self.inner.open(file)?;
         Ok(Box::new(File { inner, room: Arc::clone(&self.room) }))
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         self.inner.put_in_place(file)
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         self.inner.path(file)
     }
 }

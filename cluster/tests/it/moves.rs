@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use twin_cluster::{Cluster, EnrolmentPolicy, MovePoint, PlacementView, TwinQuery};
+use twin_cluster::{Cluster, EnrolmentPolicy, MoveBreakpoint, PlacementView, TwinQuery};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::CellId;
@@ -226,12 +226,12 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
     let points = [
-        MovePoint::Begun,
-        MovePoint::Sealed,
-        MovePoint::Copied,
-        MovePoint::Committed,
-        MovePoint::Opened,
-        MovePoint::Left,
+        MoveBreakpoint::Begun,
+        MoveBreakpoint::Sealed,
+        MoveBreakpoint::Copied,
+        MoveBreakpoint::Committed,
+        MoveBreakpoint::Opened,
+        MoveBreakpoint::Left,
     ];
     let mut left = points.as_slice();
     for number in 0.. {
@@ -255,12 +255,12 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             _ = cells.settled(&site, "berlin") => continue,
         };
         left = later;
-        if point != MovePoint::Begun && point != MovePoint::Left {
+        if point != MoveBreakpoint::Begun && point != MoveBreakpoint::Left {
             let old = &cells.first[at];
             let refused = old.call(&twin(&id(0)), TwinCommand::Read, 10).await;
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{point:?}: {refused:?}");
         }
-        if point == MovePoint::Committed {
+        if point == MoveBreakpoint::Committed {
             // Not `Busy`, after which a gateway stays away longer each time.
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
             let hello = cells.first[at].credential(&gateway).await.map(|_| ());
@@ -302,7 +302,7 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     make(&cells.first, "label", &site).await.unwrap();
 
     // An operator thinks again.
-    cells.first.iter().for_each(|node| node.hold_moves(Some(MovePoint::Sealed)));
+    cells.first.iter().for_each(|node| node.hold_moves(Some(MoveBreakpoint::Sealed)));
     cells.begin(&site, "berlin", "").await;
     until("the move is held", || cells.first.iter().any(Cluster::holds_move)).await;
     cells.begin(&site, "first", "").await;

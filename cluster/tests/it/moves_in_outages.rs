@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use twin_cluster::peers::PeersOptions;
-use twin_cluster::{Cluster, MovePoint};
+use twin_cluster::{Cluster, MoveBreakpoint};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -31,14 +31,14 @@ async fn cluster_with_site() -> (Three, SiteId) {
     (three, site)
 }
 
-fn hold_moves(cells: &Cells, point: Option<MovePoint>) {
+fn hold_moves(cells: &Cells, point: Option<MoveBreakpoint>) {
     for node in &cells.first {
         node.hold_moves(point);
     }
 }
 
 /// Begins a move and holds it at a point. Returns the node that drives it.
-async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point: MovePoint) -> usize {
+async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point: MoveBreakpoint) -> usize {
     let begun = Instant::now();
     loop {
         hold_moves(cells, Some(point));
@@ -86,7 +86,8 @@ async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
 async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_majorities() {
     let (mut three, site) = cluster_with_site().await;
     let ways = [("first", "berlin"), ("berlin", "first")];
-    let cases = [MovePoint::Sealed, MovePoint::Committed].into_iter().flat_map(|point| ways.map(|way| (point, way)));
+    let cases =
+        [MoveBreakpoint::Sealed, MoveBreakpoint::Committed].into_iter().flat_map(|point| ways.map(|way| (point, way)));
     for ((point, (from, to)), round) in cases.zip(0_i64..) {
         let cells = Cells::of(&three).await;
         let version = cells.version(&site, LABELS[0]).await;
@@ -97,7 +98,7 @@ async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_maj
         let cells = Cells::of(&three).await;
         let place = cells.settled(&site, to).await;
         if place.cell != to {
-            assert_eq!(point, MovePoint::Sealed, "a committed move is never cancelled: {place:?}");
+            assert_eq!(point, MoveBreakpoint::Sealed, "a committed move is never cancelled: {place:?}");
             cells.move_to(&site, to).await;
         }
         assert_eq!(cells.version(&site, LABELS[0]).await, version, "{point:?} to {to}");
@@ -118,7 +119,7 @@ async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_maj
 async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_never_shows() {
     let (mut three, site) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
-    let driver = held_move(&cells, &site, ("first", "berlin"), MovePoint::Copied).await;
+    let driver = held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Copied).await;
     // The registry has the cancellation, and the driver stops before it has told either cell.
     cells.begin(&site, "first", "").await;
     drop(cells);

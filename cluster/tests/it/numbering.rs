@@ -7,7 +7,7 @@ use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::numbers::{AttachmentNo, Seq};
 use twin_core::refusal::Refusal;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use crate::world::{World, report, reported, sender, twin};
 
@@ -74,9 +74,9 @@ async fn many_reports_in_flight_keep_their_order() {
     assert!(world.cluster.stats().entries < 1000, "changes share entries: {:?}", world.cluster.stats());
 }
 
-struct Told(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
+struct AnswerChannel(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
-impl AnswerReceiver for Told {
+impl AnswerReceiver for AnswerChannel {
     fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send(answer).unwrap();
     }
@@ -113,10 +113,10 @@ async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
         .collect();
 
     let (told, mut answers) = mpsc::unbounded_channel();
-    let told: Arc<dyn AnswerReceiver> = Arc::new(Told(told));
+    let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
     for number in 1..=BATCHES {
         // Each twin twice in a batch: the second time its seat is held by the batch itself.
-        let batch = (0..2 * TWINS).map(|at| Submission {
+        let batch = (0..2 * TWINS).map(|at| SubmittedMessage {
             twin: twin(&format!("s{}", at % TWINS)),
             command: report(&gateway, 2 * number - 1 + at / TWINS, 2 * number + at / TWINS),
             bytes: 100,

@@ -68,7 +68,7 @@ async fn start(disk: &FaultyDisk) -> Option<Node> {
 
 /// The node's answers about a twin.
 #[derive(Debug, Default)]
-struct Seen {
+struct AnsweredTwinState {
     /// Incarnation, and versions of tags, desired and reported: the highest that were answered.
     versions: [u64; 4],
     /// The last answer: is it there? `None` while a change is under way, or was never answered.
@@ -93,7 +93,7 @@ fn value_of(document: &TwinDocument) -> u64 {
     }
 }
 
-impl Seen {
+impl AnsweredTwinState {
     fn saw(&mut self, document: &TwinDocument, when: &str) {
         let now = versions(document);
         let went_back = now.iter().zip(&self.versions).any(|(now, before)| now < before);
@@ -106,9 +106,9 @@ impl Seen {
 /// A client that sends commands and remembers the answers.
 #[derive(Debug, Default)]
 struct Witness {
-    steady: Seen,
+    steady: AnsweredTwinState,
     /// Deleted and made again in each round.
-    mortal: Seen,
+    mortal: AnsweredTwinState,
     /// Reports of the steady twin: numbers sent, and the highest with all before it acknowledged.
     sent: u64,
     acked: u64,

@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 
-use crate::rest::Reported;
+use crate::rest::AuditedTwinFields;
 
 /// An observer's view of all twins, in the order in which it saw them. Each observer has its own, since two readings can be compared only
 /// if one began after the other was answered.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observer {
-    last: HashMap<String, Reported>,
+pub(crate) struct TwinCounterChecker {
+    last: HashMap<String, AuditedTwinFields>,
     /// Looks taken at a twin.
     pub(crate) looks: u64,
     /// Times that a version was lower than before, or the same with another content.
@@ -23,9 +23,9 @@ pub(crate) struct Observer {
 /// Findings kept in words; the counts go on.
 const FINDINGS_MAX: usize = 10;
 
-impl Observer {
+impl TwinCounterChecker {
     /// Looks at a twin.
-    pub(crate) fn look(&mut self, seen: Reported) {
+    pub(crate) fn look(&mut self, seen: AuditedTwinFields) {
         self.looks += 1;
         let effects = seen.version.saturating_sub(1);
         let ahead = effects.saturating_sub(seen.counter);
@@ -33,7 +33,7 @@ impl Observer {
         if ahead > *worst {
             self.doubled += ahead - *worst;
             *worst = ahead;
-            let Reported { device, version, counter } = &seen;
+            let AuditedTwinFields { device, version, counter } = &seen;
             self.find(format!("{device}: version {version} with counter {counter}: {ahead} reports took effect twice"));
         }
         if let Some(before) = self.last.get(&seen.device) {
@@ -52,7 +52,7 @@ impl Observer {
     }
 
     /// Looks at an event, which is one change: the same version twice is one change sent twice.
-    pub(crate) fn look_at_event(&mut self, seen: Reported) {
+    pub(crate) fn look_at_event(&mut self, seen: AuditedTwinFields) {
         if self.last.get(&seen.device).is_some_and(|before| before.version == seen.version) {
             self.doubled += 1;
             self.find(format!("{}: the event of version {} came twice", seen.device, seen.version));
@@ -61,7 +61,7 @@ impl Observer {
     }
 
     /// The last it saw of a twin.
-    pub(crate) fn last(&self, device: &str) -> Option<&Reported> {
+    pub(crate) fn last(&self, device: &str) -> Option<&AuditedTwinFields> {
         self.last.get(device)
     }
 
@@ -76,13 +76,13 @@ impl Observer {
 mod tests {
     use super::*;
 
-    fn seen(version: u64, counter: u64) -> Reported {
-        Reported { device: "label".into(), version, counter }
+    fn seen(version: u64, counter: u64) -> AuditedTwinFields {
+        AuditedTwinFields { device: "label".into(), version, counter }
     }
 
     #[test]
     fn a_twin_that_goes_forward_is_fine_however_far_it_jumps() {
-        let mut observer = Observer::default();
+        let mut observer = TwinCounterChecker::default();
         for n in [0, 1, 1, 2, 9] {
             observer.look(seen(n + 1, n));
         }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn versions_that_go_back_or_fork_are_found() {
-        let mut observer = Observer::default();
+        let mut observer = TwinCounterChecker::default();
         observer.look(seen(5, 4));
         observer.look(seen(4, 3));
         observer.look(seen(4, 2));
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn what_took_effect_twice_is_counted_once_per_effect() {
-        let mut observer = Observer::default();
+        let mut observer = TwinCounterChecker::default();
         observer.look(seen(7, 4));
         observer.look(seen(8, 5));
         assert_eq!(observer.doubled, 2);
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn an_event_told_twice_is_found() {
-        let mut observer = Observer::default();
+        let mut observer = TwinCounterChecker::default();
         observer.look_at_event(seen(2, 1));
         observer.look_at_event(seen(2, 1));
         assert_eq!(observer.doubled, 1);

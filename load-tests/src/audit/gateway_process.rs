@@ -11,13 +11,13 @@ use anyhow::{Context as _, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::audit::SITE;
-use crate::audit::journal::JournalReader;
-use crate::audit::worker::{Drained, device_id};
-use crate::rest::Rest;
+use crate::audit::journal::AckJournalReader;
+use crate::audit::worker::{WorkerDrainReport, device_id};
+use crate::rest::NodeRestClient;
 
 /// The configuration of each gateway.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Kind {
+pub(crate) struct GatewayProcessConfig {
     /// Devices behind it.
     pub(crate) devices: u32,
     /// Pause between the reports of a device; zero: as fast as it goes.
@@ -31,19 +31,25 @@ pub(crate) struct GatewayProcess {
     name: String,
     dir: PathBuf,
     node: String,
-    kind: Kind,
+    kind: GatewayProcessConfig,
     child: Option<Child>,
     said: Option<mpsc::Receiver<String>>,
-    pub(crate) journal: JournalReader,
+    pub(crate) journal: AckJournalReader,
 }
 
 impl GatewayProcess {
     /// Registers a gateway and makes its folder.
-    pub(crate) fn new(rest: &Rest, dir: &Path, name: &str, node: String, kind: Kind) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        rest: &NodeRestClient,
+        dir: &Path,
+        name: &str,
+        node: String,
+        kind: GatewayProcessConfig,
+    ) -> anyhow::Result<Self> {
         let dir = dir.join(name);
         std::fs::create_dir_all(&dir)?;
         rest.add_gateway(SITE, name, &dir.join("credentials.json"))?;
-        let journal = JournalReader::new(dir.join("journal"), kind.devices);
+        let journal = AckJournalReader::new(dir.join("journal"), kind.devices);
         Ok(Self { name: name.to_owned(), dir, node, kind, child: None, said: None, journal })
     }
 
@@ -122,7 +128,7 @@ impl GatewayProcess {
     }
 
     /// Waits until its outbox is empty.
-    pub(crate) fn drained(&mut self, timeout: Duration) -> anyhow::Result<Drained> {
+    pub(crate) fn drained(&mut self, timeout: Duration) -> anyhow::Result<WorkerDrainReport> {
         let said = self.said.as_ref().context("a gateway that does not run")?;
         let line = said.recv_timeout(timeout).map_err(|_| {
             anyhow!("gateway {} is not drained after {timeout:?}; see {}", self.name, self.dir.join("log").display())

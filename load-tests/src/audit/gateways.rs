@@ -8,39 +8,46 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use rustix::process::Signal;
 
-use crate::audit::gateway_process::{GatewayProcess, Kind};
-use crate::audit::verdict::Verdict;
-use crate::audit::ways::Ways;
-use crate::cluster::Fault;
-use crate::rest::{Reported, Rest};
+use crate::audit::gateway_process::{GatewayProcess, GatewayProcessConfig};
+use crate::audit::verdict::AuditVerdict;
+use crate::audit::ways::GatewayNodeLinks;
+use crate::cluster::NodeFault;
+use crate::rest::{AuditedTwinFields, NodeRestClient};
 
 /// The outboxes must be empty this long after the last report.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// All gateways of an audit.
-pub(crate) struct Gateways {
+pub(crate) struct GatewayProcesses {
     processes: Vec<GatewayProcess>,
     /// Of each; empty: they reach the nodes directly.
-    ways: Vec<Ways>,
+    ways: Vec<GatewayNodeLinks>,
 }
 
-impl Gateways {
+impl GatewayProcesses {
     /// Starts them. `nodes`: where they connect, `host:port` with commas between.
-    pub(crate) fn start(rest: &Rest, dir: &Path, nodes: &str, count: u32, kind: Kind) -> anyhow::Result<Self> {
+    pub(crate) fn start(
+        rest: &NodeRestClient,
+        dir: &Path,
+        nodes: &str,
+        count: u32,
+        kind: GatewayProcessConfig,
+    ) -> anyhow::Result<Self> {
         let start = |number| start(rest, dir, number, nodes.to_owned(), kind);
         Ok(Self { processes: (0..count).map(start).collect::<anyhow::Result<_>>()?, ways: Vec::new() })
     }
 
     /// Starts gateways whose paths to the nodes can be cut.
     pub(crate) fn start_apart(
-        rest: &Rest,
+        rest: &NodeRestClient,
         dir: &Path,
         nodes: &[SocketAddr],
         count: u32,
-        kind: Kind,
+        kind: GatewayProcessConfig,
     ) -> anyhow::Result<Self> {
-        let ways: Vec<Ways> = (0..count).map(|_| Ways::to(nodes)).collect::<std::io::Result<_>>()?;
-        let start = |(number, ways): (u32, &Ways)| start(rest, dir, number, ways.addresses(), kind);
+        let ways: Vec<GatewayNodeLinks> =
+            (0..count).map(|_| GatewayNodeLinks::to(nodes)).collect::<std::io::Result<_>>()?;
+        let start = |(number, ways): (u32, &GatewayNodeLinks)| start(rest, dir, number, ways.addresses(), kind);
         let processes = (0..).zip(&ways).map(start).collect::<anyhow::Result<_>>()?;
         Ok(Self { processes, ways })
     }
@@ -50,11 +57,11 @@ impl Gateways {
     }
 
     /// Lets something happen to one.
-    pub(crate) fn strike(&mut self, at: usize, fault: Fault) -> anyhow::Result<()> {
+    pub(crate) fn strike(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            Fault::Kill => self.kill(at),
-            Fault::Pause => self.pause(at),
-            Fault::Cut(how) => {
+            NodeFault::Kill => self.kill(at),
+            NodeFault::Pause => self.pause(at),
+            NodeFault::Cut(how) => {
                 self.ways.get(at).context("a gateway without ways of its own")?.cut(how);
                 Ok(())
             }
@@ -63,11 +70,11 @@ impl Gateways {
     }
 
     /// Takes it back.
-    pub(crate) fn restore(&mut self, at: usize, fault: Fault) -> anyhow::Result<()> {
+    pub(crate) fn restore(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            Fault::Kill => self.start_again(at),
-            Fault::Pause => self.resume(at),
-            Fault::Cut(_) => {
+            NodeFault::Kill => self.start_again(at),
+            NodeFault::Pause => self.resume(at),
+            NodeFault::Cut(_) => {
                 self.ways.get(at).context("a gateway without ways of its own")?.heal();
                 Ok(())
             }
@@ -106,7 +113,7 @@ impl Gateways {
     }
 
     /// Lets them report nothing more, and waits until their outboxes are empty.
-    pub(crate) fn drain(&mut self, verdict: &mut Verdict) -> anyhow::Result<()> {
+    pub(crate) fn drain(&mut self, verdict: &mut AuditVerdict) -> anyhow::Result<()> {
         for gateway in &mut self.processes {
             gateway.begin_drain()?;
         }
@@ -119,7 +126,7 @@ impl Gateways {
     }
 
     /// Compares what they noted with the twins as they are in the end.
-    pub(crate) fn compare(&self, end: &HashMap<String, Reported>, verdict: &mut Verdict) {
+    pub(crate) fn compare(&self, end: &HashMap<String, AuditedTwinFields>, verdict: &mut AuditVerdict) {
         for gateway in &self.processes {
             for (device, noted) in gateway.device_ids().zip(gateway.journal.devices()) {
                 verdict.device(&device, *noted, end.get(&device));
@@ -128,7 +135,13 @@ impl Gateways {
     }
 }
 
-fn start(rest: &Rest, dir: &Path, number: u32, nodes: String, kind: Kind) -> anyhow::Result<GatewayProcess> {
+fn start(
+    rest: &NodeRestClient,
+    dir: &Path,
+    number: u32,
+    nodes: String,
+    kind: GatewayProcessConfig,
+) -> anyhow::Result<GatewayProcess> {
     let mut gateway = GatewayProcess::new(rest, dir, &format!("gateway-{number}"), nodes, kind)?;
     gateway.start()?;
     Ok(gateway)

@@ -11,11 +11,11 @@ use std::sync::Mutex;
 use anyhow::Context as _;
 
 /// The writing side.
-pub(crate) struct Journal {
+pub(crate) struct AckJournalWriter {
     file: Mutex<File>,
 }
 
-impl Journal {
+impl AckJournalWriter {
     /// Opens it to go on at its end.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let mut file = OpenOptions::new().create(true).append(true).open(path).context("the journal")?;
@@ -44,7 +44,7 @@ impl Journal {
 
 /// How far one device is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct DeviceAckProgress {
     /// The last report that is durable in the outbox.
     pub(crate) promised: u64,
     /// The last report that was acked.
@@ -53,19 +53,19 @@ pub(crate) struct Progress {
 
 /// The reading side: takes in what was added since it last looked.
 #[derive(Debug)]
-pub(crate) struct JournalReader {
+pub(crate) struct AckJournalReader {
     path: PathBuf,
     offset: u64,
     torn: String,
-    devices: Vec<Progress>,
+    devices: Vec<DeviceAckProgress>,
     /// Acks read so far; those that a kill kept from being written are not among them.
     acks: u64,
     refused: u64,
 }
 
-impl JournalReader {
+impl AckJournalReader {
     pub(crate) fn new(path: PathBuf, devices: u32) -> Self {
-        let devices = vec![Progress::default(); devices as usize];
+        let devices = vec![DeviceAckProgress::default(); devices as usize];
         Self { path, offset: 0, torn: String::new(), devices, acks: 0, refused: 0 }
     }
 
@@ -104,7 +104,7 @@ impl JournalReader {
         }
     }
 
-    pub(crate) fn devices(&self) -> &[Progress] {
+    pub(crate) fn devices(&self) -> &[DeviceAckProgress] {
         &self.devices
     }
 
@@ -125,20 +125,23 @@ mod tests {
     fn what_is_written_is_read_in_pieces_and_a_torn_line_harms_nothing() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
-        let mut reader = JournalReader::new(path.clone(), 2);
+        let mut reader = AckJournalReader::new(path.clone(), 2);
         reader.catch_up().unwrap();
-        let journal = Journal::open(&path).unwrap();
+        let journal = AckJournalWriter::open(&path).unwrap();
         journal.promised(1, 7).unwrap();
         journal.write("a 1").unwrap();
         reader.catch_up().unwrap();
-        assert_eq!(reader.devices(), [Progress::default(), Progress { promised: 7, acked: 0 }]);
+        assert_eq!(reader.devices(), [DeviceAckProgress::default(), DeviceAckProgress { promised: 7, acked: 0 }]);
         drop(journal);
-        let journal = Journal::open(&path).unwrap();
+        let journal = AckJournalWriter::open(&path).unwrap();
         journal.acked(0, 3).unwrap();
         journal.acked(9, 3).unwrap();
         journal.refused(1, 7).unwrap();
         reader.catch_up().unwrap();
-        assert_eq!(reader.devices(), [Progress { promised: 0, acked: 3 }, Progress { promised: 7, acked: 0 }]);
+        assert_eq!(
+            reader.devices(),
+            [DeviceAckProgress { promised: 0, acked: 3 }, DeviceAckProgress { promised: 7, acked: 0 }]
+        );
         assert_eq!((reader.acks(), reader.refused()), (1, 1));
     }
 }

@@ -26,7 +26,7 @@ mod watch;
 mod ways;
 pub(crate) mod worker;
 
-pub(crate) use gateway_process::Kind;
+pub(crate) use gateway_process::GatewayProcessConfig;
 pub(crate) use progress::progress_bar;
 pub(crate) use run::run;
 

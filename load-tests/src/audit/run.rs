@@ -9,15 +9,15 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::audit::SITE;
 use crate::audit::cluster;
-use crate::audit::gateways::Gateways;
+use crate::audit::gateways::GatewayProcesses;
 use crate::audit::progress::progress_bar;
-use crate::audit::verdict::Verdict;
-use crate::audit::watch::Watch;
-use crate::cli::{AuditArgs, Plant, Who};
-use crate::measure::Spread;
+use crate::audit::verdict::AuditVerdict;
+use crate::audit::watch::TwinObservers;
+use crate::cli::{AuditArgs, KillTarget, PlantedBugArg};
+use crate::measure::MedianWithRange;
 use crate::node_process::{NodeProcess, NodeSpec};
 use crate::output::say;
-use crate::scratch::Scratch;
+use crate::scratch::ScratchDirectory;
 
 /// After a restart acks must flow again within this. Generous: a debug build on a machine that compiles.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ const HASTY: f64 = 0.2;
 
 /// Runs an audit and prints what it found; `false`: something is violated.
 pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
-    if args.nodes == 1 && args.plant == Some(Plant::ReadWithoutProof) {
+    if args.nodes == 1 && args.plant == Some(PlantedBugArg::ReadWithoutProof) {
         bail!("a node by itself needs no proof that it leads: give --nodes 3 as well");
     }
     if args.cells > args.nodes || (args.nodes > 3 && args.cells == 1) {
@@ -48,10 +48,10 @@ pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
     }
     let seed = args.seed.unwrap_or_else(rand::random);
     say(format_args!("audit of {} kills, seed {seed}: --seed {seed} decides the same again", args.kills));
-    let mut scratch = Scratch::new(args.dir.as_deref())?;
+    let mut scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let started = Instant::now();
     let outcome = match args.nodes {
-        1 => Audit::begin(args, seed, &scratch).and_then(Audit::finish),
+        1 => SingleNodeAudit::begin(args, seed, &scratch).and_then(SingleNodeAudit::finish),
         _ => cluster::run(args, seed, scratch.path()),
     };
     let clean = match &outcome {
@@ -66,30 +66,31 @@ pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<bool> {
     Ok(clean)
 }
 
-struct Audit<'a> {
+struct SingleNodeAudit<'a> {
     args: &'a AuditArgs,
     random: SmallRng,
     spec: NodeSpec,
     node: Option<NodeProcess>,
-    gateways: Gateways,
-    watch: Watch,
+    gateways: GatewayProcesses,
+    watch: TwinObservers,
     bar: ProgressBar,
     recoveries_s: [Vec<f64>; 2],
 }
 
-impl<'a> Audit<'a> {
-    fn begin(args: &'a AuditArgs, seed: u64, scratch: &Scratch) -> anyhow::Result<Self> {
+impl<'a> SingleNodeAudit<'a> {
+    fn begin(args: &'a AuditArgs, seed: u64, scratch: &ScratchDirectory) -> anyhow::Result<Self> {
         let mut spec = NodeSpec::new(None, scratch.path().join("node"));
         spec.plant = args.plant;
         let node = spec.start()?;
         let rest = spec.rest()?;
         rest.open_site(SITE)?;
-        let gateways = Gateways::start(&rest, scratch.path(), &spec.quic.to_string(), args.gateways, args.kind())?;
+        let gateways =
+            GatewayProcesses::start(&rest, scratch.path(), &spec.quic.to_string(), args.gateways, args.kind())?;
         let random = SmallRng::seed_from_u64(seed);
         Ok(Self {
             args,
             random,
-            watch: Watch::start(&[rest]),
+            watch: TwinObservers::start(&[rest]),
             spec,
             node: Some(node),
             gateways,
@@ -98,7 +99,7 @@ impl<'a> Audit<'a> {
         })
     }
 
-    fn finish(mut self) -> anyhow::Result<Verdict> {
+    fn finish(mut self) -> anyhow::Result<AuditVerdict> {
         self.acks_flow()?;
         for _ in 0..self.args.kills {
             self.pause()?;
@@ -157,9 +158,9 @@ impl<'a> Audit<'a> {
     /// Kills the node, a gateway or both and starts them again on the same files and ports; `true`: the node was among them.
     fn kill(&mut self) -> anyhow::Result<bool> {
         let (node, gateway) = match self.args.who {
-            Who::Node => (true, false),
-            Who::Gateway => (false, true),
-            Who::Both => [(true, false), (false, true), (true, true)][self.random.random_range(0..3)],
+            KillTarget::Node => (true, false),
+            KillTarget::Gateway => (false, true),
+            KillTarget::Both => [(true, false), (false, true), (true, true)][self.random.random_range(0..3)],
         };
         let victim = self.random.random_range(0..self.gateways.count());
         if node && let Some(node) = self.node.take() {
@@ -179,10 +180,10 @@ impl<'a> Audit<'a> {
     }
 
     /// Lets everything drain and counts.
-    fn verdict(mut self) -> anyhow::Result<Verdict> {
+    fn verdict(mut self) -> anyhow::Result<AuditVerdict> {
         let [gateway_s, node_s] = std::mem::take(&mut self.recoveries_s);
-        let recovery_s = [Spread::of(gateway_s), Spread::of(node_s)];
-        let mut verdict = Verdict { kills: self.args.kills, recovery_s, ..Verdict::default() };
+        let recovery_s = [MedianWithRange::of(gateway_s), MedianWithRange::of(node_s)];
+        let mut verdict = AuditVerdict { kills: self.args.kills, recovery_s, ..AuditVerdict::default() };
         self.gateways.drain(&mut verdict)?;
         // Read on the state that a last restart brings back: what was only in memory does not count.
         if let Some(node) = self.node.take() {

@@ -7,22 +7,22 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::audit::SITE;
-use crate::audit::gateway_process::Kind;
-use crate::audit::gateways::Gateways;
+use crate::audit::gateway_process::GatewayProcessConfig;
+use crate::audit::gateways::GatewayProcesses;
 use crate::audit::run::LOOK_INTERVAL;
-use crate::audit::verdict::Verdict;
-use crate::bench::Bench;
+use crate::audit::verdict::AuditVerdict;
+use crate::bench::BenchmarkContext;
 use crate::cli::UplinkArgs;
-use crate::output::{Figure, Target, check_files, print_table, say};
-use crate::plan::Plan;
-use crate::rest::Rest;
+use crate::output::{FigureTarget, MeasuredFigure, check_files, print_table, say};
+use crate::plan::BenchmarkPlan;
+use crate::rest::NodeRestClient;
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "uplink";
 /// The last of the others may wait so long, in seconds.
 const LAST_S_MAX: f64 = 2.5;
 /// Each gateway has some devices that report this often.
-const KIND: Kind = Kind { devices: 5, every: Duration::from_millis(50), on_lan: true };
+const KIND: GatewayProcessConfig = GatewayProcessConfig { devices: 5, every: Duration::from_millis(50), on_lan: true };
 /// Acks that were not yet noted when the holder ends are noted within this time.
 const NOTED_WITHIN: Duration = Duration::from_millis(20);
 /// Pause between two ends: gateways whose sessions are shorter wait longer before they connect again.
@@ -33,7 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Measures, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
     check_files(args.json.as_deref(), None)?;
-    let mut bench = Bench::new(Plan::quick(), false, args.dir.as_deref())?;
+    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(COMMAND);
     let mut spec = bench.node()?;
@@ -42,8 +42,8 @@ pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
     let site = json!({ "enrolment": "open", "uplink": { "mode": "one" } });
     rest.insist(&Method::PUT, &format!("/api/v1/sites/{SITE}"), |_| Some(site.clone()))?;
     let dir = bench.directory("gateways")?;
-    let mut store = Store {
-        gateways: Gateways::start(&rest, &dir, &spec.quic.to_string(), args.gateways, KIND)?,
+    let mut store = SharedUplinkStore {
+        gateways: GatewayProcesses::start(&rest, &dir, &spec.quic.to_string(), args.gateways, KIND)?,
         rest,
         count: args.gateways as usize,
     };
@@ -79,11 +79,11 @@ pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
     let mut all = killed_s.clone();
     all.extend(&paused_s);
     let name = format!("from the holder's end until each of the {} others is acked again", args.gateways - 1);
-    let target = Target::AtMost(LAST_S_MAX);
-    bench.figures.push(Figure::new(COMMAND, name, "s", all).varying().target(target));
+    let target = FigureTarget::AtMost(LAST_S_MAX);
+    bench.figures.push(MeasuredFigure::new(COMMAND, name, "s", all).varying().target(target));
     for (name, each) in [("the same after kill -9", killed_s), ("the same after SIGSTOP", paused_s)] {
         if !each.is_empty() {
-            bench.figures.push(Figure::new(COMMAND, name, "s", each).varying());
+            bench.figures.push(MeasuredFigure::new(COMMAND, name, "s", each).varying());
         }
     }
     bench.figures.push(wrong);
@@ -91,13 +91,13 @@ pub(crate) fn run(args: &UplinkArgs) -> anyhow::Result<bool> {
     bench.conclude(args.json.as_deref())
 }
 
-struct Store {
-    gateways: Gateways,
-    rest: Rest,
+struct SharedUplinkStore {
+    gateways: GatewayProcesses,
+    rest: NodeRestClient,
     count: usize,
 }
 
-impl Store {
+impl SharedUplinkStore {
     /// Waits until all gateways go through one. Gives its place.
     fn settled(&mut self) -> anyhow::Result<usize> {
         let deadline = Instant::now() + TIMEOUT;
@@ -131,16 +131,17 @@ impl Store {
     }
 
     /// Counts what became of all reports.
-    fn wrong(&mut self) -> anyhow::Result<Figure> {
-        let mut verdict = Verdict::default();
+    fn wrong(&mut self) -> anyhow::Result<MeasuredFigure> {
+        let mut verdict = AuditVerdict::default();
         self.gateways.drain(&mut verdict)?;
         let twins = self.rest.reported(SITE)?;
         let end = twins.into_iter().map(|twin| (twin.device.clone(), twin)).collect();
         self.gateways.compare(&end, &mut verdict);
-        let Verdict { acked, missing, promised_missing, doubled, refused, .. } = verdict;
+        let AuditVerdict { acked, missing, promised_missing, doubled, refused, .. } = verdict;
         let missing = missing.max(promised_missing);
         let name = format!("lost, taken twice or refused, of {acked} reports");
-        let figure = Figure::once(COMMAND, name, "", (missing + doubled + refused) as f64).target(Target::AtMost(0.0));
+        let figure = MeasuredFigure::once(COMMAND, name, "", (missing + doubled + refused) as f64)
+            .target(FigureTarget::AtMost(0.0));
         Ok(figure.note(format!("{missing} lost, {doubled} taken twice, {refused} refused for good")))
     }
 }

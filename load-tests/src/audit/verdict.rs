@@ -4,17 +4,17 @@ use std::collections::HashMap;
 use std::fmt;
 
 use crate::audit::cluster::ClusterVerdict;
-use crate::audit::journal::Progress;
-use crate::audit::watch::Observed;
-use crate::measure::Spread;
-use crate::rest::Reported;
+use crate::audit::journal::DeviceAckProgress;
+use crate::audit::watch::TwinObservations;
+use crate::measure::MedianWithRange;
+use crate::rest::AuditedTwinFields;
 
 /// Findings shown.
 const FINDINGS_MAX: usize = 10;
 
 /// The counts of one audit.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct AuditVerdict {
     pub(crate) kills: u32,
     /// Reports that were promised to be durable in an outbox.
     pub(crate) promised: u64,
@@ -35,16 +35,16 @@ pub(crate) struct Verdict {
     /// Looks at twins: read over REST, and heard as events.
     pub(crate) looks: (u64, u64),
     /// Seconds from a kill until every gateway was acked something new: of a gateway, and of the node.
-    pub(crate) recovery_s: [Spread; 2],
+    pub(crate) recovery_s: [MedianWithRange; 2],
     /// The faults that only a cluster can have, and its takeover times.
     pub(crate) cluster: Option<ClusterVerdict>,
     pub(crate) findings: Vec<String>,
 }
 
-impl Verdict {
+impl AuditVerdict {
     /// Takes in one device: what its gateway noted, and how its twin is in the end.
-    pub(crate) fn device(&mut self, device: &str, noted: Progress, twin: Option<&Reported>) {
-        let nothing = Reported { device: device.to_owned(), version: 1, counter: 0 };
+    pub(crate) fn device(&mut self, device: &str, noted: DeviceAckProgress, twin: Option<&AuditedTwinFields>) {
+        let nothing = AuditedTwinFields { device: device.to_owned(), version: 1, counter: 0 };
         let twin = twin.unwrap_or(&nothing);
         let effects = twin.version.saturating_sub(1);
         let (promised_missing, missing) = (missing(noted.promised, twin), missing(noted.acked, twin));
@@ -64,7 +64,7 @@ impl Verdict {
     }
 
     /// Takes in what was seen on the way.
-    pub(crate) fn observed(&mut self, observed: &Observed, end: &HashMap<String, Reported>) {
+    pub(crate) fn observed(&mut self, observed: &TwinObservations, end: &HashMap<String, AuditedTwinFields>) {
         self.looks = (observed.read.looks, observed.heard.looks);
         for observer in [&observed.read, &observed.heard] {
             self.went_back += observer.went_back;
@@ -108,11 +108,11 @@ impl Verdict {
 }
 
 /// How many of the reports up to this number took no effect: those after the counter, or those that the version lacks.
-fn missing(number: u64, twin: &Reported) -> u64 {
+fn missing(number: u64, twin: &AuditedTwinFields) -> u64 {
     number.saturating_sub(twin.counter.min(twin.version.saturating_sub(1)))
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for AuditVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let row = |f: &mut fmt::Formatter<'_>, what: &str, count: u64, wrong: &str, wrong_count: u64| {
             let mark = if wrong_count == 0 { "" } else { "  <-- VIOLATED" };
@@ -159,10 +159,10 @@ impl fmt::Display for Verdict {
 mod tests {
     use super::*;
 
-    fn verdict_of(promised: u64, acked: u64, version: u64, counter: u64) -> Verdict {
-        let mut verdict = Verdict { looks: (1, 1), ..Verdict::default() };
-        let twin = Reported { device: "label".into(), version, counter };
-        verdict.device("label", Progress { promised, acked }, Some(&twin));
+    fn verdict_of(promised: u64, acked: u64, version: u64, counter: u64) -> AuditVerdict {
+        let mut verdict = AuditVerdict { looks: (1, 1), ..AuditVerdict::default() };
+        let twin = AuditedTwinFields { device: "label".into(), version, counter };
+        verdict.device("label", DeviceAckProgress { promised, acked }, Some(&twin));
         verdict
     }
 
@@ -190,8 +190,8 @@ mod tests {
 
     #[test]
     fn a_twin_that_does_not_exist_misses_everything() {
-        let mut verdict = Verdict::default();
-        verdict.device("label", Progress { promised: 5, acked: 4 }, None);
+        let mut verdict = AuditVerdict::default();
+        verdict.device("label", DeviceAckProgress { promised: 5, acked: 4 }, None);
         assert_eq!((verdict.missing, verdict.promised_missing), (4, 5));
     }
 
@@ -201,7 +201,7 @@ mod tests {
             let mut cluster = ClusterVerdict::default();
             cluster.reads.answered = answered.to_vec();
             cluster.reads.stale = stale;
-            Verdict { cluster: Some(cluster), ..verdict_of(9, 9, 10, 9) }.is_clean()
+            AuditVerdict { cluster: Some(cluster), ..verdict_of(9, 9, 10, 9) }.is_clean()
         };
         assert!(is_clean(&[1, 1, 1], 0));
         assert!(!is_clean(&[1, 0, 1], 0));
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn an_audit_that_saw_nothing_is_not_clean() {
-        assert!(!Verdict::default().is_clean());
-        assert!(Verdict::default().to_string().contains("too short to show anything"));
+        assert!(!AuditVerdict::default().is_clean());
+        assert!(AuditVerdict::default().to_string().contains("too short to show anything"));
     }
 }

@@ -6,8 +6,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::audit::SITE;
-use crate::audit::counts::Observer;
-use crate::rest::{LastId, Reported, Rest};
+use crate::audit::counts::TwinCounterChecker;
+use crate::rest::{AuditedTwinFields, LastEventId, NodeRestClient};
 
 /// Pause between two readings of all twins: they should take little from the load.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -15,24 +15,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RECONNECT_AFTER: Duration = Duration::from_millis(20);
 
 /// Both observers.
-pub(crate) struct Watch {
+pub(crate) struct TwinObservers {
     stop: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
-    read: Arc<Mutex<Observer>>,
-    heard: Arc<Mutex<Observer>>,
+    read: Arc<Mutex<TwinCounterChecker>>,
+    heard: Arc<Mutex<TwinCounterChecker>>,
 }
 
 /// The observations made by reading twins and by listening to events.
-pub(crate) struct Observed {
-    pub(crate) read: Observer,
-    pub(crate) heard: Observer,
+pub(crate) struct TwinObservations {
+    pub(crate) read: TwinCounterChecker,
+    pub(crate) heard: TwinCounterChecker,
 }
 
-impl Watch {
+impl TwinObservers {
     /// Asks the nodes in turn: what one showed, the next one shows as well.
-    pub(crate) fn start(nodes: &[Rest]) -> Self {
+    pub(crate) fn start(nodes: &[NodeRestClient]) -> Self {
         let stop = Arc::<AtomicBool>::default();
-        let (read, heard) = (Arc::<Mutex<Observer>>::default(), Arc::<Mutex<Observer>>::default());
+        let (read, heard) = (Arc::<Mutex<TwinCounterChecker>>::default(), Arc::<Mutex<TwinCounterChecker>>::default());
         let reader = {
             let (nodes, stop, read) = (nodes.to_vec(), Arc::clone(&stop), Arc::clone(&read));
             std::thread::spawn(move || {
@@ -53,7 +53,7 @@ impl Watch {
             std::thread::spawn(move || {
                 for rest in nodes.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
                     // The stream ends with the node; what happens until the next one is read by the other observer.
-                    for event in rest.events(SITE, "reported", &LastId::default()).into_iter().flatten() {
+                    for event in rest.events(SITE, "reported", &LastEventId::default()).into_iter().flatten() {
                         if let (Some(seen), Ok(mut heard)) = (reported_of(&event), heard.lock()) {
                             heard.look_at_event(seen);
                         }
@@ -66,22 +66,27 @@ impl Watch {
     }
 
     /// Ends the looking.
-    pub(crate) fn stop(mut self) -> Observed {
+    pub(crate) fn stop(mut self) -> TwinObservations {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(reader) = self.reader.take() {
             // A panic in it is shown by its lack of looks.
             let _ = reader.join();
         }
-        let take = |observer: &Mutex<Observer>| observer.lock().map(|observer| observer.clone()).unwrap_or_default();
-        Observed { read: take(&self.read), heard: take(&self.heard) }
+        let take =
+            |observer: &Mutex<TwinCounterChecker>| observer.lock().map(|observer| observer.clone()).unwrap_or_default();
+        TwinObservations { read: take(&self.read), heard: take(&self.heard) }
     }
 }
 
 /// `{"deviceId", "version", "ops": [{"op": "set", "path": "/counter", "value": n}]}`
-fn reported_of(event: &serde_json::Value) -> Option<Reported> {
+fn reported_of(event: &serde_json::Value) -> Option<AuditedTwinFields> {
     let ops = event["ops"].as_array()?;
     let counter = ops.iter().find(|op| op["path"] == "/counter")?["value"].as_u64()?;
-    Some(Reported { device: event["deviceId"].as_str()?.to_owned(), version: event["version"].as_u64()?, counter })
+    Some(AuditedTwinFields {
+        device: event["deviceId"].as_str()?.to_owned(),
+        version: event["version"].as_u64()?,
+        counter,
+    })
 }
 
 #[cfg(test)]
@@ -94,7 +99,7 @@ mod tests {
             "deviceId": "label", "site": "audit", "version": 8,
             "ops": [{ "op": "set", "path": "/counter", "value": 7 }],
         });
-        let expected = Reported { device: "label".into(), version: 8, counter: 7 };
+        let expected = AuditedTwinFields { device: "label".into(), version: 8, counter: 7 };
         assert_eq!(reported_of(&event), Some(expected));
     }
 }

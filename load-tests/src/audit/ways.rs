@@ -1,7 +1,7 @@
 //! A gateway's own ways to the nodes of a cluster, which can be cut.
 //!
 //! Nodes tell gateways where they are, and a gateway that was cut off would go there. So in an audit they [advertise](ELSEWHERE) a host at which
-//! nobody is, whose ports are [kept](Elsewhere) free of others.
+//! nobody is, whose ports are [kept](BlackholePorts) free of others.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -13,9 +13,9 @@ use twin_wires::{PartitionKind, TestNetwork};
 pub(crate) const ELSEWHERE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// The nodes' ports there: what is sent to them is lost.
-pub(crate) struct Elsewhere(#[expect(dead_code, reason = "they are only held")] Vec<(UdpSocket, Socket)>);
+pub(crate) struct BlackholePorts(#[expect(dead_code, reason = "they are only held")] Vec<(UdpSocket, Socket)>);
 
-impl Elsewhere {
+impl BlackholePorts {
     /// Of nodes that listen here.
     pub(crate) fn keep(nodes: &[SocketAddr]) -> io::Result<Self> {
         let keep = |node: &SocketAddr| {
@@ -34,14 +34,14 @@ fn refuse_tcp(addr: SocketAddr) -> io::Result<Socket> {
 }
 
 /// The ways of one gateway.
-pub(crate) struct Ways {
+pub(crate) struct GatewayNodeLinks {
     wires: TestNetwork,
     nodes: Vec<SocketAddr>,
     /// The addresses that the gateway connects to, with their ports for TCP.
     addrs: Vec<(SocketAddr, Socket)>,
 }
 
-impl Ways {
+impl GatewayNodeLinks {
     /// To these nodes.
     pub(crate) fn to(nodes: &[SocketAddr]) -> io::Result<Self> {
         let wires = TestNetwork::new()?;
@@ -90,7 +90,7 @@ mod tests {
     fn a_mute_gateway_hears_its_node_and_is_not_heard() {
         let node = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let gateway = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let ways = Ways::to(&[node.local_addr().unwrap()]).unwrap();
+        let ways = GatewayNodeLinks::to(&[node.local_addr().unwrap()]).unwrap();
         let way: SocketAddr = ways.addresses().parse().unwrap();
         let mut packet = [0; 8];
         gateway.send_to(b"1", way).unwrap();

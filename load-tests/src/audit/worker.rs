@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Lan, Options, Receipt};
 
-use crate::audit::journal::{Journal, JournalReader};
+use crate::audit::journal::{AckJournalReader, AckJournalWriter};
 use crate::cli::WorkerArgs;
 use crate::node::log_to_stderr;
 
@@ -22,7 +22,7 @@ const WINDOW: usize = 64;
 
 /// A worker's report once it has drained.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Drained {
+pub(crate) struct WorkerDrainReport {
     /// Messages that the node refused for good.
     pub(crate) dead_letters: u64,
     /// Numbers that the node missed and the gateway had no more: acked, removed, and lost.
@@ -53,9 +53,9 @@ pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
 }
 
 async fn work(args: &WorkerArgs, stop: watch::Receiver<bool>) -> anyhow::Result<()> {
-    let mut before = JournalReader::new(args.journal.clone(), args.devices);
+    let mut before = AckJournalReader::new(args.journal.clone(), args.devices);
     before.catch_up()?;
-    let journal = Arc::new(Journal::open(&args.journal)?);
+    let journal = Arc::new(AckJournalWriter::open(&args.journal)?);
     let credentials = Credentials::load(&args.credentials).context("credentials")?;
     let mut options = Options::new(&args.node, credentials, &args.state_dir);
     // Merged reports would be counted as missing.
@@ -67,7 +67,7 @@ async fn work(args: &WorkerArgs, stop: watch::Receiver<bool>) -> anyhow::Result<
     let mut reporters = tokio::task::JoinSet::new();
     for (device, progress) in (0..).zip(before.devices()) {
         let twin = TwinId::new(&device_id(&args.prefix, device))?;
-        let reporter = Reporter { gateway: gateway.clone(), journal: Arc::clone(&journal), device, twin, every };
+        let reporter = CounterReporter { gateway: gateway.clone(), journal: Arc::clone(&journal), device, twin, every };
         reporters.spawn(reporter.run(progress.promised + 1, stop.clone()));
     }
     while let Some(ended) = reporters.join_next().await {
@@ -75,21 +75,21 @@ async fn work(args: &WorkerArgs, stop: watch::Receiver<bool>) -> anyhow::Result<
     }
     gateway.drained().await?;
     let status = gateway.status();
-    let drained = Drained { dead_letters: status.dead_letters, numbers_lost: status.counters.numbers_lost };
+    let drained = WorkerDrainReport { dead_letters: status.dead_letters, numbers_lost: status.counters.numbers_lost };
     let mut stdout = std::io::stdout().lock();
     writeln!(stdout, "{}", serde_json::to_string(&drained)?).and_then(|()| stdout.flush())?;
     Ok(())
 }
 
-struct Reporter {
+struct CounterReporter {
     gateway: Gateway,
-    journal: Arc<Journal>,
+    journal: Arc<AckJournalWriter>,
     device: u32,
     twin: TwinId,
     every: Duration,
 }
 
-impl Reporter {
+impl CounterReporter {
     async fn run(self, first: u64, stop: watch::Receiver<bool>) -> anyhow::Result<()> {
         let (sender, receiver) = mpsc::channel(WINDOW);
         let acks = tokio::spawn(note_acks(Arc::clone(&self.journal), self.device, receiver));
@@ -113,7 +113,7 @@ impl Reporter {
 }
 
 async fn note_acks(
-    journal: Arc<Journal>,
+    journal: Arc<AckJournalWriter>,
     device: u32,
     mut receipts: mpsc::Receiver<(u64, Receipt)>,
 ) -> anyhow::Result<()> {

@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
-use crate::measure::Latencies;
+use crate::measure::LatencyHistogram;
 
 /// Size of a write: a page.
 const SYNC_BYTES: usize = 4096;
 
 /// How long it takes, one after the other.
-pub(crate) fn fdatasync(path: &Path, lasting: Duration) -> anyhow::Result<Latencies> {
+pub(crate) fn fdatasync(path: &Path, lasting: Duration) -> anyhow::Result<LatencyHistogram> {
     let mut file = OpenOptions::new().create(true).append(true).open(path).context("a file to sync")?;
     let page = [0x5a; SYNC_BYTES];
     let started = Instant::now();
-    let mut latencies = Latencies::default();
+    let mut latencies = LatencyHistogram::default();
     while started.elapsed() < lasting {
         let begun = Instant::now();
         file.write_all(&page)?;

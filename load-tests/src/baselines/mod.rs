@@ -10,7 +10,7 @@ mod redb_flush;
 
 pub(crate) use actix::{serve as serve_actix, start as start_actix};
 pub(crate) use fdatasync::fdatasync;
-pub(crate) use quic_echo::{QuicEcho, serve as serve_echo};
+pub(crate) use quic_echo::{QuicEchoServer, serve as serve_echo};
 pub(crate) use ractor_call::ractor_calls;
 pub(crate) use redb_appends::RedbAppends;
 pub(crate) use redb_flush::redb_flush;

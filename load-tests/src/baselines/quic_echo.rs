@@ -11,7 +11,10 @@ use twin_transports::endpoint::{client_endpoint, quic_client_config, server_endp
 use twin_transports::tls::{CA_FILE, NodeCertificates, SERVER_NAME};
 
 use super::process::BaselineProcess;
-use crate::measure::{Arrivals, Client, Done, Due, Latencies, Loaded, closed_loop, open_loop};
+use crate::measure::{
+    ArrivalSchedule, ClosedLoopClient, ClosedLoopMeasurement, CompletionRecorder, LatencyHistogram, ScheduledArrival,
+    closed_loop, open_loop,
+};
 
 /// Frames of a connection under way, as batches of a gateway are.
 const WINDOW: usize = 8;
@@ -50,7 +53,7 @@ async fn echo_all(server: Endpoint) {
 }
 
 /// A QUIC echo server, and the means to reach it.
-pub(crate) struct QuicEcho {
+pub(crate) struct QuicEchoServer {
     clients: Endpoint,
     addr: SocketAddr,
     ca_pem: String,
@@ -58,7 +61,7 @@ pub(crate) struct QuicEcho {
     _server: Option<BaselineProcess>,
 }
 
-impl QuicEcho {
+impl QuicEchoServer {
     /// Starts the server. Needs a runtime around it.
     pub(crate) fn start(dir: &Path) -> anyhow::Result<Self> {
         let server = BaselineProcess::start("echo-baseline", dir)?;
@@ -74,7 +77,7 @@ impl QuicEcho {
         pipelined: bool,
         warm_up: Duration,
         lasting: Duration,
-    ) -> anyhow::Result<Loaded> {
+    ) -> anyhow::Result<ClosedLoopMeasurement> {
         let mut echoes = Vec::new();
         for _ in 0..connections {
             echoes.push(self.connect(frame_bytes, if pipelined { WINDOW } else { 1 }).await?);
@@ -84,9 +87,13 @@ impl QuicEcho {
 
     /// Echoes frames of this size at the times of a schedule: what a round trip takes where both sides sleep before it, as they do at
     /// low load. In a closed loop nobody sleeps, and it takes a small part of that.
-    pub(crate) async fn paced(&self, frame_bytes: usize, arrivals: Arrivals) -> anyhow::Result<Latencies> {
+    pub(crate) async fn paced(
+        &self,
+        frame_bytes: usize,
+        arrivals: ArrivalSchedule,
+    ) -> anyhow::Result<LatencyHistogram> {
         let echo = Arc::new(tokio::sync::Mutex::new(self.connect(frame_bytes, 1).await?));
-        let fire = |_, group: Vec<Due>, done: Done| {
+        let fire = |_, group: Vec<ScheduledArrival>, done: CompletionRecorder| {
             let echo = Arc::clone(&echo);
             async move {
                 for due in group {
@@ -99,22 +106,22 @@ impl QuicEcho {
         Ok(open_loop(arrivals, || {}, fire).await?.latencies)
     }
 
-    async fn connect(&self, frame_bytes: usize, window: usize) -> anyhow::Result<Echo> {
+    async fn connect(&self, frame_bytes: usize, window: usize) -> anyhow::Result<QuicEchoClient> {
         let config = quic_client_config(&self.ca_pem)?;
         let connection = self.clients.connect_with(config, self.addr, SERVER_NAME)?.await?;
         let (send, recv) = connection.open_bi().await?;
         let frame = vec![0x5a; frame_bytes.max(1)];
-        Ok(Echo { _connection: connection, send, recv, frame, window, under_way_bytes: 0, echoed_bytes: 0 })
+        Ok(QuicEchoClient { _connection: connection, send, recv, frame, window, under_way_bytes: 0, echoed_bytes: 0 })
     }
 }
 
-impl Drop for QuicEcho {
+impl Drop for QuicEchoServer {
     fn drop(&mut self) {
         self.clients.close(0_u32.into(), b"");
     }
 }
 
-struct Echo {
+struct QuicEchoClient {
     _connection: Connection,
     send: SendStream,
     recv: RecvStream,
@@ -125,14 +132,14 @@ struct Echo {
     echoed_bytes: usize,
 }
 
-impl Echo {
+impl QuicEchoClient {
     /// Frames under way, begun ones included.
     fn under_way(&self) -> usize {
         self.under_way_bytes.div_ceil(self.frame.len())
     }
 }
 
-impl Client for Echo {
+impl ClosedLoopClient for QuicEchoClient {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let mut sent = 0;
         let mut echoed = 0;
@@ -175,11 +182,11 @@ mod tests {
         let addr = server.local_addr().unwrap();
         tokio::spawn(echo_all(server));
         let clients = client_endpoint(addr).unwrap();
-        let echo = QuicEcho { clients, addr, ca_pem: certificates.ca_pem(), _server: None };
+        let echo = QuicEchoServer { clients, addr, ca_pem: certificates.ca_pem(), _server: None };
         let lasting = Duration::from_millis(300);
         let loaded = echo.run(2, 300_000, true, Duration::ZERO, lasting).await.unwrap();
         assert!(loaded.operations > 0);
-        let arrivals = Arrivals { per_s: 100.0, warm_up: Duration::ZERO, lasting, lanes: 1 };
+        let arrivals = ArrivalSchedule { per_s: 100.0, warm_up: Duration::ZERO, lasting, lanes: 1 };
         assert_eq!(echo.paced(100, arrivals).await.unwrap().count(), 30);
     }
 }

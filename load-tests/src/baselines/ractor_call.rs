@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 
-use crate::measure::{Client, closed_loop};
+use crate::measure::{ClosedLoopClient, closed_loop};
 
 /// Actors that are called in turn, by each caller: as many as a gateway has hot twins.
 const ACTORS: usize = 2_500;
@@ -13,20 +13,25 @@ const CALLERS: usize = 10;
 /// Calls of a caller under way.
 const WINDOW: usize = 256;
 
-struct Idle;
+struct NoopActor;
 
-struct Call(RpcReplyPort<u64>);
+struct NoopActorCall(RpcReplyPort<u64>);
 
-impl Actor for Idle {
-    type Msg = Call;
+impl Actor for NoopActor {
+    type Msg = NoopActorCall;
     type State = u64;
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<Call>, (): ()) -> Result<u64, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<NoopActorCall>, (): ()) -> Result<u64, ActorProcessingErr> {
         Ok(0)
     }
 
-    async fn handle(&self, _: ActorRef<Call>, Call(reply): Call, calls: &mut u64) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<NoopActorCall>,
+        NoopActorCall(reply): NoopActorCall,
+        calls: &mut u64,
+    ) -> Result<(), ActorProcessingErr> {
         *calls += 1;
         // The caller may have gone.
         let _ = reply.send(*calls);
@@ -34,17 +39,17 @@ impl Actor for Idle {
     }
 }
 
-struct Caller {
-    actors: Vec<ActorRef<Call>>,
+struct ActorCaller {
+    actors: Vec<ActorRef<NoopActorCall>>,
     next: usize,
 }
 
-impl Client for Caller {
+impl ClosedLoopClient for ActorCaller {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let calls = (0..WINDOW).map(|_| {
             self.next = (self.next + 1) % self.actors.len();
             let (sender, receiver) = tokio::sync::oneshot::channel();
-            self.actors[self.next].send_message(Call(sender.into())).map(|()| receiver)
+            self.actors[self.next].send_message(NoopActorCall(sender.into())).map(|()| receiver)
         });
         for call in calls.collect::<Vec<_>>() {
             call.map_err(|error| anyhow::anyhow!("{error}"))?.await?;
@@ -59,9 +64,9 @@ pub(crate) async fn ractor_calls(warm_up: Duration, lasting: Duration) -> anyhow
     for _ in 0..CALLERS {
         let mut actors = Vec::new();
         for _ in 0..ACTORS {
-            actors.push(Actor::spawn(None, Idle, ()).await?.0);
+            actors.push(Actor::spawn(None, NoopActor, ()).await?.0);
         }
-        callers.push(Caller { actors, next: 0 });
+        callers.push(ActorCaller { actors, next: 0 });
     }
     let (loaded, callers) = closed_loop(callers, warm_up, lasting, || {}).await?;
     callers.iter().flat_map(|caller| &caller.actors).for_each(|actor| actor.stop(None));

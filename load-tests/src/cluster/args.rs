@@ -38,7 +38,7 @@ pub(crate) struct JoinArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ReturningArgs {
+pub(crate) struct ReturningNodeArgs {
     /// How long the standby is away
     #[arg(long, value_name = "S", default_value_t = 180, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) away_seconds: u64,

@@ -22,9 +22,9 @@ use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::limits::HEARTBEAT_INTERVAL;
 
-use crate::bench::Bench;
-use crate::cluster::{AGREE_TIMEOUT, Members};
-use crate::hand_session::{HandSession, Run};
+use crate::bench::BenchmarkContext;
+use crate::cluster::{AGREE_TIMEOUT, ClusterNodes};
+use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
 use crate::thin::{PER_ENDPOINT, register};
 
 /// Gateways of a store.
@@ -34,7 +34,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A session of a gateway.
 #[derive(Clone, Copy, Debug)]
-struct Opened {
+struct OpenedSession {
     at: SocketAddr,
     when: Instant,
     /// Number of times that the gateway had been sent back before.
@@ -42,15 +42,15 @@ struct Opened {
 }
 
 /// The gateways; gone when dropped.
-pub(super) struct Crowd {
+pub(super) struct ReconnectingGateways {
     times: watch::Sender<u32>,
-    sessions: Arc<Mutex<Vec<Option<Opened>>>>,
+    sessions: Arc<Mutex<Vec<Option<OpenedSession>>>>,
     _gateways: JoinSet<()>,
 }
 
-impl Crowd {
+impl ReconnectingGateways {
     /// Registers so many gateways, and waits until all are connected.
-    pub(super) fn open(bench: &mut Bench, members: &Members, gateways: u32) -> anyhow::Result<Self> {
+    pub(super) fn open(bench: &mut BenchmarkContext, members: &ClusterNodes, gateways: u32) -> anyhow::Result<Self> {
         bench.doing(format!("connecting {gateways} gateways"));
         let dir = bench.directory("crowd")?;
         let credentials = register(&members.rests()[0], &dir, gateways, PER_SITE)?;
@@ -64,7 +64,13 @@ impl Crowd {
                 endpoint = Some(client_endpoint(nodes[0])?);
             }
             let Some(endpoint) = endpoint.clone() else { continue };
-            let gateway = ThinGateway { endpoint, credentials, run: Run::random(), nodes: Arc::clone(&nodes), at };
+            let gateway = ThinGateway {
+                endpoint,
+                credentials,
+                run: GatewayBootIdentity::random(),
+                nodes: Arc::clone(&nodes),
+                at,
+            };
             running.spawn(gateway.run(times.subscribe(), Arc::clone(&sessions)));
         }
         let crowd = Self { times, sessions, _gateways: running };
@@ -81,7 +87,7 @@ impl Crowd {
     pub(super) fn all_back(&self, lost: Option<SocketAddr>) -> anyhow::Result<Instant> {
         let (times, deadline) = (*self.times.borrow(), Instant::now() + AGREE_TIMEOUT);
         loop {
-            let is_back = |opened: &&Opened| opened.times == times && Some(opened.at) != lost;
+            let is_back = |opened: &&OpenedSession| opened.times == times && Some(opened.at) != lost;
             let (back, all) = {
                 let sessions = self.sessions.lock();
                 (
@@ -105,14 +111,14 @@ impl Crowd {
 struct ThinGateway {
     endpoint: Endpoint,
     credentials: Credentials,
-    run: Run,
+    run: GatewayBootIdentity,
     nodes: Arc<[SocketAddr]>,
     at: usize,
 }
 
 impl ThinGateway {
     /// Has a session, or looks for one, until it is dropped.
-    async fn run(self, mut sent_back: watch::Receiver<u32>, sessions: Arc<Mutex<Vec<Option<Opened>>>>) {
+    async fn run(self, mut sent_back: watch::Receiver<u32>, sessions: Arc<Mutex<Vec<Option<OpenedSession>>>>) {
         loop {
             let times = *sent_back.borrow_and_update();
             let (at, session) = self.search().await;
@@ -120,7 +126,7 @@ impl ThinGateway {
                 // It may be with the node that has just gone.
                 continue;
             }
-            sessions.lock()[self.at] = Some(Opened { at, when: Instant::now(), times });
+            sessions.lock()[self.at] = Some(OpenedSession { at, when: Instant::now(), times });
             tokio::select! {
                 _ = sent_back.changed() => {}
                 () = keep(&session) => {}
@@ -128,13 +134,13 @@ impl ThinGateway {
         }
     }
 
-    async fn search(&self) -> (SocketAddr, HandSession) {
+    async fn search(&self) -> (SocketAddr, RawGatewaySession) {
         let asked = self.nodes.iter().zip(0_u32..).map(|(node, before)| {
             Box::pin(async move {
                 sleep(NEXT_NODE_AFTER * before).await;
                 loop {
                     let agent = format!("crowd/{}", self.at);
-                    let opening = HandSession::open(&self.endpoint, *node, &self.credentials, self.run, agent);
+                    let opening = RawGatewaySession::open(&self.endpoint, *node, &self.credentials, self.run, agent);
                     if let Ok(Ok(session)) = timeout(CONNECT_TIMEOUT, opening).await {
                         return (*node, session);
                     }
@@ -148,7 +154,7 @@ impl ThinGateway {
 }
 
 /// Says heartbeats until the session ends.
-async fn keep(session: &HandSession) {
+async fn keep(session: &RawGatewaySession) {
     for number in 1.. {
         let heartbeat = Heartbeat { number, ..Heartbeat::default() };
         if timeout(HEARTBEAT_INTERVAL, session.connection.closed()).await.is_ok()

@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bench::Bench;
-use crate::cluster::Members;
+use crate::bench::BenchmarkContext;
+use crate::cluster::ClusterNodes;
 use crate::cluster::args::DrainArgs;
-use crate::cluster::load::Calls;
-use crate::cluster::runs::Runs;
-use crate::cluster::store::{CALM, Store, begin, half_load};
-use crate::output::{Figure, Target, print_table};
+use crate::cluster::load::AckedCalls;
+use crate::cluster::runs::RepeatedRunFigures;
+use crate::cluster::store::{CALM, ReportingStore, begin, half_load};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "drain";
@@ -21,7 +21,7 @@ const BEFORE: Duration = Duration::from_secs(1);
 const LONGEST_MS_MAX: f64 = 300.0;
 
 /// The timestamps of one drain.
-struct Drained {
+struct DrainTimestamps {
     /// The second before it begins.
     before: Instant,
     /// The time at which the drain was requested.
@@ -34,9 +34,9 @@ struct Drained {
 pub(crate) fn run(args: &DrainArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.load.store)?;
     bench.doing("starting three nodes");
-    let mut members = Members::start(bench.node()?, None)?;
+    let mut members = ClusterNodes::start(bench.node()?, None)?;
     let per_s = half_load(&mut bench, &members, COMMAND, args.load.rate)?;
-    let mut store = Store::open(&mut bench, &members, per_s)?;
+    let mut store = ReportingStore::open(&mut bench, &members, per_s)?;
     let (mut drained, mut still_ms) = (Vec::new(), Vec::new());
     for time in 1..=args.times {
         bench.doing(format!("{time} of {}: the active node is drained", args.times));
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &DrainArgs) -> anyhow::Result<bool> {
         members.drain(active)?;
         let (_, to) = store.load.acked_since(Instant::now())?;
         still_ms.push(store.ticker.stood_still(from, to).as_secs_f64() * 1e3);
-        drained.push(Drained { before, from, to });
+        drained.push(DrainTimestamps { before, from, to });
         members.check()?;
         if members.active()? == active {
             bench.notes.push(format!("the drained node was active again after drain {time}"));
@@ -64,14 +64,20 @@ pub(crate) fn run(args: &DrainArgs) -> anyhow::Result<bool> {
     bench.conclude(args.load.store.json.as_deref())
 }
 
-fn figures(bench: &mut Bench, calls: &Calls, drained: &[Drained], still_ms: Vec<f64>, per_s: f64) {
-    let before = |drained: &Drained| calls.latencies(drained.before, drained.from).ms(1.0);
+fn figures(
+    bench: &mut BenchmarkContext,
+    calls: &AckedCalls,
+    drained: &[DrainTimestamps],
+    still_ms: Vec<f64>,
+    per_s: f64,
+) {
+    let before = |drained: &DrainTimestamps| calls.latencies(drained.before, drained.from).ms(1.0);
     let before: Vec<f64> = drained.iter().map(before).collect();
     let each = drained.iter().map(|drained| calls.longest_ms(drained.from, drained.to)).collect();
-    let runs = Runs { command: COMMAND, still_ms };
+    let runs = RepeatedRunFigures { command: COMMAND, still_ms };
     let name = format!("longest write of a drain at {per_s:.0} reports/s");
-    let [longest, p90] = runs.figures(&name, "ms", each, Target::AtMost(LONGEST_MS_MAX));
+    let [longest, p90] = runs.figures(&name, "ms", each, FigureTarget::AtMost(LONGEST_MS_MAX));
     bench.figures.extend([longest.share_of("that of the second before", &before), p90]);
-    bench.figures.push(Figure::new(COMMAND, "longest write of the second before", "ms", before).varying());
+    bench.figures.push(MeasuredFigure::new(COMMAND, "longest write of the second before", "ms", before).varying());
     bench.figures.push(runs.still());
 }

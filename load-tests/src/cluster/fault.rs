@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use twin_wires::PartitionKind;
 
-use crate::planted_disk::DiskIs;
+use crate::planted_disk::DiskCondition;
 
 /// A fault of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum NodeFault {
     /// kill -9; it is started again.
     Kill,
     /// SIGSTOP, then SIGCONT.
@@ -19,20 +19,20 @@ pub(crate) enum Fault {
     /// The node's log, of which there is much, has no reader.
     Unread,
     /// The node's disk is full or hangs, or is well again.
-    Disk(DiskIs),
+    Disk(DiskCondition),
     /// The node comes back with its disk as that was some time before.
     SetBack,
     /// All nodes come back at new addresses, and each is told of one.
     Moved,
 }
 
-impl Fault {
+impl NodeFault {
     /// Only nodes know these, and the harness plants them in its own.
     pub(crate) const PLANTED: [Self; 5] =
-        [Self::Unread, Self::Disk(DiskIs::Full), Self::Disk(DiskIs::Hanging), Self::SetBack, Self::Moved];
+        [Self::Unread, Self::Disk(DiskCondition::Full), Self::Disk(DiskCondition::Hanging), Self::SetBack, Self::Moved];
 }
 
-impl FromStr for Fault {
+impl FromStr for NodeFault {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
@@ -45,7 +45,7 @@ impl FromStr for Fault {
     }
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for NodeFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Kill => "killed",
@@ -54,9 +54,9 @@ impl fmt::Display for Fault {
             Self::Cut(PartitionKind::Deaf) => "cut off, nothing reaches it",
             Self::Cut(PartitionKind::Mute) => "cut off, nobody hears it",
             Self::Unread => "unread",
-            Self::Disk(DiskIs::Full) => "full",
-            Self::Disk(DiskIs::Hanging) => "hanging",
-            Self::Disk(DiskIs::Well) => "well",
+            Self::Disk(DiskCondition::Full) => "full",
+            Self::Disk(DiskCondition::Hanging) => "hanging",
+            Self::Disk(DiskCondition::Well) => "well",
             Self::SetBack => "set back",
             Self::Moved => "moved",
         })

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use http::Method;
 
-use crate::bench::Bench;
+use crate::bench::BenchmarkContext;
 use crate::cluster::args::JoinArgs;
-use crate::cluster::store::{Store, begin, half_load};
-use crate::cluster::{AGREE_TIMEOUT, Members};
-use crate::document::Documents;
-use crate::output::{Figure, Target, print_table};
+use crate::cluster::store::{ReportingStore, begin, half_load};
+use crate::cluster::{AGREE_TIMEOUT, ClusterNodes};
+use crate::document::ReportDocuments;
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 use crate::plan::DOCUMENT_BYTES;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 use crate::seeded::{SEEDERS, seed, seeded_id};
 
 /// Name of the command, and of its figures.
@@ -31,7 +31,7 @@ pub(crate) fn run(args: &JoinArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.load.store)?;
     let per_s = half_of_three(&mut bench, args.load.rate)?;
     let mut members = two_nodes(&mut bench, args.twins)?;
-    let mut store = Store::open(&mut bench, &members, per_s)?;
+    let mut store = ReportingStore::open(&mut bench, &members, per_s)?;
     bench.doing("the two nodes by themselves");
     let before = Instant::now();
     std::thread::sleep(BEFORE);
@@ -47,37 +47,42 @@ pub(crate) fn run(args: &JoinArgs) -> anyhow::Result<bool> {
     let still = store.ticker.stood_still(before, whole);
     let calls = store.close(&mut bench, COMMAND, &members.rests()[0])?;
     let [before, meanwhile] = [(before, begun), (begun, whole.max(last))].map(|(from, to)| calls.latencies(from, to));
-    let mut put = |figure: Figure| bench.figures.push(figure);
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let name = format!("from its start until the third node votes, {} twins", args.twins);
-    put(Figure::once(COMMAND, name, "s", (whole - begun).as_secs_f64()));
-    put(Figure::once(COMMAND, "p99 of writes meanwhile / before", "x", meanwhile.ms(0.99) / before.ms(0.99))
-        .target(Target::AtMost(P99_TIMES_MAX)));
+    put(MeasuredFigure::once(COMMAND, name, "s", (whole - begun).as_secs_f64()));
+    put(MeasuredFigure::once(COMMAND, "p99 of writes meanwhile / before", "x", meanwhile.ms(0.99) / before.ms(0.99))
+        .target(FigureTarget::AtMost(P99_TIMES_MAX)));
     for (when, latencies) in [("before", &before), ("meanwhile", &meanwhile)] {
-        put(Figure::once(COMMAND, format!("p50 of writes {when}, at {per_s:.0} reports/s"), "ms", latencies.ms(0.5)));
-        put(Figure::once(COMMAND, format!("p99 of writes {when}"), "ms", latencies.ms(0.99)));
+        put(MeasuredFigure::once(
+            COMMAND,
+            format!("p50 of writes {when}, at {per_s:.0} reports/s"),
+            "ms",
+            latencies.ms(0.5),
+        ));
+        put(MeasuredFigure::once(COMMAND, format!("p99 of writes {when}"), "ms", latencies.ms(0.99)));
     }
-    put(Figure::once(COMMAND, "the machine stood still", "ms", still.as_secs_f64() * 1e3));
+    put(MeasuredFigure::once(COMMAND, "the machine stood still", "ms", still.as_secs_f64() * 1e3));
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.load.store.json.as_deref())
 }
 
 /// Half of what three nodes take: they share this machine in the end, and two of them take more than that.
-fn half_of_three(bench: &mut Bench, asked: Option<u32>) -> anyhow::Result<f64> {
+fn half_of_three(bench: &mut BenchmarkContext, asked: Option<u32>) -> anyhow::Result<f64> {
     if let Some(per_s) = asked {
         return Ok(f64::from(per_s));
     }
     bench.doing("starting three nodes");
-    let members = Members::start(bench.node()?, None)?;
+    let members = ClusterNodes::start(bench.node()?, None)?;
     half_load(bench, &members, COMMAND, None)
 }
 
 /// A node with so many twins, and another one that has a copy of them.
-fn two_nodes(bench: &mut Bench, twins: u64) -> anyhow::Result<Members> {
+fn two_nodes(bench: &mut BenchmarkContext, twins: u64) -> anyhow::Result<ClusterNodes> {
     bench.doing(format!("registering {twins} twins"));
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let mut founder = bench.node()?;
     seed(&mut founder, CHAIN, twins, &documents)?;
-    let mut members = Members::found(founder, None)?;
+    let mut members = ClusterNodes::found(founder, None)?;
     // The twins were copied into its state, so a log that goes back to the first ones would give another node these only.
     wait("a log without the first twins", || {
         let metrics = members.rests()[0].metrics()?;
@@ -91,7 +96,7 @@ fn two_nodes(bench: &mut Bench, twins: u64) -> anyhow::Result<Members> {
 }
 
 /// An error if a node's own copy lacks the last of the twins.
-fn has_all(rest: &Rest, twins: u64) -> anyhow::Result<()> {
+fn has_all(rest: &NodeRestClient, twins: u64) -> anyhow::Result<()> {
     let path = format!("/api/v1/twins/{}?consistency=stale", seeded_id(twins - 1));
     wait("a node that knows how old its copy is", || match rest.ask(Method::GET, &path, None, None)? {
         (200, _) => Ok(true),

@@ -16,9 +16,9 @@ use twin_core::value::Value;
 use twin_gateway::{Gateway, NotAcked, Property};
 
 use crate::cluster::AGREE_TIMEOUT;
-use crate::document::Documents;
-use crate::fleet::{Fleet, Member};
-use crate::measure::Latencies;
+use crate::document::ReportDocuments;
+use crate::fleet::{FleetGateway, GatewayFleet};
+use crate::measure::LatencyHistogram;
 
 /// Interval between a gateway's reports.
 const TICK: Duration = Duration::from_millis(20);
@@ -29,7 +29,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A call that was acked.
 #[derive(Clone, Copy, Debug)]
-struct Call {
+struct AckedCall {
     due: Instant,
     acked: Instant,
     reports: u64,
@@ -37,12 +37,12 @@ struct Call {
 
 /// The calls of each gateway that were acked, in the order of their acks.
 #[derive(Debug)]
-pub(crate) struct Calls(Vec<Mutex<Vec<Call>>>);
+pub(crate) struct AckedCalls(Vec<Mutex<Vec<AckedCall>>>);
 
 /// The load, until it is ended.
 pub(crate) struct SteadyLoad {
     runtime: Handle,
-    calls: Arc<Calls>,
+    calls: Arc<AckedCalls>,
     stop: watch::Sender<bool>,
     reporting: JoinSet<anyhow::Result<(usize, u64)>>,
     gateways: Vec<Gateway>,
@@ -50,13 +50,13 @@ pub(crate) struct SteadyLoad {
 
 impl SteadyLoad {
     /// So many reports a second of all gateways together. The fleet's devices must not have reported before.
-    pub(crate) fn begin(runtime: &Handle, fleet: &Fleet, per_s: f64) -> anyhow::Result<Self> {
+    pub(crate) fn begin(runtime: &Handle, fleet: &GatewayFleet, per_s: f64) -> anyhow::Result<Self> {
         let count = fleet.members.len();
-        let calls = Arc::new(Calls((0..count).map(|_| Mutex::default()).collect()));
+        let calls = Arc::new(AckedCalls((0..count).map(|_| Mutex::default()).collect()));
         let (stop, stopped) = watch::channel(false);
         let (mut reporting, begun) = (JoinSet::new(), Instant::now());
         for (at, member) in fleet.members.iter().enumerate() {
-            let gateway = Reporting {
+            let gateway = SteadyReporter {
                 member: member.clone(),
                 documents: Arc::clone(fleet.documents()),
                 properties: fleet.documents().properties(&member.gateway),
@@ -97,7 +97,7 @@ impl SteadyLoad {
     }
 
     /// Reports nothing more and waits for the last acks: all calls, and how many reports each gateway made.
-    pub(crate) fn end(mut self) -> anyhow::Result<(Arc<Calls>, Vec<u64>)> {
+    pub(crate) fn end(mut self) -> anyhow::Result<(Arc<AckedCalls>, Vec<u64>)> {
         let _ = self.stop.send(true);
         let mut reports = vec![0; self.calls.0.len()];
         self.runtime.block_on(async {
@@ -115,19 +115,19 @@ impl SteadyLoad {
 }
 
 /// A gateway that reports at a steady rate.
-struct Reporting {
-    member: Member,
-    documents: Arc<Documents>,
+struct SteadyReporter {
+    member: FleetGateway,
+    documents: Arc<ReportDocuments>,
     properties: Arc<Vec<Property>>,
     /// Each report has a number of its own, so that it changes its twin whatever came before.
     number: Property,
     begun: Instant,
     per_s: f64,
     at: usize,
-    calls: Arc<Calls>,
+    calls: Arc<AckedCalls>,
 }
 
-impl Reporting {
+impl SteadyReporter {
     /// Until it is stopped: its place, and how many reports it made.
     async fn run(self, mut stop: watch::Receiver<bool>) -> anyhow::Result<(usize, u64)> {
         let mut ticks = tokio::time::interval_at(self.begun.into(), TICK);
@@ -174,16 +174,16 @@ impl Reporting {
                 acked => acked?,
             }
             let mut calls = calls.0[at].lock();
-            calls.push(Call { due, acked: Instant::now(), reports: count });
+            calls.push(AckedCall { due, acked: Instant::now(), reports: count });
             Ok(())
         }
     }
 }
 
-impl Calls {
+impl AckedCalls {
     /// By gateway, when something was first acked that was due since then.
     fn first_acked(&self, since: Instant) -> Vec<Option<Instant>> {
-        let of_gateway = |calls: &Mutex<Vec<Call>>| {
+        let of_gateway = |calls: &Mutex<Vec<AckedCall>>| {
             let calls = calls.lock();
             let later = calls.iter().rev().take_while(|call| call.acked >= since);
             later.filter(|call| call.due >= since).map(|call| call.acked).min()
@@ -191,7 +191,7 @@ impl Calls {
         self.0.iter().map(of_gateway).collect()
     }
 
-    fn chosen(&self, is_meant: impl Fn(&Call) -> bool) -> Vec<Call> {
+    fn chosen(&self, is_meant: impl Fn(&AckedCall) -> bool) -> Vec<AckedCall> {
         self.0.iter().flat_map(|calls| calls.lock().iter().copied().filter(&is_meant).collect::<Vec<_>>()).collect()
     }
 
@@ -202,8 +202,8 @@ impl Calls {
     }
 
     /// How long the calls took that were acked within a stretch.
-    pub(crate) fn latencies(&self, from: Instant, to: Instant) -> Latencies {
-        let mut latencies = Latencies::default();
+    pub(crate) fn latencies(&self, from: Instant, to: Instant) -> LatencyHistogram {
+        let mut latencies = LatencyHistogram::default();
         for call in self.chosen(|call| (from..=to).contains(&call.acked)) {
             latencies.note(call.acked - call.due, 1);
         }
@@ -225,9 +225,9 @@ mod tests {
     fn a_write_counts_from_when_it_was_due_and_one_from_before_the_end_shows_no_takeover() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let call = |due, acked| Call { due: at(due), acked: at(acked), reports: 5 };
-        let calls = |calls: &[Call]| Mutex::new(calls.to_vec());
-        let calls = Calls(vec![
+        let call = |due, acked| AckedCall { due: at(due), acked: at(acked), reports: 5 };
+        let calls = |calls: &[AckedCall]| Mutex::new(calls.to_vec());
+        let calls = AckedCalls(vec![
             calls(&[call(0, 10), call(90, 1100), call(100, 1101), call(1000, 1102)]),
             calls(&[call(5, 8), call(95, 1200)]),
         ]);

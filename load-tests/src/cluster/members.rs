@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use twin_cluster::limits::CAUGHT_UP_ENTRIES;
 use twin_wires::TestNetwork;
 
-use crate::cluster::Fault;
-use crate::member::Member;
+use crate::cluster::NodeFault;
+use crate::member::ClusterMemberArgs;
 use crate::node_process::{NodeProcess, NodeSpec};
-use crate::planted_disk::DiskIs;
-use crate::rest::Rest;
+use crate::planted_disk::DiskCondition;
+use crate::rest::NodeRestClient;
 
 /// As many as a whole cluster has here.
 pub(crate) const NODES: usize = 3;
@@ -32,15 +32,15 @@ pub(crate) fn name(at: usize) -> String {
 }
 
 /// The nodes of a cluster.
-pub(crate) struct Members {
+pub(crate) struct ClusterNodes {
     specs: Vec<NodeSpec>,
     processes: Vec<Option<NodeProcess>>,
-    rests: Vec<Rest>,
+    rests: Vec<NodeRestClient>,
     /// The wires between the nodes, which can be cut; `None` if the nodes reach each other directly.
     wires: Option<TestNetwork>,
 }
 
-impl Members {
+impl ClusterNodes {
     /// Founds a cluster of this node, which does not run, and waits until two more of its kind vote with it. `wires`: for cutting them off;
     /// they take CPU time for each packet.
     pub(crate) fn start(founder: NodeSpec, wires: Option<TestNetwork>) -> anyhow::Result<Self> {
@@ -90,7 +90,8 @@ impl Members {
         let (join, join_token_file) = join.unzip();
         let node_name = Some(name(self.specs.len()));
         let advertise = spec.member.advertise;
-        spec.member = Member { node_name, peer: Some(own), advertise, advertise_peer, join, join_token_file };
+        spec.member =
+            ClusterMemberArgs { node_name, peer: Some(own), advertise, advertise_peer, join, join_token_file };
         self.processes.push(Some(spec.start()?));
         // It is a member now.
         (spec.member.join, spec.member.join_token_file) = (None, None);
@@ -104,7 +105,7 @@ impl Members {
     }
 
     /// The REST of each.
-    pub(crate) fn rests(&self) -> &[Rest] {
+    pub(crate) fn rests(&self) -> &[NodeRestClient] {
         &self.rests
     }
 
@@ -215,30 +216,30 @@ impl Members {
     }
 
     /// Lets something happen to a node.
-    pub(crate) fn strike(&mut self, at: usize, fault: Fault) -> anyhow::Result<()> {
+    pub(crate) fn strike(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            Fault::Kill => self.kill(at),
-            Fault::Pause => self.processes[at].as_ref().context("a node that does not run")?.pause(),
-            Fault::Cut(how) => {
+            NodeFault::Kill => self.kill(at),
+            NodeFault::Pause => self.processes[at].as_ref().context("a node that does not run")?.pause(),
+            NodeFault::Cut(how) => {
                 self.wires()?.cut(self.specs[at].member.peer.context("a node without peers")?, how);
                 Ok(())
             }
-            Fault::Unread => self.process(at)?.leave_unread(true),
-            Fault::Disk(is) => self.process(at)?.tell(is.word()),
-            Fault::SetBack => self.set_back(at),
-            Fault::Moved => self.kill_all(),
+            NodeFault::Unread => self.process(at)?.leave_unread(true),
+            NodeFault::Disk(is) => self.process(at)?.tell(is.word()),
+            NodeFault::SetBack => self.set_back(at),
+            NodeFault::Moved => self.kill_all(),
         }
     }
 
     /// Takes it back.
-    pub(crate) fn restore(&mut self, at: usize, fault: Fault) -> anyhow::Result<()> {
+    pub(crate) fn restore(&mut self, at: usize, fault: NodeFault) -> anyhow::Result<()> {
         match fault {
-            Fault::Kill | Fault::SetBack => self.processes[at] = Some(self.specs[at].start()?),
-            Fault::Pause => self.processes[at].as_ref().context("a node that does not run")?.resume()?,
-            Fault::Cut(_) => self.wires()?.heal(),
-            Fault::Unread => self.process(at)?.leave_unread(false)?,
-            Fault::Disk(_) => self.process(at)?.tell(DiskIs::Well.word())?,
-            Fault::Moved => self.start_elsewhere()?,
+            NodeFault::Kill | NodeFault::SetBack => self.processes[at] = Some(self.specs[at].start()?),
+            NodeFault::Pause => self.processes[at].as_ref().context("a node that does not run")?.resume()?,
+            NodeFault::Cut(_) => self.wires()?.heal(),
+            NodeFault::Unread => self.process(at)?.leave_unread(false)?,
+            NodeFault::Disk(_) => self.process(at)?.tell(DiskCondition::Well.word())?,
+            NodeFault::Moved => self.start_elsewhere()?,
         }
         Ok(())
     }
@@ -302,7 +303,7 @@ impl Members {
     /// Starts those that were killed, and waits until they agree.
     pub(crate) fn start_all(&mut self) -> anyhow::Result<()> {
         for at in 0..self.specs.len() {
-            self.restore(at, Fault::Kill)?;
+            self.restore(at, NodeFault::Kill)?;
         }
         self.wait_until_whole()
     }

@@ -17,5 +17,5 @@ pub(crate) mod returning;
 mod runs;
 mod store;
 
-pub(crate) use fault::Fault;
-pub(crate) use members::{AGREE_TIMEOUT, Members, NODES, name};
+pub(crate) use fault::NodeFault;
+pub(crate) use members::{AGREE_TIMEOUT, ClusterNodes, NODES, name};

@@ -5,12 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bench::Bench;
-use crate::cluster::args::ReturningArgs;
-use crate::cluster::load::Calls;
-use crate::cluster::store::{Store, begin, half_load};
-use crate::cluster::{Fault, Members, NODES};
-use crate::output::{Figure, Target, print_table};
+use crate::bench::BenchmarkContext;
+use crate::cluster::args::ReturningNodeArgs;
+use crate::cluster::load::AckedCalls;
+use crate::cluster::store::{ReportingStore, begin, half_load};
+use crate::cluster::{ClusterNodes, NODES, NodeFault};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "returning";
@@ -20,23 +20,23 @@ const LOOK: Duration = Duration::from_secs(10);
 const KEPT_MIN: f64 = 0.8;
 
 /// Measures, prints and writes; `false`: a target is missed.
-pub(crate) fn run(args: &ReturningArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &ReturningNodeArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.load.store)?;
     bench.doing("starting three nodes");
-    let mut members = Members::start(bench.node()?, None)?;
+    let mut members = ClusterNodes::start(bench.node()?, None)?;
     let per_s = half_load(&mut bench, &members, COMMAND, args.load.rate)?;
-    let mut store = Store::open(&mut bench, &members, per_s)?;
+    let mut store = ReportingStore::open(&mut bench, &members, per_s)?;
     let standby = (members.active()? + 1) % NODES;
     let away = Duration::from_secs(args.away_seconds);
     bench.doing(format!("a standby is away for {away:?}"));
-    members.strike(standby, Fault::Kill)?;
+    members.strike(standby, NodeFault::Kill)?;
     std::thread::sleep(away.saturating_sub(LOOK));
     let before = Instant::now();
     std::thread::sleep(away.min(LOOK));
     store.load.acked_since(Instant::now())?;
     bench.doing("it comes back");
     let back = Instant::now();
-    members.restore(standby, Fault::Kill)?;
+    members.restore(standby, NodeFault::Kill)?;
     members.wait_until_current(standby)?;
     let current = Instant::now();
     std::thread::sleep(LOOK.saturating_sub(back.elapsed()));
@@ -46,22 +46,23 @@ pub(crate) fn run(args: &ReturningArgs) -> anyhow::Result<bool> {
     let still = store.ticker.stood_still(back, end);
     let calls = store.close(&mut bench, COMMAND, &members.rests()[0])?;
     figures(&mut bench, &calls, before, back, end);
-    bench.figures.push(Figure::once(COMMAND, "until it has caught up", "s", (current - back).as_secs_f64()));
-    bench.figures.push(Figure::once(COMMAND, "the machine stood still", "ms", still.as_secs_f64() * 1e3));
+    bench.figures.push(MeasuredFigure::once(COMMAND, "until it has caught up", "s", (current - back).as_secs_f64()));
+    bench.figures.push(MeasuredFigure::once(COMMAND, "the machine stood still", "ms", still.as_secs_f64() * 1e3));
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.load.store.json.as_deref())
 }
 
-fn figures(bench: &mut Bench, calls: &Calls, begun: Instant, back: Instant, end: Instant) {
+fn figures(bench: &mut BenchmarkContext, calls: &AckedCalls, begun: Instant, back: Instant, end: Instant) {
     let (before, after) = (calls.acked_per_s(begun, back), calls.acked_per_s(back, end));
     let seconds = (0..(end - back).as_secs()).map(|second| back + Duration::from_secs(second));
     let each: Vec<f64> = seconds.map(|from| calls.acked_per_s(from, from + Duration::from_secs(1))).collect();
     let kept = if before > 0.0 { after / before } else { 0.0 };
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::once(COMMAND, "what the others keep of their rate", "x", kept).target(Target::AtLeast(KEPT_MIN)));
-    put(Figure::once(COMMAND, "acked reports before it comes back", "/s", before));
-    put(Figure::new(COMMAND, "acked reports in each second after", "/s", each).varying());
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::once(COMMAND, "what the others keep of their rate", "x", kept)
+        .target(FigureTarget::AtLeast(KEPT_MIN)));
+    put(MeasuredFigure::once(COMMAND, "acked reports before it comes back", "/s", before));
+    put(MeasuredFigure::new(COMMAND, "acked reports in each second after", "/s", each).varying());
     for (when, from, to) in [("before", begun, back), ("after", back, end)] {
-        put(Figure::once(COMMAND, format!("p99 of writes {when}"), "ms", calls.latencies(from, to).ms(0.99)));
+        put(MeasuredFigure::once(COMMAND, format!("p99 of writes {when}"), "ms", calls.latencies(from, to).ms(0.99)));
     }
 }

@@ -1,33 +1,40 @@
 //! Figures of what happens many times, such as takeovers.
 
-use crate::measure::{Spread, quantile};
-use crate::output::{Figure, Target};
+use crate::measure::{MedianWithRange, quantile};
+use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Each time, in order.
-pub(super) struct Runs {
+pub(super) struct RepeatedRunFigures {
     pub(super) command: &'static str,
     /// Longest time that the machine itself stood still, in milliseconds.
     pub(super) still_ms: Vec<f64>,
 }
 
-impl Runs {
+impl RepeatedRunFigures {
     /// Median, lowest and highest, and the p90. A note says what is left without the times when the machine stood still.
-    pub(super) fn figures(&self, name: &str, unit: &'static str, each: Vec<f64>, target: Target) -> [Figure; 2] {
+    pub(super) fn figures(
+        &self,
+        name: &str,
+        unit: &'static str,
+        each: Vec<f64>,
+        target: FigureTarget,
+    ) -> [MeasuredFigure; 2] {
         let calm: Vec<f64> =
             each.iter().zip(&self.still_ms).filter(|(_, still_ms)| **still_ms <= 0.0).map(|(each, _)| *each).collect();
-        let p90 = Figure::once(self.command, format!("{name}: p90"), unit, quantile(&each, 0.9));
+        let p90 = MeasuredFigure::once(self.command, format!("{name}: p90"), unit, quantile(&each, 0.9));
         let disturbed = each.len() - calm.len();
-        let mut figure = Figure::new(self.command, name, unit, each).varying().target(target);
+        let mut figure = MeasuredFigure::new(self.command, name, unit, each).varying().target(target);
         if disturbed > 0 {
-            let without = if calm.is_empty() { "nothing is left".to_owned() } else { Spread::of(calm).to_string() };
+            let without =
+                if calm.is_empty() { "nothing is left".to_owned() } else { MedianWithRange::of(calm).to_string() };
             figure = figure.note(format!("without the {disturbed} at which the machine stood still: {without}"));
         }
         [figure, p90]
     }
 
     /// When the machine stood still, for how long.
-    pub(super) fn still(&self) -> Figure {
-        Figure::new(self.command, "the machine stood still", "ms", self.still_ms.clone()).varying()
+    pub(super) fn still(&self) -> MeasuredFigure {
+        MeasuredFigure::new(self.command, "the machine stood still", "ms", self.still_ms.clone()).varying()
     }
 }
 
@@ -37,8 +44,8 @@ mod tests {
 
     #[test]
     fn times_at_which_the_machine_stood_still_are_marked_and_count_all_the_same() {
-        let runs = Runs { command: "failover", still_ms: vec![0.0, 300.0, 0.0] };
-        let [figure, p90] = runs.figures("first write", "s", vec![1.5, 9.0, 1.7], Target::AtMost(2.0));
+        let runs = RepeatedRunFigures { command: "failover", still_ms: vec![0.0, 300.0, 0.0] };
+        let [figure, p90] = runs.figures("first write", "s", vec![1.5, 9.0, 1.7], FigureTarget::AtMost(2.0));
         assert_eq!((figure.spread.median, figure.spread.max, p90.spread.median), (1.7, 9.0, 9.0));
         assert!(figure.note.unwrap().contains("without the 1 at which the machine stood still: 1.60 (1.50 .. 1.70)"));
     }

@@ -7,51 +7,56 @@ use std::time::{Duration, Instant};
 use twin_core::ids::TwinId;
 use twin_gateway::limits::SESSION_GOOD_AFTER;
 
-use crate::bench::Bench;
-use crate::cluster::Members;
+use crate::bench::BenchmarkContext;
+use crate::cluster::ClusterNodes;
 use crate::cluster::args::StoreArgs;
-use crate::cluster::load::{Calls, SteadyLoad};
-use crate::document::Documents;
-use crate::fleet::{By, Fleet};
-use crate::measure::{Ticker, closed_loop};
-use crate::output::{Figure, Target, check_files, say};
-use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS, Plan};
-use crate::rest::Rest;
+use crate::cluster::load::{AckedCalls, SteadyLoad};
+use crate::document::ReportDocuments;
+use crate::fleet::{GatewayFleet, ReportStyle};
+use crate::measure::{MachineStallDetector, closed_loop};
+use crate::output::{FigureTarget, MeasuredFigure, check_files, say};
+use crate::plan::{BATCH, BenchmarkPlan, DOCUMENT_BYTES, GATEWAYS};
+use crate::rest::NodeRestClient;
 use crate::stage::{SITE, open_fleet_of_site};
 
 /// Pause between two things that happen to the nodes: gateways whose sessions are shorter wait longer before they connect again.
 pub(super) const CALM: Duration = SESSION_GOOD_AFTER.saturating_add(Duration::from_millis(500));
 
 /// Begins a run: a place for its files, and for its figures.
-pub(super) fn begin(command: &'static str, args: &StoreArgs) -> anyhow::Result<Bench> {
+pub(super) fn begin(command: &'static str, args: &StoreArgs) -> anyhow::Result<BenchmarkContext> {
     check_files(args.json.as_deref(), None)?;
-    let plan = Plan { hot_per_gateway: args.devices, ..Plan::quick() };
-    let mut bench = Bench::new(plan, false, args.dir.as_deref())?;
+    let plan = BenchmarkPlan { hot_per_gateway: args.devices, ..BenchmarkPlan::quick() };
+    let mut bench = BenchmarkContext::new(plan, false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(command);
     Ok(bench)
 }
 
 /// A store that reports at a steady rate.
-pub(super) struct Store {
+pub(super) struct ReportingStore {
     site: String,
-    fleet: Fleet,
+    fleet: GatewayFleet,
     pub(super) load: SteadyLoad,
-    pub(super) ticker: Ticker,
+    pub(super) ticker: MachineStallDetector,
 }
 
-impl Store {
+impl ReportingStore {
     /// Opens the store, and returns once its gateways are connected and each has had an ack.
-    pub(super) fn open(bench: &mut Bench, members: &Members, per_s: f64) -> anyhow::Result<Self> {
+    pub(super) fn open(bench: &mut BenchmarkContext, members: &ClusterNodes, per_s: f64) -> anyhow::Result<Self> {
         let fleet = gateways(bench, members, SITE)?;
         Self::of_fleet(bench, SITE, fleet, per_s)
     }
 
     /// Lets the fleet of any site report, and waits until each gateway was acked something.
-    pub(super) fn of_fleet(bench: &Bench, site: &str, fleet: Fleet, per_s: f64) -> anyhow::Result<Self> {
+    pub(super) fn of_fleet(
+        bench: &BenchmarkContext,
+        site: &str,
+        fleet: GatewayFleet,
+        per_s: f64,
+    ) -> anyhow::Result<Self> {
         let mut load = SteadyLoad::begin(bench.runtime.handle(), &fleet, per_s)?;
         load.acked_since(Instant::now())?;
-        Ok(Self { site: site.to_owned(), fleet, load, ticker: Ticker::begin() })
+        Ok(Self { site: site.to_owned(), fleet, load, ticker: MachineStallDetector::begin() })
     }
 
     /// Waits for an ack, lets the store report for a while, and gives the start and the end of that stretch.
@@ -62,7 +67,12 @@ impl Store {
     }
 
     /// Reports nothing more, and counts what became of all reports: lost, taken twice and refused for good is a figure that must be 0.
-    pub(super) fn close(self, bench: &mut Bench, command: &'static str, rest: &Rest) -> anyhow::Result<Arc<Calls>> {
+    pub(super) fn close(
+        self,
+        bench: &mut BenchmarkContext,
+        command: &'static str,
+        rest: &NodeRestClient,
+    ) -> anyhow::Result<Arc<AckedCalls>> {
         bench.doing("counting what became of the reports");
         let (calls, reports) = self.load.end()?;
         bench.runtime.block_on(self.fleet.drained())?;
@@ -75,7 +85,8 @@ impl Store {
         }
         bench.runtime.block_on(self.fleet.shutdown());
         let name = format!("lost, taken twice or refused, of {} reports", reports.iter().sum::<u64>());
-        let figure = Figure::once(command, name, "", (lost + doubled + refused) as f64).target(Target::AtMost(0.0));
+        let figure = MeasuredFigure::once(command, name, "", (lost + doubled + refused) as f64)
+            .target(FigureTarget::AtMost(0.0));
         bench.figures.push(figure.note(format!("{lost} lost, {doubled} taken twice, {refused} refused for good")));
         Ok(calls)
     }
@@ -83,8 +94,8 @@ impl Store {
 
 /// Reports a second: as many as are asked for, or half of what the nodes take of another such store in a short run.
 pub(super) fn half_load(
-    bench: &mut Bench,
-    members: &Members,
+    bench: &mut BenchmarkContext,
+    members: &ClusterNodes,
     command: &'static str,
     asked: Option<u32>,
 ) -> anyhow::Result<f64> {
@@ -93,19 +104,24 @@ pub(super) fn half_load(
     }
     let fleet = gateways(bench, members, SITE)?;
     bench.doing("what the nodes take, shortly");
-    let (runtime, reporters) = (bench.runtime.handle(), fleet.reporters(BATCH, bench.plan.in_flight, By::Documents));
+    let (runtime, reporters) =
+        (bench.runtime.handle(), fleet.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents));
     let (loaded, _) = runtime.block_on(closed_loop(reporters, bench.plan.warm_up, bench.plan.write_slice, || {}))?;
     runtime.block_on(fleet.drained())?;
     fleet.check()?;
     runtime.block_on(fleet.shutdown());
-    let taken = Figure::once(command, "reports that the nodes take", "/s", loaded.per_s());
+    let taken = MeasuredFigure::once(command, "reports that the nodes take", "/s", loaded.per_s());
     bench.figures.push(taken.note("half of it is the load"));
     Ok(loaded.per_s() / 2.0)
 }
 
 /// Ten connected gateways of a site, with their devices attached.
-pub(super) fn gateways(bench: &mut Bench, members: &Members, site: &str) -> anyhow::Result<Fleet> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn gateways(
+    bench: &mut BenchmarkContext,
+    members: &ClusterNodes,
+    site: &str,
+) -> anyhow::Result<GatewayFleet> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let devices = bench.plan.hot_per_gateway;
     open_fleet_of_site(bench, (&members.rests()[0], site), members.quic(), (GATEWAYS, devices), &documents, false)
 }

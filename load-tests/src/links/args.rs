@@ -21,7 +21,7 @@ pub(crate) struct LinksArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct WaysArgs {
+pub(crate) struct LinkComparisonArgs {
     /// How long stores are looked at that report nothing: some of what crosses their line comes only every 5 minutes
     #[arg(long, value_name = "S", default_value_t = 600, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(crate) idle_seconds: u64,

@@ -6,16 +6,16 @@ use twin_gateway::Report;
 
 use crate::cluster::load::SteadyLoad;
 use crate::links::args::LinksArgs;
-use crate::links::crossing::Thin;
-use crate::links::store::{Link, Store, add_gateways, begin};
-use crate::output::{Figure, Target, print_table};
+use crate::links::crossing::LinkLimits;
+use crate::links::store::{LanStore, UplinkKind, add_gateways, begin};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 use crate::plan::{BATCH, DOCUMENT_BYTES};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "backlog";
 /// 10 Mbit/s, a round trip of 40 ms, and 40 ms of queue.
-const LINE: Thin =
-    Thin { bytes_per_s: 1_250_000.0, delay: Duration::from_millis(20), queue: Duration::from_millis(40) };
+const LINE: LinkLimits =
+    LinkLimits { bytes_per_s: 1_250_000.0, delay: Duration::from_millis(20), queue: Duration::from_millis(40) };
 /// Size of the gateway's backlog, in bytes of documents.
 const BACKLOG_BYTES: u64 = 50_000_000;
 /// Time that the load is observed before the backlog is sent.
@@ -28,7 +28,7 @@ const P99_TIMES_MAX: f64 = 2.0;
 /// Measures, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &LinksArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, args)?;
-    let store = Store::open(&mut bench, Link::One, Some(LINE))?;
+    let store = LanStore::open(&mut bench, UplinkKind::One, Some(LINE))?;
     let late = add_gateways(&mut bench, &store.rest, &store.line, 1)?;
     let holder = store.one_uplink(None)?;
     bench.notes.push(format!("{COMMAND}: {holder} held the uplink"));
@@ -59,15 +59,16 @@ pub(crate) fn run(args: &LinksArgs) -> anyhow::Result<bool> {
     let seconds = (to - from).as_secs_f64();
     let used = BACKLOG_BYTES as f64 / seconds / LINE.bytes_per_s;
     let [alone, meanwhile] = [(before, from), (from, to)].map(|(from, to)| calls.latencies(from, to));
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::once(COMMAND, "share of the line that is used", "x", used).target(Target::AtLeast(USED_MIN)));
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::once(COMMAND, "share of the line that is used", "x", used)
+        .target(FigureTarget::AtLeast(USED_MIN)));
     let p99 = meanwhile.ms(0.99) / alone.ms(0.99);
-    put(Figure::once(COMMAND, "p99 of the others' writes meanwhile / before", "x", p99)
-        .target(Target::AtMost(P99_TIMES_MAX)));
-    put(Figure::once(COMMAND, "until all of it is acked", "s", seconds));
+    put(MeasuredFigure::once(COMMAND, "p99 of the others' writes meanwhile / before", "x", p99)
+        .target(FigureTarget::AtMost(P99_TIMES_MAX)));
+    put(MeasuredFigure::once(COMMAND, "until all of it is acked", "s", seconds));
     for (when, latencies) in [("before", &alone), ("meanwhile", &meanwhile)] {
-        put(Figure::once(COMMAND, format!("p50 of the others' writes {when}"), "ms", latencies.ms(0.5)));
-        put(Figure::once(COMMAND, format!("p99 of the others' writes {when}"), "ms", latencies.ms(0.99)));
+        put(MeasuredFigure::once(COMMAND, format!("p50 of the others' writes {when}"), "ms", latencies.ms(0.5)));
+        put(MeasuredFigure::once(COMMAND, format!("p99 of the others' writes {when}"), "ms", latencies.ms(0.99)));
     }
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.json.as_deref())

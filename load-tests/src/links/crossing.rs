@@ -26,7 +26,7 @@ const TRIES: u32 = 50;
 
 /// A line with little room, the same in both directions.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Thin {
+pub(crate) struct LinkLimits {
     pub(crate) bytes_per_s: f64,
     /// Until a packet arrives that nothing holds up.
     pub(crate) delay: Duration,
@@ -34,7 +34,7 @@ pub(crate) struct Thin {
     pub(crate) queue: Duration,
 }
 
-impl Thin {
+impl LinkLimits {
     /// When the line has sent a packet that comes now, and when it arrives; `None`: it is lost.
     fn carry(self, free_at: Instant, now: Instant, bytes: u64) -> Option<(Instant, Instant)> {
         let begins = free_at.max(now);
@@ -45,42 +45,43 @@ impl Thin {
 
 /// The traffic that crossed the line, in both directions.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Crossed {
+pub(crate) struct LinkTraffic {
     /// Only those of UDP are seen.
     pub(crate) packets: u64,
     pub(crate) bytes: u64,
 }
 
-impl Crossed {
+impl LinkTraffic {
     pub(crate) fn since(self, before: Self) -> Self {
         Self { packets: self.packets - before.packets, bytes: self.bytes - before.bytes }
     }
 }
 
 #[derive(Debug, Default)]
-struct Counts {
+struct TrafficCounters {
     packets: AtomicU64,
     bytes: AtomicU64,
 }
 
 /// The line, until this is dropped.
-pub(crate) struct Crossing {
+pub(crate) struct MeteredLink {
     /// The address that gateways connect to.
     pub(crate) addr: SocketAddr,
-    counts: Arc<Counts>,
+    counts: Arc<TrafficCounters>,
     _stop: DropGuard,
 }
 
-impl Crossing {
+impl MeteredLink {
     /// A line to a node. Without UDP gateways go by TCP, which is never thin.
-    pub(crate) fn open(runtime: &Handle, node: SocketAddr, udp: bool, thin: Option<Thin>) -> io::Result<Self> {
+    pub(crate) fn open(runtime: &Handle, node: SocketAddr, udp: bool, thin: Option<LinkLimits>) -> io::Result<Self> {
         runtime.block_on(async {
             let (tcp, outside) = bind().await?;
             let addr = tcp.local_addr()?;
-            let (counts, stop) = (Arc::<Counts>::default(), CancellationToken::new());
+            let (counts, stop) = (Arc::<TrafficCounters>::default(), CancellationToken::new());
             if udp {
-                let way = || Way::open(thin, counts.clone(), stop.clone());
-                let line = Line { node, outside: Arc::new(outside), there: way(), back: way(), stop: stop.clone() };
+                let way = || LinkDirection::open(thin, counts.clone(), stop.clone());
+                let line =
+                    LinkRelay { node, outside: Arc::new(outside), there: way(), back: way(), stop: stop.clone() };
                 tokio::spawn(stop.clone().run_until_cancelled_owned(line.carry()));
             } else {
                 drop(outside);
@@ -90,9 +91,9 @@ impl Crossing {
         })
     }
 
-    pub(crate) fn crossed(&self) -> Crossed {
+    pub(crate) fn crossed(&self) -> LinkTraffic {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        Crossed { packets: read(&self.counts.packets), bytes: read(&self.counts.bytes) }
+        LinkTraffic { packets: read(&self.counts.packets), bytes: read(&self.counts.bytes) }
     }
 }
 
@@ -109,26 +110,26 @@ async fn bind() -> io::Result<(TcpListener, UdpSocket)> {
     Err(last)
 }
 
-async fn carry_tcp(listener: TcpListener, node: SocketAddr, counts: Arc<Counts>) {
+async fn carry_tcp(listener: TcpListener, node: SocketAddr, counts: Arc<TrafficCounters>) {
     while let Ok((mut gateway, _)) = listener.accept().await {
         let counts = counts.clone();
         tokio::spawn(async move {
             let Ok(mut node) = TcpStream::connect(node).await else { return };
             // Fails only where one is gone, which the copying sees.
             let _ = gateway.set_nodelay(true).and_then(|()| node.set_nodelay(true));
-            let mut node = Counted { stream: &mut node, counts };
+            let mut node = ByteCountingStream { stream: &mut node, counts };
             let _ = copy_bidirectional(&mut gateway, &mut node).await;
         });
     }
 }
 
 /// A stream whose bytes are counted as they pass.
-struct Counted<'a> {
+struct ByteCountingStream<'a> {
     stream: &'a mut TcpStream,
-    counts: Arc<Counts>,
+    counts: Arc<TrafficCounters>,
 }
 
-impl AsyncRead for Counted<'_> {
+impl AsyncRead for ByteCountingStream<'_> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut *self.stream).poll_read(cx, buf))?;
@@ -137,7 +138,7 @@ impl AsyncRead for Counted<'_> {
     }
 }
 
-impl AsyncWrite for Counted<'_> {
+impl AsyncWrite for ByteCountingStream<'_> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut *self.stream).poll_write(cx, bytes))?;
         self.counts.bytes.fetch_add(written as u64, Ordering::Relaxed);
@@ -154,7 +155,7 @@ impl AsyncWrite for Counted<'_> {
 }
 
 /// A packet under way.
-struct Parcel {
+struct DelayedPacket {
     due: Instant,
     packet: Vec<u8>,
     by: Arc<UdpSocket>,
@@ -163,20 +164,20 @@ struct Parcel {
 
 /// A single direction of the line.
 #[derive(Clone)]
-struct Way {
-    thin: Option<Thin>,
+struct LinkDirection {
+    thin: Option<LinkLimits>,
     /// When the line has sent what waits for it.
     free_at: Arc<Mutex<Instant>>,
-    parcels: mpsc::UnboundedSender<Parcel>,
-    counts: Arc<Counts>,
+    parcels: mpsc::UnboundedSender<DelayedPacket>,
+    counts: Arc<TrafficCounters>,
 }
 
-impl Way {
-    fn open(thin: Option<Thin>, counts: Arc<Counts>, stop: CancellationToken) -> Self {
-        let (parcels, mut under_way) = mpsc::unbounded_channel::<Parcel>();
+impl LinkDirection {
+    fn open(thin: Option<LinkLimits>, counts: Arc<TrafficCounters>, stop: CancellationToken) -> Self {
+        let (parcels, mut under_way) = mpsc::unbounded_channel::<DelayedPacket>();
         // One after the other, so that they keep their order.
         tokio::spawn(stop.run_until_cancelled_owned(async move {
-            while let Some(Parcel { due, packet, by, to }) = under_way.recv().await {
+            while let Some(DelayedPacket { due, packet, by, to }) = under_way.recv().await {
                 sleep_until(due).await;
                 // What is lost here is sent again.
                 let _ = by.send_to(&packet, to).await;
@@ -198,7 +199,7 @@ impl Way {
                 due
             };
             // The other end lives as long as the line.
-            let _ = self.parcels.send(Parcel { due, packet: packet.to_vec(), by: by.clone(), to });
+            let _ = self.parcels.send(DelayedPacket { due, packet: packet.to_vec(), by: by.clone(), to });
         } else {
             let _ = by.send_to(packet, to).await;
         }
@@ -207,15 +208,15 @@ impl Way {
     }
 }
 
-struct Line {
+struct LinkRelay {
     node: SocketAddr,
     outside: Arc<UdpSocket>,
-    there: Way,
-    back: Way,
+    there: LinkDirection,
+    back: LinkDirection,
     stop: CancellationToken,
 }
 
-impl Line {
+impl LinkRelay {
     async fn carry(self) {
         // One socket for each gateway, so that the node can tell them apart.
         let mut sockets: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
@@ -236,7 +237,7 @@ impl Line {
     }
 }
 
-async fn carry_back(socket: Arc<UdpSocket>, outside: Arc<UdpSocket>, gateway: SocketAddr, back: Way) {
+async fn carry_back(socket: Arc<UdpSocket>, outside: Arc<UdpSocket>, gateway: SocketAddr, back: LinkDirection) {
     let mut packet = vec![0; usize::from(u16::MAX)];
     loop {
         let Ok((length, _)) = socket.recv_from(&mut packet).await else { continue };
@@ -251,7 +252,7 @@ mod tests {
     #[test]
     fn a_thin_line_delays_packets_and_loses_those_that_would_wait_too_long() {
         let [second, ms] = [Duration::from_secs(1), Duration::from_millis(1)];
-        let thin = Thin { bytes_per_s: 1000.0, delay: 20 * ms, queue: 100 * ms };
+        let thin = LinkLimits { bytes_per_s: 1000.0, delay: 20 * ms, queue: 100 * ms };
         let now = Instant::now();
         assert_eq!(thin.carry(now, now + second, 500), Some((now + 1500 * ms, now + 1520 * ms)));
         assert_eq!(thin.carry(now + 100 * ms, now, 500), Some((now + 600 * ms, now + 620 * ms)));
@@ -262,7 +263,7 @@ mod tests {
     fn what_crosses_the_line_arrives_and_is_counted() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let [node, gateway] = [(); 2].map(|()| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-        let line = Crossing::open(runtime.handle(), node.local_addr().unwrap(), true, None).unwrap();
+        let line = MeteredLink::open(runtime.handle(), node.local_addr().unwrap(), true, None).unwrap();
         gateway.send_to(&[7; 972], line.addr).unwrap();
         let mut packet = [0; 2000];
         let (length, from) = node.recv_from(&mut packet).unwrap();

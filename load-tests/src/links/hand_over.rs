@@ -6,8 +6,8 @@ use anyhow::Context as _;
 
 use crate::cluster::load::SteadyLoad;
 use crate::links::args::LinksArgs;
-use crate::links::store::{Link, Store, begin};
-use crate::output::{Figure, Target, print_table};
+use crate::links::store::{LanStore, UplinkKind, begin};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "hand-over";
@@ -21,7 +21,7 @@ const LONGEST_MS_MAX: f64 = 300.0;
 /// Measures, prints and writes; `false`: the target is missed.
 pub(crate) fn run(args: &LinksArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, args)?;
-    let store = Store::open(&mut bench, Link::One, None)?;
+    let store = LanStore::open(&mut bench, UplinkKind::One, None)?;
     let mut load = SteadyLoad::begin(bench.runtime.handle(), &store.fleet, f64::from(args.rate))?;
     let (times, mut handed_over) = (args.times.unwrap_or(TIMES), Vec::new());
     for time in 1..=times {
@@ -39,8 +39,8 @@ pub(crate) fn run(args: &LinksArgs) -> anyhow::Result<bool> {
     let (calls, _) = load.end()?;
     store.close(&bench)?;
     let longest = handed_over.iter().map(|(from, to)| calls.longest_ms(*from, *to)).collect();
-    let figure = Figure::new(COMMAND, "longest write of a hand-over", "ms", longest).varying();
-    bench.figures.push(figure.target(Target::AtMost(LONGEST_MS_MAX)));
+    let figure = MeasuredFigure::new(COMMAND, "longest write of a hand-over", "ms", longest).varying();
+    bench.figures.push(figure.target(FigureTarget::AtMost(LONGEST_MS_MAX)));
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.json.as_deref())
 }

@@ -6,15 +6,15 @@ use anyhow::{Context as _, bail};
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::Fleet;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::GatewayFleet;
 use crate::links::args::LinksArgs;
-use crate::links::crossing::{Crossing, Thin};
+use crate::links::crossing::{LinkLimits, MeteredLink};
 use crate::node_process::NodeProcess;
 use crate::output::{check_files, say};
-use crate::plan::{DOCUMENT_BYTES, GATEWAYS, Plan};
-use crate::rest::Rest;
+use crate::plan::{BenchmarkPlan, DOCUMENT_BYTES, GATEWAYS};
+use crate::rest::NodeRestClient;
 use crate::stage::{SITE, open_fleet};
 
 /// Devices of each gateway.
@@ -25,9 +25,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Begins a run: a place for its files, and for its figures.
-pub(super) fn begin(command: &'static str, args: &LinksArgs) -> anyhow::Result<Bench> {
+pub(super) fn begin(command: &'static str, args: &LinksArgs) -> anyhow::Result<BenchmarkContext> {
     check_files(args.json.as_deref(), None)?;
-    let mut bench = Bench::new(Plan::quick(), false, args.dir.as_deref())?;
+    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(command);
     Ok(bench)
@@ -35,29 +35,33 @@ pub(super) fn begin(command: &'static str, args: &LinksArgs) -> anyhow::Result<B
 
 /// How the gateways are to reach the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Link {
+pub(super) enum UplinkKind {
     Each,
     One,
     Tcp,
 }
 
-pub(super) struct Store {
+pub(super) struct LanStore {
     pub(super) node: NodeProcess,
-    pub(super) rest: Rest,
-    pub(super) line: Crossing,
-    pub(super) fleet: Fleet,
+    pub(super) rest: NodeRestClient,
+    pub(super) line: MeteredLink,
+    pub(super) fleet: GatewayFleet,
 }
 
-impl Store {
+impl LanStore {
     /// Opens a store whose gateways are connected by this kind of link.
-    pub(super) fn open(bench: &mut Bench, link: Link, thin: Option<Thin>) -> anyhow::Result<Self> {
+    pub(super) fn open(
+        bench: &mut BenchmarkContext,
+        link: UplinkKind,
+        thin: Option<LinkLimits>,
+    ) -> anyhow::Result<Self> {
         let mut spec = bench.node()?;
         let node = spec.start()?;
         let rest = spec.rest()?;
-        let line = Crossing::open(bench.runtime.handle(), spec.quic, link != Link::Tcp, thin)?;
+        let line = MeteredLink::open(bench.runtime.handle(), spec.quic, link != UplinkKind::Tcp, thin)?;
         let fleet = add_gateways(bench, &rest, &line, GATEWAYS)?;
         let store = Self { node, rest, line, fleet };
-        if link == Link::One {
+        if link == UplinkKind::One {
             store.one_uplink(None)?;
         }
         Ok(store)
@@ -89,7 +93,7 @@ impl Store {
     }
 
     /// Stops all.
-    pub(super) fn close(self, bench: &Bench) -> anyhow::Result<()> {
+    pub(super) fn close(self, bench: &BenchmarkContext) -> anyhow::Result<()> {
         self.fleet.check()?;
         bench.runtime.block_on(self.fleet.shutdown());
         self.node.stop()
@@ -97,7 +101,12 @@ impl Store {
 }
 
 /// More gateways of the store, on the same line.
-pub(super) fn add_gateways(bench: &mut Bench, rest: &Rest, line: &Crossing, count: u32) -> anyhow::Result<Fleet> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn add_gateways(
+    bench: &mut BenchmarkContext,
+    rest: &NodeRestClient,
+    line: &MeteredLink,
+    count: u32,
+) -> anyhow::Result<GatewayFleet> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     open_fleet(bench, rest, line.addr.to_string(), (count, DEVICES), &documents, true)
 }

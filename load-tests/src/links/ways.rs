@@ -3,21 +3,24 @@
 
 use std::time::{Duration, Instant};
 
-use crate::bench::Bench;
+use crate::bench::BenchmarkContext;
 use crate::cluster::load::SteadyLoad;
-use crate::fleet::By;
-use crate::links::args::WaysArgs;
-use crate::links::store::{Link, Store, begin};
+use crate::fleet::ReportStyle;
+use crate::links::args::LinkComparisonArgs;
+use crate::links::store::{LanStore, UplinkKind, begin};
 use crate::measure::closed_loop;
 use crate::measure::procfs::resident_bytes;
-use crate::output::{Figure, print_table};
+use crate::output::{MeasuredFigure, print_table};
 use crate::plan::BATCH;
 
 /// Name of the command, and of its figures.
 const COMMAND: &str = "ways";
 /// The first is what the others are beside.
-const WAYS: [(&str, Link); 3] =
-    [("a link for each gateway", Link::Each), ("one for all", Link::One), ("TCP for each", Link::Tcp)];
+const WAYS: [(&str, UplinkKind); 3] = [
+    ("a link for each gateway", UplinkKind::Each),
+    ("one for all", UplinkKind::One),
+    ("TCP for each", UplinkKind::Tcp),
+];
 /// Number of repeats unless `--times` is given.
 const TIMES: u32 = 3;
 /// How long the traffic is looked at.
@@ -26,7 +29,7 @@ const LOOK: Duration = Duration::from_secs(10);
 const SETTLE: Duration = Duration::from_secs(3);
 
 /// The measurements of one route under load.
-struct Seen {
+struct LoadedLinkFigures {
     connections: f64,
     packets_a_report: f64,
     bytes_a_report: f64,
@@ -38,15 +41,15 @@ struct Seen {
 }
 
 /// The traffic on a route in an hour without a report.
-struct Idle {
+struct IdleLinkTraffic {
     packets: f64,
     bytes: f64,
 }
 
 /// Measures, prints and writes.
-pub(crate) fn run(args: &WaysArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &LinkComparisonArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.links)?;
-    let mut seen: [Vec<Seen>; 3] = Default::default();
+    let mut seen: [Vec<LoadedLinkFigures>; 3] = Default::default();
     let times = args.links.times.unwrap_or(TIMES);
     for time in 1..=times {
         for ((name, link), seen) in WAYS.iter().zip(&mut seen) {
@@ -55,13 +58,13 @@ pub(crate) fn run(args: &WaysArgs) -> anyhow::Result<bool> {
         }
     }
     let idle = idle(&mut bench, Duration::from_secs(args.idle_seconds))?;
-    let carried = |seen: &[Seen]| seen.iter().map(|seen| seen.carried_per_s).collect::<Vec<f64>>();
+    let carried = |seen: &[LoadedLinkFigures]| seen.iter().map(|seen| seen.carried_per_s).collect::<Vec<f64>>();
     let carried_by_first = carried(&seen[0]);
     for (((name, link), seen), idle) in WAYS.iter().zip(&seen).zip(&idle) {
-        let figure = |what: &str, unit, of| Figure::new(COMMAND, format!("{name}: {what}"), unit, of).varying();
+        let figure = |what: &str, unit, of| MeasuredFigure::new(COMMAND, format!("{name}: {what}"), unit, of).varying();
         let most = figure("reports that it carries", "/s", carried(seen));
-        bench.figures.push(if *link == Link::Each { most } else { most.share_of(WAYS[0].0, &carried_by_first) });
-        let mut put = |what: &str, unit, read: &dyn Fn(&Seen) -> f64| {
+        bench.figures.push(if *link == UplinkKind::Each { most } else { most.share_of(WAYS[0].0, &carried_by_first) });
+        let mut put = |what: &str, unit, read: &dyn Fn(&LoadedLinkFigures) -> f64| {
             bench.figures.push(figure(what, unit, seen.iter().map(read).collect()));
         };
         put("connections at the node", "", &|seen| seen.connections);
@@ -70,7 +73,7 @@ pub(crate) fn run(args: &WaysArgs) -> anyhow::Result<bool> {
         put("memory of the node", "MB", &|seen| seen.node_mb);
         put("bytes a report, both directions", "B", &|seen| seen.bytes_a_report);
         // Of TCP the packets are not seen.
-        if *link != Link::Tcp {
+        if *link != UplinkKind::Tcp {
             put("packets a report", "", &|seen| seen.packets_a_report);
             bench.figures.push(figure("packets of an idle hour", "", vec![idle.packets]));
         }
@@ -80,8 +83,8 @@ pub(crate) fn run(args: &WaysArgs) -> anyhow::Result<bool> {
     bench.conclude(args.links.json.as_deref())
 }
 
-fn look(bench: &mut Bench, link: Link, per_s: f64) -> anyhow::Result<Seen> {
-    let store = Store::open(bench, link, None)?;
+fn look(bench: &mut BenchmarkContext, link: UplinkKind, per_s: f64) -> anyhow::Result<LoadedLinkFigures> {
+    let store = LanStore::open(bench, link, None)?;
     let mut load = SteadyLoad::begin(bench.runtime.handle(), &store.fleet, per_s)?;
     load.acked_since(Instant::now())?;
     std::thread::sleep(SETTLE);
@@ -92,7 +95,7 @@ fn look(bench: &mut Bench, link: Link, per_s: f64) -> anyhow::Result<Seen> {
     let (calls, _) = load.end()?;
     std::thread::sleep(SETTLE);
     let node_mb = resident_bytes(store.node.pid())? as f64 / 1e6;
-    let reporters = store.fleet.reporters(BATCH, bench.plan.in_flight, By::Documents);
+    let reporters = store.fleet.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents);
     let full = closed_loop(reporters, bench.plan.warm_up, bench.plan.write_slice, || {});
     let (full, _) = bench.runtime.block_on(full)?;
     if store.site()?["uplink"]["epoch"] != site["uplink"]["epoch"] {
@@ -101,7 +104,7 @@ fn look(bench: &mut Bench, link: Link, per_s: f64) -> anyhow::Result<Seen> {
     store.close(bench)?;
     let latencies = calls.latencies(from, to);
     let reports = calls.acked_per_s(from, to) * (to - from).as_secs_f64();
-    Ok(Seen {
+    Ok(LoadedLinkFigures {
         connections: site["uplink"]["connections"].as_f64().unwrap_or_default(),
         packets_a_report: crossed.packets as f64 / reports,
         bytes_a_report: crossed.bytes as f64 / reports,
@@ -113,9 +116,9 @@ fn look(bench: &mut Bench, link: Link, per_s: f64) -> anyhow::Result<Seen> {
 }
 
 /// A store for each way, side by side: they take next to nothing of the machine.
-fn idle(bench: &mut Bench, lasting: Duration) -> anyhow::Result<Vec<Idle>> {
-    let open = |(_, link): &(&str, Link)| Store::open(bench, *link, None);
-    let stores = WAYS.iter().map(open).collect::<anyhow::Result<Vec<Store>>>()?;
+fn idle(bench: &mut BenchmarkContext, lasting: Duration) -> anyhow::Result<Vec<IdleLinkTraffic>> {
+    let open = |(_, link): &(&str, UplinkKind)| LanStore::open(bench, *link, None);
+    let stores = WAYS.iter().map(open).collect::<anyhow::Result<Vec<LanStore>>>()?;
     bench.doing(format!("{} s without a report", lasting.as_secs()));
     std::thread::sleep(SETTLE);
     let from = Instant::now();
@@ -124,7 +127,7 @@ fn idle(bench: &mut Bench, lasting: Duration) -> anyhow::Result<Vec<Idle>> {
     let hours = from.elapsed().as_secs_f64() / 3600.0;
     let an_hour = stores.iter().zip(before).map(|(store, before)| {
         let crossed = store.line.crossed().since(before);
-        Idle { packets: crossed.packets as f64 / hours, bytes: crossed.bytes as f64 / hours }
+        IdleLinkTraffic { packets: crossed.packets as f64 / hours, bytes: crossed.bytes as f64 / hours }
     });
     let an_hour = an_hour.collect();
     stores.into_iter().try_for_each(|store| store.close(bench))?;

@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::measure::Latencies;
+use crate::measure::LatencyHistogram;
 
 /// Something that does one step after the other.
-pub(crate) trait Client: Send + 'static {
+pub(crate) trait ClosedLoopClient: Send + 'static {
     /// Runs one step, and returns the number of operations that it carried out.
     fn step(&mut self) -> impl Future<Output = anyhow::Result<u64>> + Send;
 }
 
 /// The measurements of a closed loop after its warm-up.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Loaded {
+pub(crate) struct ClosedLoopMeasurement {
     /// Operations done.
     pub(crate) operations: u64,
     /// How long they took, all together.
     pub(crate) lasted: Duration,
     /// From the begin of a step to its end.
-    pub(crate) latencies: Latencies,
+    pub(crate) latencies: LatencyHistogram,
 }
 
-impl Loaded {
+impl ClosedLoopMeasurement {
     /// Operations a second.
     pub(crate) fn per_s(&self) -> f64 {
         let seconds = self.lasted.as_secs_f64();
@@ -43,17 +43,17 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 /// Runs the clients side by side for `warm_up`, calls `mark`, goes on for `lasting`, calls `mark` again, and gives the clients back. Only
 /// steps that end between the two count; the last steps are waited for, but not counted. Both take longer where steps are so long that
 /// not as many as there are clients have ended: all begin at the same moment, and a short look would see all of them or none.
-pub(crate) async fn closed_loop<C: Client>(
+pub(crate) async fn closed_loop<C: ClosedLoopClient>(
     clients: Vec<C>,
     warm_up: Duration,
     lasting: Duration,
     mut mark: impl FnMut(),
-) -> anyhow::Result<(Loaded, Vec<C>)> {
+) -> anyhow::Result<(ClosedLoopMeasurement, Vec<C>)> {
     let (counting, stopped) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let (steps, counted) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let each = clients.len() as u64;
     // One for all: a histogram takes a quarter of a megabyte, and there may be thousands of clients.
-    let latencies = Arc::<Mutex<Latencies>>::default();
+    let latencies = Arc::<Mutex<LatencyHistogram>>::default();
     let mut running = JoinSet::new();
     for mut client in clients {
         let (counting, stopped, steps) = (Arc::clone(&counting), Arc::clone(&stopped), Arc::clone(&steps));
@@ -73,7 +73,7 @@ pub(crate) async fn closed_loop<C: Client>(
             anyhow::Ok((done, client))
         });
     }
-    let mut sum = Loaded::default();
+    let mut sum = ClosedLoopMeasurement::default();
     // A client that fails ends everything at once rather than after the time is up.
     let mut clients = Vec::new();
     wait(&mut running, &mut sum, &mut clients, warm_up).await?;
@@ -95,11 +95,11 @@ pub(crate) async fn closed_loop<C: Client>(
 }
 
 /// Operations that counted, and the client back.
-type Ended<C> = anyhow::Result<(u64, C)>;
+type FinishedClient<C> = anyhow::Result<(u64, C)>;
 
-async fn wait<C: Client>(
-    running: &mut JoinSet<Ended<C>>,
-    sum: &mut Loaded,
+async fn wait<C: ClosedLoopClient>(
+    running: &mut JoinSet<FinishedClient<C>>,
+    sum: &mut ClosedLoopMeasurement,
     clients: &mut Vec<C>,
     lasting: Duration,
 ) -> anyhow::Result<()> {
@@ -113,9 +113,9 @@ async fn wait<C: Client>(
     }
 }
 
-async fn prolong<C: Client>(
-    running: &mut JoinSet<Ended<C>>,
-    sum: &mut Loaded,
+async fn prolong<C: ClosedLoopClient>(
+    running: &mut JoinSet<FinishedClient<C>>,
+    sum: &mut ClosedLoopMeasurement,
     clients: &mut Vec<C>,
     enough: impl Fn() -> bool,
 ) -> anyhow::Result<()> {
@@ -126,7 +126,7 @@ async fn prolong<C: Client>(
     Ok(())
 }
 
-fn take<C>((operations, client): (u64, C), sum: &mut Loaded, clients: &mut Vec<C>) {
+fn take<C>((operations, client): (u64, C), sum: &mut ClosedLoopMeasurement, clients: &mut Vec<C>) {
     sum.operations += operations;
     clients.push(client);
 }
@@ -139,7 +139,7 @@ mod tests {
     #[derive(Default)]
     struct Sleeper(u64, Arc<AtomicU64>);
 
-    impl Client for Sleeper {
+    impl ClosedLoopClient for Sleeper {
         async fn step(&mut self) -> anyhow::Result<u64> {
             tokio::time::sleep(Duration::from_millis(10)).await;
             self.0 += 1;

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use crate::measure::procfs::{cpu_s, machine_s};
 
-/// Looks at the clocks of processes; [`CpuWatch::end`] returns what happened since.
+/// Looks at the clocks of processes; [`CpuTimeMeter::end`] returns what happened since.
 #[derive(Debug)]
-pub(crate) struct CpuWatch {
+pub(crate) struct CpuTimeMeter {
     at: Instant,
     pids: Vec<u32>,
     used_s: Vec<f64>,
@@ -30,7 +30,7 @@ pub(crate) struct CpuUse {
     pub(crate) stolen_share: f64,
 }
 
-impl CpuWatch {
+impl CpuTimeMeter {
     /// Begins to watch these processes and this one.
     pub(crate) fn begin(pids: &[u32]) -> anyhow::Result<Self> {
         let (busy_s, stolen_s) = machine_s()?;

@@ -11,9 +11,9 @@ const DIGITS: u8 = 3;
 
 /// A histogram of latencies.
 #[derive(Clone, Debug)]
-pub(crate) struct Latencies(Histogram<u64>);
+pub(crate) struct LatencyHistogram(Histogram<u64>);
 
-impl Default for Latencies {
+impl Default for LatencyHistogram {
     fn default() -> Self {
         match Histogram::new_with_bounds(1, LATENCY_NS_MAX, DIGITS) {
             Ok(histogram) => Self(histogram),
@@ -22,7 +22,7 @@ impl Default for Latencies {
     }
 }
 
-impl Latencies {
+impl LatencyHistogram {
     /// Notes one that `count` operations had.
     pub(crate) fn note(&mut self, latency: Duration, count: u64) {
         self.0.saturating_record_n(latency.as_nanos() as u64, count);
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn quantiles_are_in_milliseconds_and_weighed_by_count() {
-        let mut latencies = Latencies::default();
+        let mut latencies = LatencyHistogram::default();
         latencies.note(Duration::from_millis(2), 99);
         latencies.note(Duration::from_millis(50), 1);
         assert!((latencies.ms(0.5) - 2.0).abs() < 0.01);
@@ -61,6 +61,6 @@ mod tests {
 
     #[test]
     fn of_nothing_there_is_no_latency() {
-        assert!(Latencies::default().ms(0.99).abs() < f64::EPSILON);
+        assert!(LatencyHistogram::default().ms(0.99).abs() < f64::EPSILON);
     }
 }

@@ -14,10 +14,10 @@ pub(crate) mod sampler;
 pub(crate) mod spread;
 pub(crate) mod ticker;
 
-pub(crate) use closed_loop::{Client, Loaded, closed_loop};
-pub(crate) use cpu::{CpuUse, CpuWatch};
-pub(crate) use latency::Latencies;
-pub(crate) use open_loop::{Arrivals, Done, Due, Opened, open_loop};
-pub(crate) use sampler::{Peaks, Sampler};
-pub(crate) use spread::{Spread, quantile};
-pub(crate) use ticker::Ticker;
+pub(crate) use closed_loop::{ClosedLoopClient, ClosedLoopMeasurement, closed_loop};
+pub(crate) use cpu::{CpuTimeMeter, CpuUse};
+pub(crate) use latency::LatencyHistogram;
+pub(crate) use open_loop::{ArrivalSchedule, CompletionRecorder, OpenLoopMeasurement, ScheduledArrival, open_loop};
+pub(crate) use sampler::{NodeResourceSampler, PeakResourceUse};
+pub(crate) use spread::{MedianWithRange, quantile};
+pub(crate) use ticker::MachineStallDetector;

@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::measure::Latencies;
+use crate::measure::LatencyHistogram;
 
 /// How long the last operations may take after the schedule ended; those that take longer make the run fail.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -21,7 +21,7 @@ const UNDER_WAY_MAX: usize = 50_000;
 
 /// A schedule of evenly spaced arrivals.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Arrivals {
+pub(crate) struct ArrivalSchedule {
     pub(crate) per_s: f64,
     pub(crate) warm_up: Duration,
     pub(crate) lasting: Duration,
@@ -31,7 +31,7 @@ pub(crate) struct Arrivals {
 
 /// An arrival, with its intended time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Due {
+pub(crate) struct ScheduledArrival {
     /// Rises by one with each arrival.
     pub(crate) number: u64,
     /// When it should begin.
@@ -40,14 +40,14 @@ pub(crate) struct Due {
 
 /// The handle by which operations report that they are done.
 #[derive(Clone)]
-pub(crate) struct Done {
+pub(crate) struct CompletionRecorder {
     counted_from: Instant,
-    latencies: Arc<Mutex<Latencies>>,
+    latencies: Arc<Mutex<LatencyHistogram>>,
 }
 
-impl Done {
+impl CompletionRecorder {
     /// These are done now.
-    pub(crate) fn tell(&self, group: &[Due]) {
+    pub(crate) fn tell(&self, group: &[ScheduledArrival]) {
         let now = Instant::now();
         let mut latencies = self.latencies.lock();
         // What was due in the warm-up does not count.
@@ -59,20 +59,24 @@ impl Done {
 
 /// The measurements of an open loop after its warm-up.
 #[derive(Clone, Debug)]
-pub(crate) struct Opened {
+pub(crate) struct OpenLoopMeasurement {
     /// From the intended start to the end.
-    pub(crate) latencies: Latencies,
+    pub(crate) latencies: LatencyHistogram,
     /// From the intended start until the pacer handed it over.
-    pub(crate) late: Latencies,
+    pub(crate) late: LatencyHistogram,
     /// Arrivals that counted.
     pub(crate) arrivals: u64,
 }
 
 /// Lets `fire` carry out what is due on a lane, for all arrivals of the schedule. It sleeps on the thread that polls it: to be waited for
 /// with `block_on` of a runtime with threads of its own.
-pub(crate) async fn open_loop<F, Fut>(arrivals: Arrivals, mut mark: impl FnMut(), mut fire: F) -> anyhow::Result<Opened>
+pub(crate) async fn open_loop<F, Fut>(
+    arrivals: ArrivalSchedule,
+    mut mark: impl FnMut(),
+    mut fire: F,
+) -> anyhow::Result<OpenLoopMeasurement>
 where
-    F: FnMut(usize, Vec<Due>, Done) -> Fut,
+    F: FnMut(usize, Vec<ScheduledArrival>, CompletionRecorder) -> Fut,
     Fut: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     if !(arrivals.per_s > 0.0 && arrivals.lanes > 0) {
@@ -80,18 +84,18 @@ where
     }
     let start = Instant::now() + Duration::from_millis(20);
     let counted_from = start + arrivals.warm_up;
-    let done = Done { counted_from, latencies: Arc::default() };
+    let done = CompletionRecorder { counted_from, latencies: Arc::default() };
     let total = (arrivals.per_s * (arrivals.warm_up + arrivals.lasting).as_secs_f64()).ceil() as u64;
     let intended = |number: u64| start + Duration::from_secs_f64(number as f64 / arrivals.per_s);
     let mut under_way = JoinSet::new();
-    let mut late = Latencies::default();
+    let mut late = LatencyHistogram::default();
     let (mut number, mut expected) = (0, 0);
-    let mut lanes: Vec<Vec<Due>> = vec![Vec::new(); arrivals.lanes];
+    let mut lanes: Vec<Vec<ScheduledArrival>> = vec![Vec::new(); arrivals.lanes];
     while number < total {
         wait(intended(number), arrivals);
         let now = Instant::now();
         while number < total && intended(number) <= now {
-            let due = Due { number, intended: intended(number) };
+            let due = ScheduledArrival { number, intended: intended(number) };
             if due.intended >= counted_from {
                 if expected == 0 {
                     mark();
@@ -126,7 +130,7 @@ where
     if latencies.count() != expected {
         bail!("{} of {expected} operations said that they are done", latencies.count());
     }
-    Ok(Opened { latencies, late, arrivals: expected })
+    Ok(OpenLoopMeasurement { latencies, late, arrivals: expected })
 }
 
 /// If arrivals are at least this far apart, the pacer spins before each of them: a sleep ends a tenth of a millisecond late, which is a
@@ -139,7 +143,7 @@ const SPIN: Duration = Duration::from_micros(200);
 /// late by that much, and are charged with it.
 const GATHERS: Duration = Duration::from_millis(1);
 
-fn wait(until: Instant, arrivals: Arrivals) {
+fn wait(until: Instant, arrivals: ArrivalSchedule) {
     let spin = if arrivals.per_s * SPINS_FROM.as_secs_f64() <= 1.0 { SPIN } else { Duration::ZERO };
     let gathers = arrivals.per_s * GATHERS.as_secs_f64() > arrivals.lanes as f64;
     if let Some(early) = until.checked_duration_since(Instant::now() + spin) {
@@ -154,8 +158,8 @@ fn wait(until: Instant, arrivals: Arrivals) {
 mod tests {
     use super::*;
 
-    fn arrivals(per_s: f64, ms: u64) -> Arrivals {
-        Arrivals { per_s, warm_up: Duration::ZERO, lasting: Duration::from_millis(ms), lanes: 4 }
+    fn arrivals(per_s: f64, ms: u64) -> ArrivalSchedule {
+        ArrivalSchedule { per_s, warm_up: Duration::ZERO, lasting: Duration::from_millis(ms), lanes: 4 }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,14 +6,14 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::measure::procfs::resident_bytes;
-use crate::rest::{Metrics, Rest};
+use crate::rest::{MetricsSnapshot, NodeRestClient};
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The highest that was seen.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Peaks {
+pub(crate) struct PeakResourceUse {
     /// Resident bytes of the node.
     pub(crate) resident_bytes: u64,
     /// Rows that wait for a checkpoint, as a share of their budget.
@@ -24,8 +24,8 @@ pub(crate) struct Peaks {
     pub(crate) looks: u32,
 }
 
-impl Peaks {
-    fn see(&mut self, resident_bytes: u64, metrics: &Metrics) {
+impl PeakResourceUse {
+    fn see(&mut self, resident_bytes: u64, metrics: &MetricsSnapshot) {
         let share = |name: &str| metrics.sum(name) / metrics.sum(&format!("{name}_max")).max(1.0);
         self.resident_bytes = self.resident_bytes.max(resident_bytes);
         self.dirty_share = self.dirty_share.max(share("twinmesh_dirty_bytes"));
@@ -45,18 +45,18 @@ impl Peaks {
 }
 
 /// Looks until it is ended.
-pub(crate) struct Sampler {
+pub(crate) struct NodeResourceSampler {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<anyhow::Result<Peaks>>,
+    thread: JoinHandle<anyhow::Result<PeakResourceUse>>,
 }
 
-impl Sampler {
+impl NodeResourceSampler {
     /// Begins to look at the node with this process id.
-    pub(crate) fn begin(pid: u32, rest: &Rest) -> Self {
+    pub(crate) fn begin(pid: u32, rest: &NodeRestClient) -> Self {
         let (stop, rest) = (Arc::<AtomicBool>::default(), rest.clone());
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let mut peaks = Peaks::default();
+            let mut peaks = PeakResourceUse::default();
             let mut missed = None;
             while !stopped.load(Ordering::Relaxed) {
                 // A node with too much to do may answer a look late or not at all; the next one counts.
@@ -75,7 +75,7 @@ impl Sampler {
     }
 
     /// Stops sampling and returns the peaks, or an error if the node could not be sampled.
-    pub(crate) fn end(self) -> anyhow::Result<Peaks> {
+    pub(crate) fn end(self) -> anyhow::Result<PeakResourceUse> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| anyhow::anyhow!("the sampler panicked"))?
     }
@@ -92,12 +92,12 @@ mod tests {
                 "twinmesh_dirty_bytes {dirty}\ntwinmesh_dirty_bytes_max 100\ntwinmesh_log_bytes {log}\n\
                  twinmesh_log_bytes_max 1000\n"
             );
-            Metrics::new(text)
+            MetricsSnapshot::new(text)
         };
-        let mut peaks = Peaks::default();
+        let mut peaks = PeakResourceUse::default();
         peaks.see(5, &metrics(10, 900));
         peaks.see(3, &metrics(110, 100));
-        let later = Peaks { resident_bytes: 4, ..Peaks::default() };
+        let later = PeakResourceUse { resident_bytes: 4, ..PeakResourceUse::default() };
         let peaks = peaks.or(later);
         assert_eq!((peaks.resident_bytes, peaks.looks), (5, 2));
         assert!((peaks.dirty_share - 1.1).abs() < 1e-9 && (peaks.log_share - 0.9).abs() < 1e-9, "{peaks:?}");

@@ -9,13 +9,13 @@ const NOISY_SHARE: f64 = 0.25;
 
 /// Median with lowest and highest.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(crate) struct Spread {
+pub(crate) struct MedianWithRange {
     pub(crate) median: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
 }
 
-impl Spread {
+impl MedianWithRange {
     /// Of nothing: zeros.
     pub(crate) fn of(figures: impl IntoIterator<Item = f64>) -> Self {
         let mut figures: Vec<f64> = figures.into_iter().collect();
@@ -31,7 +31,7 @@ impl Spread {
     }
 }
 
-impl fmt::Display for Spread {
+impl fmt::Display for MedianWithRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let digits = match self.median {
             median if median >= 1000.0 => 0,
@@ -58,10 +58,10 @@ mod tests {
 
     #[test]
     fn the_median_of_an_even_number_lies_between_the_middle_two() {
-        let spread = Spread::of([4.0, 1.0, 3.0, 2.0]);
+        let spread = MedianWithRange::of([4.0, 1.0, 3.0, 2.0]);
         assert_eq!(spread.to_string(), "2.50 (1.00 .. 4.00)");
-        assert_eq!(Spread::of([7.0]).to_string(), "7.00 (7.00 .. 7.00)");
-        assert_eq!(Spread::of([]).to_string(), "0.00 (0.00 .. 0.00)");
+        assert_eq!(MedianWithRange::of([7.0]).to_string(), "7.00 (7.00 .. 7.00)");
+        assert_eq!(MedianWithRange::of([]).to_string(), "0.00 (0.00 .. 0.00)");
     }
 
     #[test]
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_wide_spread_is_noisy() {
-        assert!(Spread::of([70.0, 100.0, 101.0]).is_noisy());
-        assert!(!Spread::of([90.0, 100.0, 101.0]).is_noisy());
+        assert!(MedianWithRange::of([70.0, 100.0, 101.0]).is_noisy());
+        assert!(!MedianWithRange::of([90.0, 100.0, 101.0]).is_noisy());
     }
 }

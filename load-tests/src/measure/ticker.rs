@@ -12,19 +12,19 @@ const TICK: Duration = Duration::from_millis(5);
 const GAP_MIN: Duration = Duration::from_millis(50);
 
 /// Ticks until it is dropped.
-pub(crate) struct Ticker {
+pub(crate) struct MachineStallDetector {
     stop: Arc<AtomicBool>,
-    gaps: Arc<Mutex<Vec<Gap>>>,
+    gaps: Arc<Mutex<Vec<MachineStall>>>,
 }
 
 /// A time without a tick.
 #[derive(Clone, Copy, Debug)]
-struct Gap {
+struct MachineStall {
     from: Instant,
     to: Instant,
 }
 
-impl Ticker {
+impl MachineStallDetector {
     pub(crate) fn begin() -> Self {
         let ticker = Self { stop: Arc::default(), gaps: Arc::default() };
         let (stop, gaps) = (Arc::clone(&ticker.stop), Arc::clone(&ticker.gaps));
@@ -34,7 +34,7 @@ impl Ticker {
                 std::thread::sleep(TICK);
                 let to = Instant::now();
                 if to - from >= GAP_MIN {
-                    gaps.lock().push(Gap { from, to });
+                    gaps.lock().push(MachineStall { from, to });
                 }
                 from = to;
             }
@@ -48,13 +48,13 @@ impl Ticker {
     }
 }
 
-impl Drop for Ticker {
+impl Drop for MachineStallDetector {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-fn longest(gaps: &[Gap], from: Instant, to: Instant) -> Duration {
+fn longest(gaps: &[MachineStall], from: Instant, to: Instant) -> Duration {
     gaps.iter().map(|gap| gap.to.min(to).saturating_duration_since(gap.from.max(from))).max().unwrap_or_default()
 }
 
@@ -66,7 +66,7 @@ mod tests {
     fn only_the_part_of_a_gap_within_the_stretch_counts() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let gaps = [Gap { from: at(100), to: at(200) }, Gap { from: at(900), to: at(960) }];
+        let gaps = [MachineStall { from: at(100), to: at(200) }, MachineStall { from: at(900), to: at(960) }];
         let longest = |from, to| longest(&gaps, at(from), at(to)).as_millis();
         assert_eq!([longest(0, 1000), longest(150, 1000), longest(180, 900), longest(300, 800)], [100, 60, 20, 0]);
     }

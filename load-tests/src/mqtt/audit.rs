@@ -11,13 +11,13 @@ use tokio::task::JoinSet;
 
 use crate::audit::progress_bar;
 use crate::mqtt::args::MqttAuditArgs;
-use crate::mqtt::device::{Broker, Device};
+use crate::mqtt::device::{BrokerEndpoint, MqttDevice};
 use crate::mqtt::node::{SITE, broker, start};
-use crate::mqtt::observer::Observer;
+use crate::mqtt::observer::EventSequenceChecker;
 use crate::node_process::NodeSpec;
 use crate::output::say;
-use crate::rest::Rest;
-use crate::scratch::Scratch;
+use crate::rest::NodeRestClient;
+use crate::scratch::ScratchDirectory;
 
 /// Every device must be acked again within this. Generous: a debug build on a machine that compiles.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,36 +30,36 @@ const PAUSE_MS_MAX: u64 = 200;
 
 /// The last numbers of a device that had a PUBACK.
 #[derive(Default)]
-struct Acked {
+struct LastAckedNumbers {
     report: AtomicU64,
     event: AtomicU64,
 }
 
-fn reports(acked: &[Acked]) -> Vec<u64> {
+fn reports(acked: &[LastAckedNumbers]) -> Vec<u64> {
     acked.iter().map(|acked| acked.report.load(Ordering::SeqCst)).collect()
 }
 
-fn events(acked: &[Acked]) -> Vec<u64> {
+fn events(acked: &[LastAckedNumbers]) -> Vec<u64> {
     acked.iter().map(|acked| acked.event.load(Ordering::SeqCst)).collect()
 }
 
 /// Runs the audit and prints what it found; `false`: something is violated.
 pub(crate) fn run(args: &MqttAuditArgs) -> anyhow::Result<bool> {
-    let scratch = Scratch::new(args.dir.as_deref())?;
+    let scratch = ScratchDirectory::new(args.dir.as_deref())?;
     let mut spec = NodeSpec::new(None, scratch.path().join("node"));
     let (mut node, rest, keys) = start(&mut spec, args.devices)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let broker = broker(&spec)?;
-    let acked: Arc<Vec<Acked>> = Arc::new(keys.iter().map(|_| Acked::default()).collect());
+    let acked: Arc<Vec<LastAckedNumbers>> = Arc::new(keys.iter().map(|_| LastAckedNumbers::default()).collect());
     let at = Arc::new(keys.iter().zip(0..).map(|((id, _), at)| (id.clone(), at)).collect::<HashMap<_, _>>());
-    let mut observer = Observer::new(&at);
+    let mut observer = EventSequenceChecker::new(&at);
     observer.follow(&rest)?;
     let mut devices = JoinSet::new();
     for (at, (id, key)) in keys.iter().cloned().enumerate() {
         devices.spawn_on(publish(broker.clone(), id, key, acked.clone(), at), runtime.handle());
     }
     let (mut seen, mut lost, mut gone_back) = (vec![0; keys.len()], 0, 0);
-    let mut look = |rest: &Rest| {
+    let mut look = |rest: &NodeRestClient| {
         // What was acked before the twins are read must be there.
         let before = reports(&acked);
         for twin in rest.reported(SITE)? {
@@ -100,7 +100,7 @@ pub(crate) fn run(args: &MqttAuditArgs) -> anyhow::Result<bool> {
 }
 
 /// Waits until each device was acked something new of both kinds.
-fn acks_flow(acked: &[Acked]) -> anyhow::Result<()> {
+fn acks_flow(acked: &[LastAckedNumbers]) -> anyhow::Result<()> {
     let read = || [reports(acked), events(acked)].concat();
     let (before, deadline) = (read(), Instant::now() + TIMEOUT);
     while read().iter().zip(&before).any(|(now, before)| now <= before) {
@@ -111,11 +111,11 @@ fn acks_flow(acked: &[Acked]) -> anyhow::Result<()> {
 }
 
 /// Reports a number that rises, and tells another as an event, each until it has a PUBACK.
-async fn publish(broker: Broker, id: String, key: String, acked: Arc<Vec<Acked>>, at: usize) {
+async fn publish(broker: BrokerEndpoint, id: String, key: String, acked: Arc<Vec<LastAckedNumbers>>, at: usize) {
     let (reported, event) = (format!("twins/{id}/reported"), format!("twins/{id}/events/tick"));
     let ways = [(&acked[at].report, &reported, "counter"), (&acked[at].event, &event, "number")];
     loop {
-        if let Ok(mut device) = Device::connect(&broker, &id, &key).await {
+        if let Ok(mut device) = MqttDevice::connect(&broker, &id, &key).await {
             'connected: loop {
                 for (last, topic, name) in ways {
                     let next = last.load(Ordering::SeqCst) + 1;

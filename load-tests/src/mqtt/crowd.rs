@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::bench::Bench;
-use crate::measure::CpuWatch;
+use crate::bench::BenchmarkContext;
+use crate::measure::CpuTimeMeter;
 use crate::measure::procfs::resident_bytes;
 use crate::mqtt::args::MqttArgs;
-use crate::mqtt::device::{Broker, Device};
-use crate::mqtt::node::{Keys, broker, start, trusted};
-use crate::output::{Figure, check_files, print_table, say};
+use crate::mqtt::device::{BrokerEndpoint, MqttDevice};
+use crate::mqtt::node::{DeviceKeys, broker, start, trusted};
+use crate::output::{MeasuredFigure, check_files, print_table, say};
 use crate::peers::start_mosquitto;
-use crate::plan::Plan;
+use crate::plan::BenchmarkPlan;
 use crate::siege::raise_open_files;
 
 /// Name of the command, and of its figures.
@@ -26,7 +26,7 @@ const HANDSHAKES: usize = 16;
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// The measurements of a broker.
-struct Seen {
+struct BrokerMeasurement {
     bytes_a_device: f64,
     reports_per_s: f64,
     cpu_us: f64,
@@ -36,7 +36,7 @@ struct Seen {
 pub(crate) fn run(args: &MqttArgs) -> anyhow::Result<bool> {
     check_files(args.json.as_deref(), None)?;
     raise_open_files();
-    let mut bench = Bench::new(Plan::quick(), true, args.dir.as_deref())?;
+    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), true, args.dir.as_deref())?;
     say(&bench.machine);
     bench.enter(COMMAND);
     bench.doing(format!("registering {} devices", args.devices));
@@ -55,7 +55,7 @@ pub(crate) fn run(args: &MqttArgs) -> anyhow::Result<bool> {
     for (name, seen) in [("node", Some(ours)), ("mosquitto", theirs)] {
         let Some(seen) = seen else { continue };
         let mut put = |what: &str, unit, value| {
-            bench.figures.push(Figure::once(COMMAND, format!("{name}: {what}"), unit, value));
+            bench.figures.push(MeasuredFigure::once(COMMAND, format!("{name}: {what}"), unit, value));
         };
         put("memory of a connected device", "KB", seen.bytes_a_device / 1e3);
         put("reports with a PUBACK", "/s", seen.reports_per_s);
@@ -66,7 +66,13 @@ pub(crate) fn run(args: &MqttArgs) -> anyhow::Result<bool> {
 }
 
 /// Reports are counted for so long.
-fn look(bench: &Bench, broker: &Broker, pid: u32, keys: &Keys, counted: Duration) -> anyhow::Result<Seen> {
+fn look(
+    bench: &BenchmarkContext,
+    broker: &BrokerEndpoint,
+    pid: u32,
+    keys: &DeviceKeys,
+    counted: Duration,
+) -> anyhow::Result<BrokerMeasurement> {
     bench.doing(format!("{} devices connect", keys.len()));
     let before = resident_bytes(pid)?;
     let connected = bench.runtime.block_on(connect(broker, keys))?;
@@ -88,7 +94,7 @@ fn look(bench: &Bench, broker: &Broker, pid: u32, keys: &Keys, counted: Duration
         reporting.spawn_on(reports, bench.runtime.handle());
     }
     std::thread::sleep(SETTLE);
-    let (begun, first, watch) = (Instant::now(), acked.load(Ordering::Relaxed), CpuWatch::begin(&[pid])?);
+    let (begun, first, watch) = (Instant::now(), acked.load(Ordering::Relaxed), CpuTimeMeter::begin(&[pid])?);
     std::thread::sleep(counted);
     let (seconds, reports) = (begun.elapsed().as_secs_f64(), (acked.load(Ordering::Relaxed) - first) as f64);
     let cpu_s = watch.end()?.pids_s.first().copied().unwrap_or_default();
@@ -97,16 +103,16 @@ fn look(bench: &Bench, broker: &Broker, pid: u32, keys: &Keys, counted: Duration
         ended??;
     }
     bench.runtime.block_on(reporting.shutdown());
-    Ok(Seen { bytes_a_device, reports_per_s: reports / seconds, cpu_us: cpu_s * 1e6 / reports })
+    Ok(BrokerMeasurement { bytes_a_device, reports_per_s: reports / seconds, cpu_us: cpu_s * 1e6 / reports })
 }
 
-async fn connect(broker: &Broker, keys: &Keys) -> anyhow::Result<Vec<(Device, String)>> {
+async fn connect(broker: &BrokerEndpoint, keys: &DeviceKeys) -> anyhow::Result<Vec<(MqttDevice, String)>> {
     let (mut connecting, places) = (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES)));
     for (id, key) in keys.iter().cloned() {
         let (broker, places) = (broker.clone(), places.clone());
         connecting.spawn(async move {
             let _place = places.acquire_owned().await?;
-            anyhow::Ok((Device::connect(&broker, &id, &key).await?, id))
+            anyhow::Ok((MqttDevice::connect(&broker, &id, &key).await?, id))
         });
     }
     let mut connected = Vec::with_capacity(keys.len());

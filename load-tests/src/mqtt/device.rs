@@ -18,18 +18,18 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The keep-alive that devices ask for: long, since pings would distort the measurement.
 const KEEP_ALIVE_S: u16 = 600;
 
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait AsyncByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncByteStream for T {}
 
 /// The broker that devices connect to.
 #[derive(Clone)]
-pub(crate) struct Broker {
+pub(crate) struct BrokerEndpoint {
     pub(crate) addr: SocketAddr,
     pub(crate) tls: Arc<ClientConfig>,
 }
 
-impl Broker {
+impl BrokerEndpoint {
     /// By TCP, from this address.
     pub(crate) async fn reach(&self, from: Ipv4Addr) -> std::io::Result<TcpStream> {
         let socket = TcpSocket::new_v4()?;
@@ -46,8 +46,8 @@ impl Broker {
 }
 
 /// A connection.
-pub(crate) struct Device {
-    stream: Box<dyn Stream>,
+pub(crate) struct MqttDevice {
+    stream: Box<dyn AsyncByteStream>,
     packet: u16,
 }
 
@@ -67,9 +67,9 @@ fn packet(first: u8, body: &[u8]) -> Vec<u8> {
     packet
 }
 
-impl Device {
+impl MqttDevice {
     /// Connects, and signs in.
-    pub(crate) async fn connect(broker: &Broker, id: &str, key: &str) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(broker: &BrokerEndpoint, id: &str, key: &str) -> anyhow::Result<Self> {
         let connecting = async {
             let stream = broker.agree(broker.reach(Ipv4Addr::LOCALHOST).await?).await?;
             Self::sign_in(stream, id, key).await
@@ -78,7 +78,7 @@ impl Device {
     }
 
     /// Signs in over a connection.
-    pub(crate) async fn sign_in(stream: impl Stream + 'static, id: &str, key: &str) -> anyhow::Result<Self> {
+    pub(crate) async fn sign_in(stream: impl AsyncByteStream + 'static, id: &str, key: &str) -> anyhow::Result<Self> {
         let signing_in = async {
             let mut device = Self { stream: Box::new(stream), packet: 0 };
             // A clean session, with name and password.

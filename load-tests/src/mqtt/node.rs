@@ -8,9 +8,9 @@ use http::Method;
 use serde_json::json;
 use twin_transports::tls::client_config;
 
-use crate::mqtt::device::Broker;
+use crate::mqtt::device::BrokerEndpoint;
 use crate::node_process::{NodeProcess, NodeSpec};
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// The devices' site.
 pub(super) const SITE: &str = "mqtt-devices";
@@ -18,10 +18,10 @@ pub(super) const SITE: &str = "mqtt-devices";
 const REGISTRARS: u32 = 8;
 
 /// The ids and keys of the node's devices, in order.
-pub(super) type Keys = Vec<(String, String)>;
+pub(super) type DeviceKeys = Vec<(String, String)>;
 
 /// Starts it, and registers so many devices.
-pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodeProcess, Rest, Keys)> {
+pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodeProcess, NodeRestClient, DeviceKeys)> {
     spec.mqtt = Some("127.0.0.1:0".parse()?);
     let node = spec.start()?;
     let rest = spec.rest()?;
@@ -34,11 +34,11 @@ pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodePr
             let made = rest.insist(&Method::POST, &path, |_| Some(json!({ "id": id })))?;
             Ok((id, made["key"].as_str().context("a device without a key")?.to_owned()))
         })
-        .collect::<anyhow::Result<Keys>>()
+        .collect::<anyhow::Result<DeviceKeys>>()
     };
     let keys = std::thread::scope(|scope| {
         let registrars: Vec<_> = (0..REGISTRARS).map(|registrar| scope.spawn(move || register(registrar))).collect();
-        let mut all = Keys::new();
+        let mut all = DeviceKeys::new();
         for registrar in registrars {
             all.extend(registrar.join().map_err(|_| anyhow::anyhow!("a registrar panicked"))??);
         }
@@ -48,14 +48,14 @@ pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodePr
 }
 
 /// The node as a broker for its devices to connect to.
-pub(super) fn broker(spec: &NodeSpec) -> anyhow::Result<Broker> {
+pub(super) fn broker(spec: &NodeSpec) -> anyhow::Result<BrokerEndpoint> {
     let ca = std::fs::read_to_string(spec.data_dir.join("ca.pem")).context("the node's CA")?;
     trusted(spec.mqtt.context("the node speaks no MQTT")?, &ca)
 }
 
 /// A broker whose certificate this CA has issued.
-pub(crate) fn trusted(addr: SocketAddr, ca_pem: &str) -> anyhow::Result<Broker> {
+pub(crate) fn trusted(addr: SocketAddr, ca_pem: &str) -> anyhow::Result<BrokerEndpoint> {
     let mut tls = client_config(ca_pem)?;
     tls.alpn_protocols = vec![b"mqtt".to_vec()];
-    Ok(Broker { addr, tls: Arc::new(tls) })
+    Ok(BrokerEndpoint { addr, tls: Arc::new(tls) })
 }

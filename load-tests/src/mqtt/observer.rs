@@ -9,35 +9,35 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 
 use super::node::SITE;
-use crate::rest::{LastId, Rest};
+use crate::rest::{LastEventId, NodeRestClient};
 
 /// Interval at which the received events are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// An observer that comes back to each node with the id of what it heard last. Each device's events have numbers that rise by one; one may
 /// come twice.
-pub(super) struct Observer {
+pub(super) struct EventSequenceChecker {
     /// The place of each device in what follows.
     devices: Arc<HashMap<String, usize>>,
     /// The number of each device that must be heard next, at the latest.
     next: Arc<Vec<AtomicU64>>,
     /// Numbers that were passed over.
     passed_over: Arc<AtomicU64>,
-    last: LastId,
+    last: LastEventId,
     /// Ends with the node.
     thread: Option<JoinHandle<()>>,
 }
 
-impl Observer {
+impl EventSequenceChecker {
     /// Creates an observer that has received nothing, before any event has happened.
     pub(super) fn new(devices: &Arc<HashMap<String, usize>>) -> Self {
         let next = devices.iter().map(|_| AtomicU64::new(1)).collect();
         let (devices, next) = (devices.clone(), Arc::new(next));
-        Self { devices, next, passed_over: Arc::default(), last: LastId::default(), thread: None }
+        Self { devices, next, passed_over: Arc::default(), last: LastEventId::default(), thread: None }
     }
 
     /// Follows a node. The one before must be dead.
-    pub(super) fn follow(&mut self, rest: &Rest) -> anyhow::Result<()> {
+    pub(super) fn follow(&mut self, rest: &NodeRestClient) -> anyhow::Result<()> {
         self.leave()?;
         let events = rest.events(SITE, "event", &self.last)?;
         let (devices, next, passed_over) = (self.devices.clone(), self.next.clone(), self.passed_over.clone());

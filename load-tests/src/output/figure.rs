@@ -2,17 +2,17 @@
 
 use serde::Serialize;
 
-use crate::measure::Spread;
+use crate::measure::MedianWithRange;
 
 /// The target for a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Target {
+pub(crate) enum FigureTarget {
     AtLeast(f64),
     AtMost(f64),
 }
 
-impl Target {
+impl FigureTarget {
     /// Does the median reach it?
     pub(crate) fn is_reached(self, median: f64) -> bool {
         match self {
@@ -22,7 +22,7 @@ impl Target {
     }
 }
 
-impl std::fmt::Display for Target {
+impl std::fmt::Display for FigureTarget {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::AtLeast(bound) => write!(f, ">= {bound}"),
@@ -33,27 +33,27 @@ impl std::fmt::Display for Target {
 
 /// A figure divided by its baseline or peer.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Share {
+pub(crate) struct BaselineRatio {
     pub(crate) of: String,
     #[serde(flatten)]
-    pub(crate) spread: Spread,
+    pub(crate) spread: MedianWithRange,
 }
 
 /// A measured figure, shown as one line of the table.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Figure {
+pub(crate) struct MeasuredFigure {
     pub(crate) scenario: &'static str,
     pub(crate) name: String,
     pub(crate) unit: &'static str,
     #[serde(flatten)]
-    pub(crate) spread: Spread,
+    pub(crate) spread: MedianWithRange,
     pub(crate) repeats: Vec<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) target: Option<Target>,
+    pub(crate) target: Option<FigureTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reached: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) share: Option<Share>,
+    pub(crate) share: Option<BaselineRatio>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) note: Option<String>,
     /// The repeats differ by nature, so their spread is not noise.
@@ -61,10 +61,10 @@ pub(crate) struct Figure {
     pub(crate) varies: bool,
 }
 
-impl Figure {
+impl MeasuredFigure {
     /// A figure by its repeats.
     pub(crate) fn new(scenario: &'static str, name: impl Into<String>, unit: &'static str, repeats: Vec<f64>) -> Self {
-        let spread = Spread::of(repeats.iter().copied());
+        let spread = MedianWithRange::of(repeats.iter().copied());
         Self {
             scenario,
             name: name.into(),
@@ -85,7 +85,7 @@ impl Figure {
     }
 
     /// Sets the figure's target.
-    pub(crate) fn target(mut self, target: Target) -> Self {
+    pub(crate) fn target(mut self, target: FigureTarget) -> Self {
         self.reached = Some(!self.repeats.is_empty() && target.is_reached(self.spread.median));
         self.target = Some(target);
         self
@@ -94,7 +94,7 @@ impl Figure {
     /// Sets the baseline that the figure is a share of, compared repeat by repeat if both have as many, since they were interleaved.
     pub(crate) fn share_of(mut self, of: impl Into<String>, baseline: &[f64]) -> Self {
         let spread = ratio(&self.repeats, baseline);
-        self.share = Some(Share { of: of.into(), spread });
+        self.share = Some(BaselineRatio { of: of.into(), spread });
         self
     }
 
@@ -112,8 +112,8 @@ impl Figure {
 }
 
 /// Ratios of repeats, one by one if there are as many of both; else of the medians.
-pub(crate) fn ratio(of: &[f64], to: &[f64]) -> Spread {
-    Spread::of(ratios(of, to))
+pub(crate) fn ratio(of: &[f64], to: &[f64]) -> MedianWithRange {
+    MedianWithRange::of(ratios(of, to))
 }
 
 /// As [`ratio`], each for itself.
@@ -122,7 +122,7 @@ pub(crate) fn ratios(of: &[f64], to: &[f64]) -> Vec<f64> {
     if of.len() == to.len() {
         of.iter().zip(to).map(|(of, to)| divide(*of, *to)).collect()
     } else {
-        vec![divide(Spread::of(of.iter().copied()).median, Spread::of(to.iter().copied()).median)]
+        vec![divide(MedianWithRange::of(of.iter().copied()).median, MedianWithRange::of(to.iter().copied()).median)]
     }
 }
 
@@ -132,16 +132,18 @@ mod tests {
 
     #[test]
     fn a_share_is_taken_repeat_by_repeat() {
-        let figure = Figure::new("W1", "updates", "/s", vec![10.0, 30.0]).share_of("redis", &[20.0, 30.0]);
+        let figure = MeasuredFigure::new("W1", "updates", "/s", vec![10.0, 30.0]).share_of("redis", &[20.0, 30.0]);
         let share = figure.share.unwrap().spread;
         assert!((share.min - 0.5).abs() < 1e-9 && (share.max - 1.0).abs() < 1e-9);
     }
 
     #[test]
     fn a_target_is_reached_by_the_median() {
-        let at_least = |bound| Figure::new("W1", "x", "x", vec![1.0, 2.0, 9.0]).target(Target::AtLeast(bound)).reached;
+        let at_least = |bound| {
+            MeasuredFigure::new("W1", "x", "x", vec![1.0, 2.0, 9.0]).target(FigureTarget::AtLeast(bound)).reached
+        };
         assert_eq!((at_least(2.0), at_least(2.1)), (Some(true), Some(false)));
-        let nothing = Figure::new("W1", "x", "x", vec![]).target(Target::AtMost(5.0));
+        let nothing = MeasuredFigure::new("W1", "x", "x", vec![]).target(FigureTarget::AtMost(5.0));
         assert_eq!(nothing.reached, Some(false), "what was not measured reaches nothing");
     }
 }

@@ -5,29 +5,29 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use crate::machine::Machine;
-use crate::output::Figure;
+use crate::machine::MachineDescription;
+use crate::output::MeasuredFigure;
 
 #[derive(Serialize)]
-struct Report<'a> {
-    machine: &'a Machine,
+struct BenchmarkReport<'a> {
+    machine: &'a MachineDescription,
     command: String,
     /// Why the figures should not be trusted; empty: they may be.
     noise: &'a [String],
     notes: &'a [String],
-    figures: &'a [Figure],
+    figures: &'a [MeasuredFigure],
 }
 
 /// Writes everything that was measured.
 pub(crate) fn write_json(
     file: &Path,
-    machine: &Machine,
+    machine: &MachineDescription,
     noise: &[String],
     notes: &[String],
-    figures: &[Figure],
+    figures: &[MeasuredFigure],
 ) -> anyhow::Result<()> {
     let command = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
-    let report = Report { machine, command, noise, notes, figures };
+    let report = BenchmarkReport { machine, command, noise, notes, figures };
     std::fs::write(file, serde_json::to_string_pretty(&report)? + "\n")
         .with_context(|| format!("cannot write {}", file.display()))
 }

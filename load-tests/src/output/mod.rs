@@ -13,9 +13,9 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-pub(crate) use figure::{Figure, Target};
+pub(crate) use figure::{FigureTarget, MeasuredFigure};
 pub(crate) use json::write_json;
-pub(crate) use plot::{Axis, Plot, Series};
+pub(crate) use plot::{Plot, PlotAxis, PlotSeries};
 pub(crate) use svg::render;
 pub(crate) use table::print_table;
 

@@ -4,14 +4,14 @@ use serde::Serialize;
 
 /// An axis.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Axis {
+pub(crate) struct PlotAxis {
     /// With its unit.
     pub(crate) label: String,
     /// Logarithmic? All values must be positive then; others are left out.
     pub(crate) log: bool,
 }
 
-impl Axis {
+impl PlotAxis {
     pub(crate) fn linear(label: impl Into<String>) -> Self {
         Self { label: label.into(), log: false }
     }
@@ -23,12 +23,12 @@ impl Axis {
 
 /// A line with its points.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Series {
+pub(crate) struct PlotSeries {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-impl Series {
+impl PlotSeries {
     pub(crate) fn new(name: impl Into<String>, points: Vec<(f64, f64)>) -> Self {
         Self { name: name.into(), points }
     }
@@ -40,7 +40,7 @@ pub(crate) struct Plot {
     /// Name of its file, without `.svg`.
     pub(crate) file: &'static str,
     pub(crate) title: String,
-    pub(crate) x: Axis,
-    pub(crate) y: Axis,
-    pub(crate) series: Vec<Series>,
+    pub(crate) x: PlotAxis,
+    pub(crate) y: PlotAxis,
+    pub(crate) series: Vec<PlotSeries>,
 }

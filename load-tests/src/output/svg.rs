@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::output::{Axis, Plot};
+use crate::output::{Plot, PlotAxis};
 
 const WIDTH: f64 = 720.0;
 const HEIGHT: f64 = 420.0;
@@ -18,14 +18,14 @@ const MARKED_MAX: usize = 40;
 const STEPS: f64 = 5.0;
 
 /// A number axis: where a value lies between 0 and 1, and which values get a label.
-struct Scale {
+struct AxisScale {
     low: f64,
     high: f64,
     log: bool,
 }
 
-impl Scale {
-    fn of(axis: &Axis, values: impl Iterator<Item = f64>) -> Self {
+impl AxisScale {
+    fn of(axis: &PlotAxis, values: impl Iterator<Item = f64>) -> Self {
         let (mut low, mut high) = values
             .filter(|value| value.is_finite() && (!axis.log || *value > 0.0))
             .fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), value| (low.min(value), high.max(value)));
@@ -77,8 +77,8 @@ impl Scale {
 /// Draws it.
 pub(crate) fn render(plot: &Plot) -> String {
     let points = || plot.series.iter().flat_map(|series| series.points.iter());
-    let x = Scale::of(&plot.x, points().map(|point| point.0));
-    let y = Scale::of(&plot.y, points().map(|point| point.1));
+    let x = AxisScale::of(&plot.x, points().map(|point| point.0));
+    let y = AxisScale::of(&plot.y, points().map(|point| point.1));
     let (inner_width, inner_height) = (WIDTH - LEFT - RIGHT, HEIGHT - TOP - BOTTOM);
     let to_x = |share: f64| LEFT + share * inner_width;
     let to_y = |share: f64| TOP + (1.0 - share) * inner_height;
@@ -161,15 +161,15 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::Series;
+    use crate::output::PlotSeries;
 
     fn plot() -> Plot {
         Plot {
             file: "test",
             title: "p99 < 5 ms & more \u{1}".into(),
-            x: Axis::log("updates/s"),
-            y: Axis::linear("ms"),
-            series: vec![Series::new("\"a\"", vec![(10.0, 1.0), (1000.0, 4.0), (0.0, 9.0)])],
+            x: PlotAxis::log("updates/s"),
+            y: PlotAxis::linear("ms"),
+            series: vec![PlotSeries::new("\"a\"", vec![(10.0, 1.0), (1000.0, 4.0), (0.0, 9.0)])],
         }
     }
 
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn ticks_of_a_linear_axis_are_round() {
-        let scale = Scale::of(&Axis::linear(""), [3.0, 47.0].into_iter());
+        let scale = AxisScale::of(&PlotAxis::linear(""), [3.0, 47.0].into_iter());
         assert_eq!(
             scale.ticks().iter().map(|tick| short(*tick)).collect::<Vec<_>>(),
             ["0", "10", "20", "30", "40", "50"]

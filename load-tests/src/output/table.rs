@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use crate::output::{Figure, say};
+use crate::output::{MeasuredFigure, say};
 
 /// Prints figures, each with its target and its share, and the notes below the scenario they belong to.
-pub(crate) fn print_table(figures: &[Figure]) {
+pub(crate) fn print_table(figures: &[MeasuredFigure]) {
     say(table(figures).trim_end());
 }
 
-fn table(figures: &[Figure]) -> String {
+fn table(figures: &[MeasuredFigure]) -> String {
     let name_width = figures.iter().map(|figure| figure.name.chars().count()).max().unwrap_or(0).max(20);
     let mut text = String::new();
     let mut scenario = "";
@@ -35,7 +35,7 @@ fn table(figures: &[Figure]) -> String {
 }
 
 /// Formats the figure's value, without a spread if there is only one repeat.
-fn value(figure: &Figure) -> String {
+fn value(figure: &MeasuredFigure) -> String {
     let text = figure.spread.to_string();
     match figure.repeats.len() {
         0 => "not measured".to_owned(),
@@ -47,12 +47,12 @@ fn value(figure: &Figure) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::Target;
+    use crate::output::FigureTarget;
 
     #[test]
     fn a_line_says_value_unit_target_and_share() {
-        let figure = Figure::new("W1", "updates", "/s", vec![50.0, 60.0])
-            .target(Target::AtLeast(100.0))
+        let figure = MeasuredFigure::new("W1", "updates", "/s", vec![50.0, 60.0])
+            .target(FigureTarget::AtLeast(100.0))
             .share_of("redis", &[100.0, 100.0]);
         let text = table(&[figure]);
         for part in ["W1", "updates", "55.0 (50.0 .. 60.0) /s", ">= 100: MISSED", "0.55 (0.50 .. 0.60) of redis"] {
@@ -62,6 +62,6 @@ mod tests {
 
     #[test]
     fn what_was_measured_once_has_no_spread() {
-        assert!(table(&[Figure::once("M1", "idle", "MB", 45.7)]).contains("45.7 MB"));
+        assert!(table(&[MeasuredFigure::once("M1", "idle", "MB", 45.7)]).contains("45.7 MB"));
     }
 }

@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::measure::{CpuWatch, Spread};
-use crate::output::Figure;
-use crate::peers::{Kind, Load, Peer, WINDOWS};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::measure::{CpuTimeMeter, MedianWithRange};
+use crate::output::MeasuredFigure;
+use crate::peers::{PeerService, PeerServiceKind, PeerWriteLoad, WINDOWS};
 use crate::plan::GATEWAYS;
 
 /// A peer, with what it did window by window and repeat by repeat.
-pub(crate) struct Beside {
-    pub(crate) kind: Kind,
-    peer: Peer,
+pub(crate) struct ComparedPeer {
+    pub(crate) kind: PeerServiceKind,
+    peer: PeerService,
     per_s: [Vec<f64>; WINDOWS.len()],
 }
 
-impl Beside {
+impl ComparedPeer {
     /// Starts those of these kinds that are installed. Notes say which are missing, and why.
     pub(crate) fn start(
-        bench: &mut Bench,
+        bench: &mut BenchmarkContext,
         scenario: &'static str,
-        kinds: &[Kind],
-        documents: &Arc<Documents>,
+        kinds: &[PeerServiceKind],
+        documents: &Arc<ReportDocuments>,
     ) -> anyhow::Result<Vec<Self>> {
         let mut beside = Vec::new();
         if !bench.peers {
@@ -32,9 +32,12 @@ impl Beside {
         for kind in kinds.iter().copied() {
             bench.doing(format!("starting {}", kind.program()));
             let dir = bench.directory(kind.program())?;
-            let load =
-                Load { documents: documents.clone(), clients: GATEWAYS, keys_per_client: bench.plan.hot_per_gateway };
-            match bench.runtime.handle().clone().block_on(Peer::start(kind, &dir, load)) {
+            let load = PeerWriteLoad {
+                documents: documents.clone(),
+                clients: GATEWAYS,
+                keys_per_client: bench.plan.hot_per_gateway,
+            };
+            match bench.runtime.handle().clone().block_on(PeerService::start(kind, &dir, load)) {
                 Ok(Some(peer)) => beside.push(Self { kind, peer, per_s: Default::default() }),
                 Ok(None) => bench.notes.push(format!("{scenario}: {} is not installed: skipped", kind.program())),
                 Err(error) => bench.notes.push(format!("{scenario}: {} is skipped: {error:#}", kind.program())),
@@ -44,12 +47,12 @@ impl Beside {
     }
 
     /// Runs one more repeat with each window. `ours` lists our processes that run as well.
-    pub(crate) fn write(&mut self, bench: &mut Bench, ours: &[u32]) -> anyhow::Result<()> {
+    pub(crate) fn write(&mut self, bench: &mut BenchmarkContext, ours: &[u32]) -> anyhow::Result<()> {
         let (runtime, lasting) = (bench.runtime.handle().clone(), bench.plan.baseline);
         let pids: Vec<u32> = ours.iter().copied().chain(self.peer.pids()).collect();
         for (at, window) in WINDOWS.into_iter().enumerate() {
             bench.doing(format!("{} x {window}, repeat {}", self.kind.operation(), self.per_s[at].len() + 1));
-            let watch = CpuWatch::begin(&pids)?;
+            let watch = CpuTimeMeter::begin(&pids)?;
             let loaded = runtime.block_on(self.peer.write(window, lasting / 4, lasting))?;
             bench.saw(&watch.end()?);
             self.per_s[at].push(loaded.per_s());
@@ -63,22 +66,22 @@ impl Beside {
     }
 
     fn best_window(&self) -> usize {
-        let median = |at: &usize| Spread::of(self.per_s[*at].iter().copied()).median;
+        let median = |at: &usize| MedianWithRange::of(self.per_s[*at].iter().copied()).median;
         (0..WINDOWS.len()).max_by(|a, b| median(a).total_cmp(&median(b))).unwrap_or_default()
     }
 
     /// The peer's figures for each window; the best comes last, with a note on its durability.
-    pub(crate) fn figures(&self, scenario: &'static str) -> Vec<Figure> {
+    pub(crate) fn figures(&self, scenario: &'static str) -> Vec<MeasuredFigure> {
         let (best, operation) = (self.best_window(), self.kind.operation());
         let others = WINDOWS.into_iter().enumerate().filter(|(at, _)| *at != best);
-        let mut figures: Vec<Figure> = others
+        let mut figures: Vec<MeasuredFigure> = others
             .map(|(at, window)| {
                 let name = format!("{operation}, {GATEWAYS} clients x {window}");
-                Figure::new(scenario, name, "/s", self.per_s[at].clone())
+                MeasuredFigure::new(scenario, name, "/s", self.per_s[at].clone())
             })
             .collect();
         let name = format!("{operation} {}, {GATEWAYS} clients x {}", self.peer.version, WINDOWS[best]);
-        figures.push(Figure::new(scenario, name, "/s", self.best().to_vec()).note(self.kind.durability()));
+        figures.push(MeasuredFigure::new(scenario, name, "/s", self.best().to_vec()).note(self.kind.durability()));
         figures
     }
 }

@@ -13,8 +13,8 @@ use futures_util::stream::FuturesUnordered;
 use h2::client::{ResponseFuture, SendRequest};
 use tokio::net::TcpStream;
 
-use crate::measure::Client;
-use crate::peers::Writes;
+use crate::measure::ClosedLoopClient;
+use crate::peers::ClientWriteSequence;
 use crate::peers::process::{PeerProcess, free_addrs};
 
 /// How long the members may take to agree on a leader.
@@ -67,28 +67,32 @@ fn leader(clients: &[SocketAddr]) -> anyhow::Result<SocketAddr> {
     }
 }
 
-pub(super) async fn connect(addr: SocketAddr, writes: Writes, window: usize) -> anyhow::Result<Puts> {
+pub(super) async fn connect(
+    addr: SocketAddr,
+    writes: ClientWriteSequence,
+    window: usize,
+) -> anyhow::Result<EtcdPutClient> {
     let stream = TcpStream::connect(addr).await?;
     stream.set_nodelay(true)?;
     let (sender, connection) = h2::client::handshake(stream).await?;
     // Ends with the connection; errors come out of the requests as well.
     tokio::spawn(async move { drop(connection.await) });
     let uri = format!("http://{addr}/etcdserverpb.KV/Put");
-    Ok(Puts { sender, uri: uri.parse()?, writes, window, under_way: FuturesUnordered::new() })
+    Ok(EtcdPutClient { sender, uri: uri.parse()?, writes, window, under_way: FuturesUnordered::new() })
 }
 
-type Answer = std::pin::Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
+type EtcdPutFuture = std::pin::Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
 
 /// A client that sends puts.
-pub(super) struct Puts {
+pub(super) struct EtcdPutClient {
     sender: SendRequest<Bytes>,
     uri: http::Uri,
-    writes: Writes,
+    writes: ClientWriteSequence,
     window: usize,
-    under_way: FuturesUnordered<Answer>,
+    under_way: FuturesUnordered<EtcdPutFuture>,
 }
 
-impl Client for Puts {
+impl ClosedLoopClient for EtcdPutClient {
     async fn step(&mut self) -> anyhow::Result<u64> {
         while self.under_way.len() < self.window {
             poll_fn(|context| self.sender.poll_ready(context)).await?;
@@ -148,8 +152,8 @@ fn put_varint(message: &mut BytesMut, mut number: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::Documents;
-    use crate::peers::Load;
+    use crate::document::ReportDocuments;
+    use crate::peers::PeerWriteLoad;
     use crate::peers::process::find;
 
     #[tokio::test(flavor = "multi_thread")]
@@ -160,8 +164,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (members, leader) = start(&program, dir.path(), 3).await.unwrap();
         assert_eq!(members.len(), 3);
-        let load = Load { documents: Documents::prepare(300).unwrap(), clients: 1, keys_per_client: 2 };
-        let mut puts = connect(leader, Writes { load, client: 0, number: 0 }, 4).await.unwrap();
+        let load = PeerWriteLoad { documents: ReportDocuments::prepare(300).unwrap(), clients: 1, keys_per_client: 2 };
+        let mut puts = connect(leader, ClientWriteSequence { load, client: 0, number: 0 }, 4).await.unwrap();
         for _ in 0..8 {
             assert_eq!(puts.step().await.unwrap(), 1);
         }

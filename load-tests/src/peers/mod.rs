@@ -18,10 +18,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::document::Documents;
-use crate::measure::{Loaded, closed_loop};
-pub(crate) use beside::Beside;
-pub(crate) use postgres::Postgres;
+use crate::document::ReportDocuments;
+use crate::measure::{ClosedLoopMeasurement, closed_loop};
+pub(crate) use beside::ComparedPeer;
+pub(crate) use postgres::PostgresServer;
 use process::PeerProcess;
 
 /// Requests under way of each client that are tried; the best counts.
@@ -29,7 +29,7 @@ pub(crate) const WINDOWS: [usize; 3] = [1, 16, 128];
 
 /// The kind of service, which determines its protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum PeerServiceKind {
     Redis,
     Nats,
     Etcd,
@@ -39,9 +39,10 @@ pub(crate) enum Kind {
 }
 
 /// The peers that a single node is compared with.
-pub(crate) const KINDS: [Kind; 4] = [Kind::Redis, Kind::Nats, Kind::Etcd, Kind::Mosquitto];
+pub(crate) const KINDS: [PeerServiceKind; 4] =
+    [PeerServiceKind::Redis, PeerServiceKind::Nats, PeerServiceKind::Etcd, PeerServiceKind::Mosquitto];
 
-impl Kind {
+impl PeerServiceKind {
     /// Name of its program.
     pub(crate) fn program(self) -> &'static str {
         match self {
@@ -80,32 +81,32 @@ impl Kind {
 }
 
 /// A service that runs.
-pub(crate) struct Peer {
-    pub(crate) kind: Kind,
+pub(crate) struct PeerService {
+    pub(crate) kind: PeerServiceKind,
     pub(crate) version: String,
     addr: SocketAddr,
     processes: Vec<PeerProcess>,
     /// A key and a value for each client and step.
-    load: Load,
+    load: PeerWriteLoad,
 }
 
 /// The write load: the same documents under as many keys as there are hot twins.
 #[derive(Clone)]
-pub(crate) struct Load {
-    pub(crate) documents: Arc<Documents>,
+pub(crate) struct PeerWriteLoad {
+    pub(crate) documents: Arc<ReportDocuments>,
     pub(crate) clients: u32,
     pub(crate) keys_per_client: u32,
 }
 
 /// The sequence of writes of one client.
 #[derive(Clone)]
-pub(crate) struct Writes {
-    load: Load,
+pub(crate) struct ClientWriteSequence {
+    load: PeerWriteLoad,
     client: u32,
     number: u64,
 }
 
-impl Writes {
+impl ClientWriteSequence {
     /// Key and value of the next write.
     pub(crate) fn next<R>(&mut self, put: impl FnOnce(std::fmt::Arguments<'_>, &[u8]) -> R) -> R {
         let keys = u64::from(self.load.keys_per_client);
@@ -117,21 +118,21 @@ impl Writes {
 
 /// Mosquitto by itself, with TLS, for clients of other kinds: where it listens, and its certificate. `None`: it is not installed.
 pub(crate) async fn start_mosquitto(dir: &Path) -> anyhow::Result<Option<(PeerProcess, SocketAddr, String)>> {
-    let Some(program) = process::find(Kind::Mosquitto.program()) else { return Ok(None) };
+    let Some(program) = process::find(PeerServiceKind::Mosquitto.program()) else { return Ok(None) };
     mosquitto::start_with_tls(&program, dir).await.map(Some)
 }
 
-impl Peer {
+impl PeerService {
     /// Starts it in `dir`; `None`: it is not installed.
-    pub(crate) async fn start(kind: Kind, dir: &Path, load: Load) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn start(kind: PeerServiceKind, dir: &Path, load: PeerWriteLoad) -> anyhow::Result<Option<Self>> {
         let Some(program) = process::find(kind.program()) else { return Ok(None) };
         let one = |(process, addr)| (vec![process], addr);
         let (processes, addr) = match kind {
-            Kind::Redis => one(redis::start(&program, dir).await?),
-            Kind::Nats => one(nats::start(&program, dir).await?),
-            Kind::Etcd => etcd::start(&program, dir, 1).await?,
-            Kind::EtcdCluster => etcd::start(&program, dir, 3).await?,
-            Kind::Mosquitto => one(mosquitto::start(&program, dir).await?),
+            PeerServiceKind::Redis => one(redis::start(&program, dir).await?),
+            PeerServiceKind::Nats => one(nats::start(&program, dir).await?),
+            PeerServiceKind::Etcd => etcd::start(&program, dir, 1).await?,
+            PeerServiceKind::EtcdCluster => etcd::start(&program, dir, 3).await?,
+            PeerServiceKind::Mosquitto => one(mosquitto::start(&program, dir).await?),
         };
         let version = process::version(kind, &program);
         Ok(Some(Self { kind, version, addr, processes, load }))
@@ -143,8 +144,14 @@ impl Peer {
     }
 
     /// Writes in a closed loop with `window` requests of each client under way.
-    pub(crate) async fn write(&self, window: usize, warm_up: Duration, lasting: Duration) -> anyhow::Result<Loaded> {
-        let writes = (0..self.load.clients).map(|client| Writes { load: self.load.clone(), client, number: 0 });
+    pub(crate) async fn write(
+        &self,
+        window: usize,
+        warm_up: Duration,
+        lasting: Duration,
+    ) -> anyhow::Result<ClosedLoopMeasurement> {
+        let writes =
+            (0..self.load.clients).map(|client| ClientWriteSequence { load: self.load.clone(), client, number: 0 });
         macro_rules! load {
             ($connect:path) => {{
                 let mut clients = Vec::new();
@@ -155,10 +162,10 @@ impl Peer {
             }};
         }
         match self.kind {
-            Kind::Redis => load!(redis::connect),
-            Kind::Nats => load!(nats::connect),
-            Kind::Etcd | Kind::EtcdCluster => load!(etcd::connect),
-            Kind::Mosquitto => load!(mosquitto::connect),
+            PeerServiceKind::Redis => load!(redis::connect),
+            PeerServiceKind::Nats => load!(nats::connect),
+            PeerServiceKind::Etcd | PeerServiceKind::EtcdCluster => load!(etcd::connect),
+            PeerServiceKind::Mosquitto => load!(mosquitto::connect),
         }
     }
 }

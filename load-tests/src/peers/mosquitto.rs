@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::bail;
 use rcgen::generate_simple_self_signed;
 
-use crate::peers::Writes;
-use crate::peers::pipelined::{Pipelined, Protocol};
+use crate::peers::ClientWriteSequence;
+use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol};
 use crate::peers::process::{PeerProcess, free_addr};
 
 pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
@@ -43,23 +43,27 @@ async fn start_as(program: &Path, dir: &Path, listener: &str) -> anyhow::Result<
     Ok((PeerProcess::start(&command, dir, addr).await?, addr))
 }
 
-pub(super) async fn connect(addr: SocketAddr, writes: Writes, window: usize) -> anyhow::Result<Pipelined<Mqtt>> {
+pub(super) async fn connect(
+    addr: SocketAddr,
+    writes: ClientWriteSequence,
+    window: usize,
+) -> anyhow::Result<PipelinedClient<MqttPublishProtocol>> {
     let id = format!("gateway-{}", writes.client);
     let mut connect = vec![0x10];
     let mut body = b"\x00\x04MQTT\x04\x02\x00\x00".to_vec();
     put_text(&mut body, id.as_bytes());
     put_length(&mut connect, body.len());
     connect.extend_from_slice(&body);
-    Pipelined::connect(addr, Mqtt { writes, packet: 0 }, (window, false), (connect, 1)).await
+    PipelinedClient::connect(addr, MqttPublishProtocol { writes, packet: 0 }, (window, false), (connect, 1)).await
 }
 
 /// MQTT 3.1.1, as far as publishing needs it.
-pub(super) struct Mqtt {
-    writes: Writes,
+pub(super) struct MqttPublishProtocol {
+    writes: ClientWriteSequence,
     packet: u16,
 }
 
-impl Protocol for Mqtt {
+impl PipelinedProtocol for MqttPublishProtocol {
     fn put(&mut self, out: &mut Vec<u8>) {
         self.packet = self.packet.checked_add(1).unwrap_or(1);
         let packet = self.packet;

@@ -10,8 +10,8 @@ use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::peers::Writes;
-use crate::peers::pipelined::{Pipelined, Protocol, line};
+use crate::peers::ClientWriteSequence;
+use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol, line};
 use crate::peers::process::{PeerProcess, free_addr};
 
 /// A key-value bucket is a stream with this configuration.
@@ -52,20 +52,24 @@ async fn make_bucket(addr: SocketAddr) -> anyhow::Result<()> {
     }
 }
 
-pub(super) async fn connect(addr: SocketAddr, writes: Writes, window: usize) -> anyhow::Result<Pipelined<Text>> {
+pub(super) async fn connect(
+    addr: SocketAddr,
+    writes: ClientWriteSequence,
+    window: usize,
+) -> anyhow::Result<PipelinedClient<NatsTextProtocol>> {
     // Never the same twice: the server still answers what a client of the slice before had under way when it went.
     let inbox = format!("_INBOX.{}", INBOXES.fetch_add(1, Ordering::Relaxed));
     let greeting = format!("{CONNECT}SUB {inbox} 1\r\n").into_bytes();
-    Pipelined::connect(addr, Text { writes, inbox }, (window, false), (greeting, 0)).await
+    PipelinedClient::connect(addr, NatsTextProtocol { writes, inbox }, (window, false), (greeting, 0)).await
 }
 
 /// The text protocol, as far as publishing to a stream needs it.
-pub(super) struct Text {
-    writes: Writes,
+pub(super) struct NatsTextProtocol {
+    writes: ClientWriteSequence,
     inbox: String,
 }
 
-impl Protocol for Text {
+impl PipelinedProtocol for NatsTextProtocol {
     fn put(&mut self, out: &mut Vec<u8>) {
         let inbox = &self.inbox;
         self.writes.next(|key, value| {

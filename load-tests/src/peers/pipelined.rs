@@ -6,13 +6,13 @@ use anyhow::bail;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::measure::Client;
+use crate::measure::ClosedLoopClient;
 
 /// Bytes read at a time.
 const READ_BYTES: usize = 64 * 1024;
 
 /// How a service is spoken to.
-pub(crate) trait Protocol: Send + 'static {
+pub(crate) trait PipelinedProtocol: Send + 'static {
     /// Appends a request.
     fn put(&mut self, out: &mut Vec<u8>);
 
@@ -22,7 +22,7 @@ pub(crate) trait Protocol: Send + 'static {
 }
 
 /// The client. Once half of the window is acknowledged (or all of it, if `whole`) it is filled up again in one write.
-pub(crate) struct Pipelined<P> {
+pub(crate) struct PipelinedClient<P> {
     stream: TcpStream,
     protocol: P,
     window: usize,
@@ -32,7 +32,7 @@ pub(crate) struct Pipelined<P> {
     input: Vec<u8>,
 }
 
-impl<P: Protocol> Pipelined<P> {
+impl<P: PipelinedProtocol> PipelinedClient<P> {
     /// Connects, says `greeting` if there is one, and waits until `greeted` acknowledgements came.
     pub(crate) async fn connect(
         addr: SocketAddr,
@@ -77,7 +77,7 @@ impl<P: Protocol> Pipelined<P> {
     }
 }
 
-impl<P: Protocol> Client for Pipelined<P> {
+impl<P: PipelinedProtocol> ClosedLoopClient for PipelinedClient<P> {
     async fn step(&mut self) -> anyhow::Result<u64> {
         if self.under_way <= self.refill_at {
             while self.under_way < self.window {

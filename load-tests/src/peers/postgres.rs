@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tempfile::TempDir;
 
-use crate::document::{Documents, PREPARED};
+use crate::document::{PREPARED, ReportDocuments};
 use crate::peers::process::{PeerProcess, find, free_addr};
 
 /// The user that the server runs as where we are root, which it refuses.
 const USER: &str = "postgres";
 
 /// A server that runs.
-pub(crate) struct Postgres {
+pub(crate) struct PostgresServer {
     addr: SocketAddr,
     psql: PathBuf,
     pub(crate) version: String,
@@ -26,9 +26,9 @@ pub(crate) struct Postgres {
     _dir: TempDir,
 }
 
-impl Postgres {
+impl PostgresServer {
     /// Starts it with so many twins; `None`: it is not installed, or there is no user to run it as.
-    pub(crate) async fn start(documents: &Documents, twins: u64) -> anyhow::Result<Option<Self>> {
+    pub(crate) async fn start(documents: &ReportDocuments, twins: u64) -> anyhow::Result<Option<Self>> {
         let (Some(server), Some(initdb), Some(psql)) = (find("postgres"), find("initdb"), find("psql")) else {
             return Ok(None);
         };
@@ -59,7 +59,7 @@ impl Postgres {
         self.process.pid()
     }
 
-    fn fill(&self, documents: &Documents, twins: u64) -> anyhow::Result<()> {
+    fn fill(&self, documents: &ReportDocuments, twins: u64) -> anyhow::Result<()> {
         let mut sql = "CREATE TABLE document (n int, reported jsonb);\n".to_owned();
         for number in 0..PREPARED as u64 {
             let document = String::from_utf8_lossy(documents.json(number));

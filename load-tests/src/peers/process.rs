@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use tokio::net::TcpStream;
 
-use crate::peers::Kind;
+use crate::peers::PeerServiceKind;
 
 /// How long a start may take.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
@@ -91,8 +91,8 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 }
 
 /// The version that the program reports.
-pub(crate) fn version(kind: Kind, program: &Path) -> String {
-    let flag = if kind == Kind::Mosquitto { "-h" } else { "--version" };
+pub(crate) fn version(kind: PeerServiceKind, program: &Path) -> String {
+    let flag = if kind == PeerServiceKind::Mosquitto { "-h" } else { "--version" };
     let output = Command::new(program).arg(flag).stdin(Stdio::null()).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
     version_in(&text).unwrap_or("unknown version").to_owned()

@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::bail;
 
-use crate::peers::Writes;
-use crate::peers::pipelined::{Pipelined, Protocol};
+use crate::peers::ClientWriteSequence;
+use crate::peers::pipelined::{PipelinedClient, PipelinedProtocol};
 use crate::peers::process::{PeerProcess, free_addr};
 
 pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr)> {
@@ -20,15 +20,19 @@ pub(super) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerPro
     Ok((PeerProcess::start(&command, dir, addr).await?, addr))
 }
 
-pub(super) async fn connect(addr: SocketAddr, writes: Writes, window: usize) -> anyhow::Result<Pipelined<Resp>> {
+pub(super) async fn connect(
+    addr: SocketAddr,
+    writes: ClientWriteSequence,
+    window: usize,
+) -> anyhow::Result<PipelinedClient<RedisProtocol>> {
     // Whole windows, as redis-benchmark does: each is one round of its event loop, and one fsync.
-    Pipelined::connect(addr, Resp(writes), (window, true), (Vec::new(), 0)).await
+    PipelinedClient::connect(addr, RedisProtocol(writes), (window, true), (Vec::new(), 0)).await
 }
 
 /// The Redis serialization protocol, as far as SET needs it.
-pub(super) struct Resp(Writes);
+pub(super) struct RedisProtocol(ClientWriteSequence);
 
-impl Protocol for Resp {
+impl PipelinedProtocol for RedisProtocol {
     fn put(&mut self, out: &mut Vec<u8>) {
         self.0.next(|key, value| {
             let key = key.to_string();

@@ -8,12 +8,12 @@ use anyhow::Context as _;
 use twin_core::value::{Members, Value};
 use twin_gateway::Report;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::Fleet;
-use crate::output::{Figure, Target};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::GatewayFleet;
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::{BATCH, DOCUMENT_BYTES};
-use crate::stage::Stage;
+use crate::stage::NodeWithFleet;
 
 /// MessagePack's float: a tag and 8 bytes.
 const VALUE_BYTES: f64 = 9.0;
@@ -22,9 +22,9 @@ const ABOVE_MAX: f64 = 24.0;
 /// Times that each device reports before and while it is counted.
 const ROUNDS: u64 = 4;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
-    let stage = Stage::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let stage = NodeWithFleet::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
     let runtime = bench.runtime.handle().clone();
     bench.doing("numbers");
     runtime.block_on(report_numbers(&stage.fleet, 0))?;
@@ -35,14 +35,14 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let updates = rise("twinmesh_messages_total");
     let bytes = rise("twinmesh_frame_bytes_received_total") / updates.max(1.0);
     bench.figures.push(
-        Figure::once("B1", "bytes of frames per update of a number, above its own 9", "B", bytes - VALUE_BYTES)
-            .target(Target::AtMost(ABOVE_MAX))
+        MeasuredFigure::once("B1", "bytes of frames per update of a number, above its own 9", "B", bytes - VALUE_BYTES)
+            .target(FigureTarget::AtMost(ABOVE_MAX))
             .note(format!("{updates} updates, {:.1} a batch", updates / rise("twinmesh_batches_total").max(1.0))),
     );
     stage.end(bench)
 }
 
-async fn report_numbers(fleet: &Fleet, from: u64) -> anyhow::Result<()> {
+async fn report_numbers(fleet: &GatewayFleet, from: u64) -> anyhow::Result<()> {
     let member = fleet.members.first().context("no gateway")?;
     for round in from..from + ROUNDS {
         let value = Value::from(18.5 + round as f64 / 8.0);

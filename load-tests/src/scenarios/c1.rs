@@ -10,14 +10,14 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use twin_gateway::Credentials;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::By;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
 use crate::measure::procfs::resident_bytes;
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::{BATCH, DOCUMENT_BYTES};
-use crate::stage::Stage;
+use crate::stage::NodeWithFleet;
 use crate::thin::{ThinGateways, register};
 use crate::write_load::write_slice;
 
@@ -27,9 +27,9 @@ const PER_SITE: u32 = 500;
 /// W1 may fall by a tenth.
 const LEFT_MIN: f64 = 0.9;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
-    let stage = Stage::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let stage = NodeWithFleet::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
     let dir = bench.directory("c1")?;
     let runtime = bench.runtime.handle().clone();
     bench.doing("registering gateways");
@@ -43,7 +43,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
             if with_them && crowd.is_none() {
                 bench.doing(format!("connecting {} gateways, repeat {}", credentials.len(), repeat + 1));
                 let before = resident_bytes(stage.node()?.pid())? as f64;
-                let came = Crowd::connect(&runtime, stage.spec.quic, credentials.clone())?;
+                let came = HeartbeatingGateways::connect(&runtime, stage.spec.quic, credentials.clone())?;
                 let after = resident_bytes(stage.node()?.pid())? as f64;
                 // Later ones find memory that the first left behind.
                 if per_connection.is_empty() {
@@ -56,36 +56,36 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
             }
             let (when, measured) = if with_them { ("with", &mut crowded) } else { ("without", &mut alone) };
             bench.doing(format!("updates {when} them, repeat {}", repeat + 1));
-            measured.push(write_slice(bench, &stage, BATCH, By::Documents, bench.plan.slice)?.updates_per_s());
+            measured.push(write_slice(bench, &stage, BATCH, ReportStyle::Documents, bench.plan.slice)?.updates_per_s());
         }
     }
     if let Some(crowd) = crowd {
         crowd.leave(&runtime)?;
     }
     let connected = bench.plan.connected;
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::new("C1", format!("per connected gateway on the node, of {connected}"), "B", per_connection)
-        .target(Target::AtMost(BYTES_MAX))
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::new("C1", format!("per connected gateway on the node, of {connected}"), "B", per_connection)
+        .target(FigureTarget::AtMost(BYTES_MAX))
         .note("thin sessions: no devices attached; many share a UDP socket on their side"));
-    put(Figure::new(
+    put(MeasuredFigure::new(
         "C1",
         format!("durable updates with {connected} connected / without"),
         "x",
         ratios(&crowded, &alone),
     )
-    .target(Target::AtLeast(LEFT_MIN)));
-    put(Figure::new("C1", "durable updates without them", "/s", alone));
-    put(Figure::new("C1", format!("durable updates with {connected} connected"), "/s", crowded));
+    .target(FigureTarget::AtLeast(LEFT_MIN)));
+    put(MeasuredFigure::new("C1", "durable updates without them", "/s", alone));
+    put(MeasuredFigure::new("C1", format!("durable updates with {connected} connected"), "/s", crowded));
     stage.end(bench)
 }
 
 /// Connected gateways, whose hearts beat.
-struct Crowd {
+struct HeartbeatingGateways {
     gateways: Arc<ThinGateways>,
     beating: JoinHandle<anyhow::Result<()>>,
 }
 
-impl Crowd {
+impl HeartbeatingGateways {
     fn connect(runtime: &Handle, node: SocketAddr, credentials: Vec<Credentials>) -> anyhow::Result<Self> {
         let gateways = Arc::new(runtime.block_on(ThinGateways::connect(node, credentials))?);
         let beating = {

@@ -15,16 +15,16 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::measure::{Arrivals, CpuWatch, Latencies, open_loop};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::measure::{ArrivalSchedule, CpuTimeMeter, LatencyHistogram, open_loop};
 use crate::ndjson::batch_update;
-use crate::output::{Figure, Target};
-use crate::plan::{Chain, DOCUMENT_BYTES};
+use crate::output::{FigureTarget, MeasuredFigure};
+use crate::plan::{DOCUMENT_BYTES, StoreChainSize};
 use crate::seeded::seed;
-use crate::stage::{SITE, Stage};
+use crate::stage::{NodeWithFleet, SITE};
 use crate::thin::{ThinGateways, register};
-use crate::thin_devices::{Progress, serve};
+use crate::thin_devices::{ThinDeviceCounters, serve};
 
 /// The change: 1,500,000 twins within a minute.
 const SECONDS_MAX: f64 = 60.0;
@@ -39,7 +39,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The route by which the prices go in.
 #[derive(Clone, Copy)]
-pub(super) enum Route {
+pub(super) enum PriceChangeRoute {
     /// `POST /twins:batchUpdate`, with a line for each twin.
     Batch,
     /// `POST /changes`, with a condition that all of them meet.
@@ -47,33 +47,36 @@ pub(super) enum Route {
 }
 
 /// Measurements of one price change.
-pub(super) struct Measured {
+pub(super) struct PriceChangeMeasurement {
     /// Seconds until the last twin has applied it.
     pub(super) applied_s: f64,
     /// p99 of the other traffic meanwhile, in milliseconds.
     pub(super) p99_ms: f64,
-    figures: Vec<Figure>,
+    figures: Vec<MeasuredFigure>,
 }
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let figures = change_prices(bench, Route::Batch)?.figures;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let figures = change_prices(bench, PriceChangeRoute::Batch)?.figures;
     bench.figures.extend(figures);
     Ok(())
 }
 
 /// Changes all prices on a new node.
-pub(super) fn change_prices(bench: &mut Bench, route: Route) -> anyhow::Result<Measured> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn change_prices(
+    bench: &mut BenchmarkContext,
+    route: PriceChangeRoute,
+) -> anyhow::Result<PriceChangeMeasurement> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let chain = bench.plan.changed;
     let mut spec = bench.node()?;
     seed(&mut spec, SITE, 0, &documents)?;
-    let stage = Stage::on(bench, spec, 1, OTHER_DEVICES, &documents)?;
+    let stage = NodeWithFleet::on(bench, spec, 1, OTHER_DEVICES, &documents)?;
     // Other boxes in life: their work is not in the way of the other traffic's tasks, but on the same two cores.
     let stores = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("stores").build()?;
-    let progress = Arc::<Progress>::default();
+    let progress = Arc::<ThinDeviceCounters>::default();
     let (mut serving, gateways) = open(bench, &stage, chain, &stores, &progress)?;
     let twins = twins(chain);
-    let until = |bench: &Bench, what: &str, serving: &mut JoinSet<_>, count: &dyn Fn() -> u64| {
+    let until = |bench: &BenchmarkContext, what: &str, serving: &mut JoinSet<_>, count: &dyn Fn() -> u64| {
         let begun = Instant::now();
         while count() < twins {
             bench.counting(count(), twins, what);
@@ -96,17 +99,17 @@ pub(super) fn change_prices(bench: &mut Bench, route: Route) -> anyhow::Result<M
     let alone = runtime.block_on(other_traffic(bench.plan.slice, &stage, &AtomicBool::new(true)))?;
 
     let slice = bench.plan.slice;
-    let watch = CpuWatch::begin(&[stage.node()?.pid()])?;
+    let watch = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
     let (addr, token) = (stage.spec.http, stage.rest.token().to_owned());
     let begun = Instant::now();
-    if let Route::Change = route {
+    if let PriceChangeRoute::Change = route {
         let change = json!({"id": "prices", "where": format!("site != '{SITE}'"), "desired": {"price": 2.49}});
         stage.rest.patient().insist(&Method::POST, "/api/v1/changes", |_| Some(change.clone()))?;
     }
     let change = stores.spawn(async move {
         let done = match route {
-            Route::Batch => batch_update(addr, &token, lines(chain)).await?,
-            Route::Change => twins,
+            PriceChangeRoute::Batch => batch_update(addr, &token, lines(chain)).await?,
+            PriceChangeRoute::Change => twins,
         };
         anyhow::Ok((done, begun.elapsed().as_secs_f64()))
     });
@@ -129,58 +132,64 @@ pub(super) fn change_prices(bench: &mut Bench, route: Route) -> anyhow::Result<M
     drop(gateways);
     stores.shutdown_background();
 
-    let Chain { stores, gateways, devices } = chain;
+    let StoreChainSize { stores, gateways, devices } = chain;
     let mut figures = Vec::new();
-    let mut put = |figure: Figure| figures.push(figure);
+    let mut put = |figure: MeasuredFigure| figures.push(figure);
     let name = format!("{twins} desired changes, {} gateways, until the last is applied", stores * gateways);
-    let figure = Figure::once("D1", name, "s", applied_s);
-    put(if twins >= TWINS { figure.target(Target::AtMost(SECONDS_MAX)) } else { figure });
-    put(Figure::once("D1", "the same, until the last was taken (durable)", "s", taken_s));
+    let figure = MeasuredFigure::once("D1", name, "s", applied_s);
+    put(if twins >= TWINS { figure.target(FigureTarget::AtMost(SECONDS_MAX)) } else { figure });
+    put(MeasuredFigure::once("D1", "the same, until the last was taken (durable)", "s", taken_s));
     if twins < TWINS {
         let scaled = applied_s * TWINS as f64 / twins as f64;
-        put(Figure::once("D1", format!("reckoned for {TWINS}: not measured"), "s", scaled));
+        put(MeasuredFigure::once("D1", format!("reckoned for {TWINS}: not measured"), "s", scaled));
     }
-    put(Figure::once("D1", "applied changes", "/s", twins as f64 / applied_s)
+    put(MeasuredFigure::once("D1", "applied changes", "/s", twins as f64 / applied_s)
         .note(format!("thin gateways, {devices} devices each, changed one gateway after the other")));
     let us = |seconds: f64| seconds * 1e6 / twins as f64;
-    put(Figure::once("D1", "CPU of the node", "us/change", us(used.pids_s.iter().sum())));
-    put(Figure::once("D1", "CPU of gateways, client and other traffic", "us/change", us(used.own_s)));
+    put(MeasuredFigure::once("D1", "CPU of the node", "us/change", us(used.pids_s.iter().sum())));
+    put(MeasuredFigure::once("D1", "CPU of gateways, client and other traffic", "us/change", us(used.own_s)));
     let frames = progress.frames.load(Ordering::Relaxed).max(1);
-    put(Figure::once("D1", "deltas a frame", "", progress.received.load(Ordering::Relaxed) as f64 / frames as f64));
+    put(MeasuredFigure::once(
+        "D1",
+        "deltas a frame",
+        "",
+        progress.received.load(Ordering::Relaxed) as f64 / frames as f64,
+    ));
     let times = meanwhile.ms(0.99) / alone.ms(0.99).max(1e-6);
-    put(Figure::once("D1", "p99 of other traffic meanwhile / before", "x", times).target(Target::AtMost(P99_TIMES_MAX)));
-    put(Figure::once("D1", "p99 of other traffic before", "ms", alone.ms(0.99)));
-    put(Figure::once("D1", "p99 of other traffic meanwhile", "ms", meanwhile.ms(0.99)));
-    put(Figure::once("D1", "p50 of other traffic meanwhile", "ms", meanwhile.ms(0.5)));
+    put(MeasuredFigure::once("D1", "p99 of other traffic meanwhile / before", "x", times)
+        .target(FigureTarget::AtMost(P99_TIMES_MAX)));
+    put(MeasuredFigure::once("D1", "p99 of other traffic before", "ms", alone.ms(0.99)));
+    put(MeasuredFigure::once("D1", "p99 of other traffic meanwhile", "ms", meanwhile.ms(0.99)));
+    put(MeasuredFigure::once("D1", "p50 of other traffic meanwhile", "ms", meanwhile.ms(0.5)));
     stage.end(bench)?;
-    Ok(Measured { applied_s, p99_ms: meanwhile.ms(0.99), figures })
+    Ok(PriceChangeMeasurement { applied_s, p99_ms: meanwhile.ms(0.99), figures })
 }
 
-fn twins(chain: Chain) -> u64 {
+fn twins(chain: StoreChainSize) -> u64 {
     u64::from(chain.stores) * u64::from(chain.gateways) * u64::from(chain.devices)
 }
 
 /// Store by store, gateway by gateway.
-fn devices(chain: Chain, gateway: u32) -> impl Iterator<Item = String> {
+fn devices(chain: StoreChainSize, gateway: u32) -> impl Iterator<Item = String> {
     let store = gateway / chain.gateways;
     (0..chain.devices).map(move |device| format!("label-{store}-{gateway}-{device}"))
 }
 
-fn lines(chain: Chain) -> impl Iterator<Item = String> + Send {
+fn lines(chain: StoreChainSize) -> impl Iterator<Item = String> + Send {
     let all = (0..chain.stores * chain.gateways).flat_map(move |gateway| devices(chain, gateway));
     all.map(|device| format!("{{\"id\":\"{device}\",\"desired\":{{\"price\":2.49}}}}"))
 }
 
-type Serving = JoinSet<anyhow::Result<()>>;
+type GatewayTasks = JoinSet<anyhow::Result<()>>;
 
 /// The stores' gateways, connected; their devices are being attached.
 fn open(
-    bench: &mut Bench,
-    stage: &Stage,
-    chain: Chain,
+    bench: &mut BenchmarkContext,
+    stage: &NodeWithFleet,
+    chain: StoreChainSize,
     stores: &Runtime,
-    progress: &Arc<Progress>,
-) -> anyhow::Result<(Serving, ThinGateways)> {
+    progress: &Arc<ThinDeviceCounters>,
+) -> anyhow::Result<(GatewayTasks, ThinGateways)> {
     let dir = bench.directory("d1")?;
     bench.doing("registering gateways");
     let credentials = register(&stage.rest, &dir, chain.stores * chain.gateways, chain.gateways)?;
@@ -195,10 +204,14 @@ fn open(
 }
 
 /// Updates at a low rate through one gateway, in stretches, at least one, until it is finished.
-async fn other_traffic(slice: Duration, stage: &Stage, finished: &AtomicBool) -> anyhow::Result<Latencies> {
-    let mut all = Latencies::default();
+async fn other_traffic(
+    slice: Duration,
+    stage: &NodeWithFleet,
+    finished: &AtomicBool,
+) -> anyhow::Result<LatencyHistogram> {
+    let mut all = LatencyHistogram::default();
     loop {
-        let arrivals = Arrivals { per_s: OTHER_PER_S, warm_up: Duration::ZERO, lasting: slice, lanes: 1 };
+        let arrivals = ArrivalSchedule { per_s: OTHER_PER_S, warm_up: Duration::ZERO, lasting: slice, lanes: 1 };
         let opened = open_loop(arrivals, || {}, |_, group, done| stage.fleet.report_due(0, group, done)).await?;
         all.add(&opened.latencies);
         if finished.load(Ordering::Relaxed) {

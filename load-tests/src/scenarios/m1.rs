@@ -8,14 +8,14 @@
 
 use std::time::Duration;
 
-use crate::bench::Bench;
-use crate::document::Documents;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
 use crate::measure::procfs::resident_bytes;
-use crate::measure::{Client, Sampler};
-use crate::output::{Axis, Figure, Plot, Series, Target};
+use crate::measure::{ClosedLoopClient, NodeResourceSampler};
+use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
 use crate::plan::DOCUMENT_BYTES;
-use crate::reads::{ColdIds, SdkReads};
-use crate::stage::Stage;
+use crate::reads::{ColdTwinIds, SdkReadClient};
+use crate::stage::NodeWithFleet;
 
 /// Quiet before memory is looked at.
 const IDLE_FOR: Duration = Duration::from_secs(3);
@@ -23,19 +23,21 @@ const IDLE_MB_MAX: f64 = 30.0;
 const GRAIN_BYTES_MAX: f64 = 9_000.0;
 const FULL_MB_MAX: f64 = 1_500.0;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut spec = bench.node()?;
     bench.doing("an idle node");
     let node = spec.start()?;
     std::thread::sleep(IDLE_FOR);
     let idle_mb = resident_bytes(node.pid())? as f64 / 1e6;
     drop(node);
-    bench.figures.push(Figure::once("M1", "idle node, resident", "MB", idle_mb).target(Target::AtMost(IDLE_MB_MAX)));
+    bench.figures.push(
+        MeasuredFigure::once("M1", "idle node, resident", "MB", idle_mb).target(FigureTarget::AtMost(IDLE_MB_MAX)),
+    );
 
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let (mut resting, mut active) = (Vec::new(), Vec::new());
     for registered in bench.plan.registered_large.iter().copied() {
-        let stage = Stage::set(bench, registered, 0, &documents)?;
+        let stage = NodeWithFleet::set(bench, registered, 0, &documents)?;
         std::thread::sleep(IDLE_FOR.min(bench.plan.settle));
         // Resident memory, and how many grains the node says are active.
         let look = || {
@@ -44,16 +46,16 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
         };
         resting.push((registered as f64, look()?.0));
         let file_bytes = std::fs::metadata(stage.spec.data_dir.join("state.redb"))?.len() as f64;
-        bench.figures.push(Figure::once(
+        bench.figures.push(MeasuredFigure::once(
             "M1",
             format!("state file per registered twin, of {registered}"),
             "B",
             file_bytes / registered.max(1) as f64,
         ));
         let grains = bench.plan.active.min(registered);
-        let ids = ColdIds::of(registered);
+        let ids = ColdTwinIds::of(registered);
         bench.doing(format!("activating {grains} of {registered} twins"));
-        let sampler = Sampler::begin(stage.node()?.pid(), &stage.rest);
+        let sampler = NodeResourceSampler::begin(stage.node()?.pid(), &stage.rest);
         read(bench, &stage, &ids, grains / 5)?;
         let (fifth_mb, fifth) = look()?;
         read(bench, &stage, &ids, grains - grains / 5)?;
@@ -62,39 +64,44 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
         active.push((registered as f64, all_mb));
         let per_grain = (all_mb - fifth_mb) * 1e6 / (all - fifth).max(1.0) - DOCUMENT_BYTES as f64;
         let name = format!("per active grain above its document, of {registered}");
-        let figure = Figure::once("M1", name, "B", per_grain).note(format!("from {fifth} to {all} active"));
+        let figure = MeasuredFigure::once("M1", name, "B", per_grain).note(format!("from {fifth} to {all} active"));
         // Few grains say more of the allocator than of grains.
         let is_last = Some(&registered) == bench.plan.registered_large.last();
-        bench.figures.push(if is_last { figure.target(Target::AtMost(GRAIN_BYTES_MAX)) } else { figure });
+        bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(GRAIN_BYTES_MAX)) } else { figure });
         let name = format!("{registered} registered, {all} active, resident");
-        let figure = Figure::once("M1", name, "MB", peak_mb.max(all_mb)).note("the highest that was seen");
-        bench.figures.push(if is_last { figure.target(Target::AtMost(FULL_MB_MAX)) } else { figure });
+        let figure = MeasuredFigure::once("M1", name, "MB", peak_mb.max(all_mb)).note("the highest that was seen");
+        bench.figures.push(if is_last { figure.target(FigureTarget::AtMost(FULL_MB_MAX)) } else { figure });
         stage.end(bench)?;
     }
     if let [fewest, .., most] = resting[..] {
         let name = format!("memory per registered twin that is not active, {} / {}", fewest.0, most.0);
         let slope = (most.1 - fewest.1) * 1e6 / (most.0 - fewest.0).max(1.0);
         bench.figures.push(
-            Figure::once("M1", name, "B", slope)
+            MeasuredFigure::once("M1", name, "B", slope)
                 .note(format!("just started: {:.1} and {:.1} MB resident", fewest.1, most.1)),
         );
     }
     bench.plots.push(Plot {
         file: "memory-over-twins",
         title: "Resident memory of a node over registered twins".into(),
-        x: Axis::log("registered twins"),
-        y: Axis::linear("MB"),
+        x: PlotAxis::log("registered twins"),
+        y: PlotAxis::linear("MB"),
         series: vec![
-            Series::new("just started", resting),
-            Series::new(format!("up to {} active", bench.plan.active), active),
+            PlotSeries::new("just started", resting),
+            PlotSeries::new(format!("up to {} active", bench.plan.active), active),
         ],
     });
     Ok(())
 }
 
 /// Reads this many further twins, once each.
-fn read(bench: &Bench, stage: &Stage, ids: &std::sync::Arc<ColdIds>, twins: u64) -> anyhow::Result<()> {
-    let mut clients = SdkReads::cold(&stage.fleet, ids, 1);
+fn read(
+    bench: &BenchmarkContext,
+    stage: &NodeWithFleet,
+    ids: &std::sync::Arc<ColdTwinIds>,
+    twins: u64,
+) -> anyhow::Result<()> {
+    let mut clients = SdkReadClient::cold(&stage.fleet, ids, 1);
     let share = twins.div_ceil(clients.len() as u64);
     bench.runtime.block_on(async {
         let mut reading = tokio::task::JoinSet::new();

@@ -18,14 +18,14 @@ mod w1;
 mod w2;
 mod w3;
 
-use crate::bench::Bench;
+use crate::bench::BenchmarkContext;
 
 /// Something that is measured.
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     /// For people.
     pub(crate) about: &'static str,
-    pub(crate) run: fn(&mut Bench) -> anyhow::Result<()>,
+    pub(crate) run: fn(&mut BenchmarkContext) -> anyhow::Result<()>,
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.

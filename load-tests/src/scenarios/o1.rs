@@ -9,25 +9,25 @@ use anyhow::{Context as _, bail};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::By;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
 use crate::http::get_request;
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
-use crate::stage::{SITE, Stage};
-use crate::write_load::{Slice, write_slice};
+use crate::stage::{NodeWithFleet, SITE};
+use crate::write_load::{WriteLoadMeasurement, write_slice};
 
 /// The share of the rate that must remain.
 const LEFT_MIN: f64 = 0.9;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
-    let stage = |bench: &mut Bench, what: &str| {
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let stage = |bench: &mut BenchmarkContext, what: &str| {
         bench.doing(what.to_owned());
         let spec = bench.node()?;
-        Stage::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)
+        NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)
     };
     // Two nodes, as one goes on keeping events for a while after its observer left.
     let quiet = stage(bench, "a node that nobody watches")?;
@@ -38,25 +38,28 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let (mut without, mut with) = (Vec::new(), Vec::new());
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates that nobody watches, repeat {}", repeat + 1));
-        without.push(write_slice(bench, &quiet, BATCH, By::Documents, bench.plan.slice)?);
+        without.push(write_slice(bench, &quiet, BATCH, ReportStyle::Documents, bench.plan.slice)?);
         bench.doing(format!("updates beside an observer, repeat {}", repeat + 1));
-        with.push(write_slice(bench, &watched, BATCH, By::Documents, bench.plan.slice)?);
+        with.push(write_slice(bench, &watched, BATCH, ReportStyle::Documents, bench.plan.slice)?);
     }
     if following.is_finished() {
         runtime.block_on(following)??;
         bail!("the observation ended by itself");
     }
     following.abort();
-    let per = |slices: &[Slice], figure: fn(&Slice) -> f64| slices.iter().map(figure).collect::<Vec<f64>>();
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    let rates = (per(&without, Slice::updates_per_s), per(&with, Slice::updates_per_s));
-    put(Figure::new("O1", "durable updates beside an observer / without", "x", ratios(&rates.1, &rates.0))
-        .target(Target::AtLeast(LEFT_MIN)));
-    put(Figure::new("O1", "durable updates that nobody watches", "/s", rates.0));
-    put(Figure::new("O1", "durable updates beside an observer", "/s", rates.1));
-    let cpu = (per(&without, Slice::node_us), per(&with, Slice::node_us));
-    put(Figure::new("O1", "CPU of the node, nobody watches", "us/update", cpu.0.clone()));
-    put(Figure::new("O1", "CPU of the node beside an observer", "us/update", cpu.1).share_of("nobody watches", &cpu.0));
+    let per = |slices: &[WriteLoadMeasurement], figure: fn(&WriteLoadMeasurement) -> f64| {
+        slices.iter().map(figure).collect::<Vec<f64>>()
+    };
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    let rates = (per(&without, WriteLoadMeasurement::updates_per_s), per(&with, WriteLoadMeasurement::updates_per_s));
+    put(MeasuredFigure::new("O1", "durable updates beside an observer / without", "x", ratios(&rates.1, &rates.0))
+        .target(FigureTarget::AtLeast(LEFT_MIN)));
+    put(MeasuredFigure::new("O1", "durable updates that nobody watches", "/s", rates.0));
+    put(MeasuredFigure::new("O1", "durable updates beside an observer", "/s", rates.1));
+    let cpu = (per(&without, WriteLoadMeasurement::node_us), per(&with, WriteLoadMeasurement::node_us));
+    put(MeasuredFigure::new("O1", "CPU of the node, nobody watches", "us/update", cpu.0.clone()));
+    put(MeasuredFigure::new("O1", "CPU of the node beside an observer", "us/update", cpu.1)
+        .share_of("nobody watches", &cpu.0));
     quiet.end(bench)?;
     watched.end(bench)
 }

@@ -14,15 +14,15 @@ use http::Method;
 use serde_json::Value;
 use twin_cluster::limits::RESUMABLE_FOR;
 
-use crate::bench::Bench;
-use crate::document::Documents;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
 use crate::http::get_request;
-use crate::measure::{Arrivals, CpuWatch, Opened, open_loop};
+use crate::measure::{ArrivalSchedule, CpuTimeMeter, OpenLoopMeasurement, open_loop};
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::DOCUMENT_BYTES;
-use crate::rest::Rest;
-use crate::stage::{SITE, Stage};
+use crate::rest::NodeRestClient;
+use crate::stage::{NodeWithFleet, SITE};
 
 /// Updates a second, as in K1.
 const PER_S: f64 = 2_000.0;
@@ -35,18 +35,18 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const COUNT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A screen of the console: what it asks below `/api/v1`, how often, and which events it follows.
-struct Screen {
+struct ConsoleScreen {
     paths: Vec<String>,
     every: Duration,
     events: Option<String>,
 }
 
 /// Stores, a store and a device.
-fn screens(rest: &Rest) -> anyhow::Result<[Screen; 3]> {
+fn screens(rest: &NodeRestClient) -> anyhow::Result<[ConsoleScreen; 3]> {
     let page = format!("/twins?site={SITE}&limit=25");
     let listed = get(rest, &page)?;
     let twin = listed["twins"][0]["deviceId"].as_str().context("the site has no twin")?;
-    let screen = |paths, events| Screen { paths, every: Duration::from_secs(10), events };
+    let screen = |paths, events| ConsoleScreen { paths, every: Duration::from_secs(10), events };
     Ok([
         screen(vec!["/sites:summary".to_owned()], None),
         screen(
@@ -60,10 +60,10 @@ fn screens(rest: &Rest) -> anyhow::Result<[Screen; 3]> {
     ])
 }
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let registered = bench.plan.registered_large.get(1).copied().unwrap_or(bench.plan.registered);
-    let stage = Stage::set(bench, registered, bench.plan.hot_per_gateway, &documents)?;
+    let stage = NodeWithFleet::set(bench, registered, bench.plan.hot_per_gateway, &documents)?;
     bench.runtime.handle().clone().block_on(stage.fleet.report_all())?;
     let screens = screens(&stage.rest)?;
     let (mut alone, mut beside, mut requests) = (Vec::new(), Vec::new(), Vec::new());
@@ -94,29 +94,32 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
             anyhow::Ok(())
         })?;
     }
-    let at = |of: &[Opened], quantile: f64| of.iter().map(|opened| opened.latencies.ms(quantile)).collect::<Vec<_>>();
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::new(
+    let at = |of: &[OpenLoopMeasurement], quantile: f64| {
+        of.iter().map(|opened| opened.latencies.ms(quantile)).collect::<Vec<_>>()
+    };
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::new(
         "O2",
         "p99 of acks beside ten consoles / without",
         "x",
         ratios(&at(&beside, 0.99), &at(&alone, 0.99)),
     )
-    .target(Target::AtMost(P99_TIMES_MAX))
+    .target(FigureTarget::AtMost(P99_TIMES_MAX))
     .note(format!("{registered} seeded twins")));
     for (name, quantile) in [("p50", 0.5), ("p99", 0.99)] {
-        put(Figure::new("O2", format!("{name} of acks without consoles"), "ms", at(&alone, quantile)));
-        put(Figure::new("O2", format!("{name} of acks beside ten consoles"), "ms", at(&beside, quantile)));
+        put(MeasuredFigure::new("O2", format!("{name} of acks without consoles"), "ms", at(&alone, quantile)));
+        put(MeasuredFigure::new("O2", format!("{name} of acks beside ten consoles"), "ms", at(&beside, quantile)));
     }
-    put(Figure::new("O2", "asked by the consoles", "requests", requests));
+    put(MeasuredFigure::new("O2", "asked by the consoles", "requests", requests));
     stage.end(bench)
 }
 
-fn updates(bench: &mut Bench, stage: &Stage) -> anyhow::Result<Opened> {
+fn updates(bench: &mut BenchmarkContext, stage: &NodeWithFleet) -> anyhow::Result<OpenLoopMeasurement> {
     // Longer than the slowest screen waits.
     let lasting = bench.plan.write_slice * 2;
-    let arrivals = Arrivals { per_s: PER_S, warm_up: bench.plan.warm_up, lasting, lanes: stage.fleet.members.len() };
-    let watch = CpuWatch::begin(&[stage.node()?.pid()])?;
+    let arrivals =
+        ArrivalSchedule { per_s: PER_S, warm_up: bench.plan.warm_up, lasting, lanes: stage.fleet.members.len() };
+    let watch = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
     let fire = |lane, group, done| stage.fleet.report_due(lane, group, done);
     let opened = bench.runtime.handle().clone().block_on(open_loop(arrivals, || {}, fire))?;
     bench.saw(&watch.end()?);
@@ -124,7 +127,13 @@ fn updates(bench: &mut Bench, stage: &Stage) -> anyhow::Result<Opened> {
 }
 
 /// Asks as an open screen does, and gives the number of requests. The consoles begin one after the other, the first at once.
-fn look(rest: &Rest, http: SocketAddr, screen: &Screen, number: u32, finished: &AtomicBool) -> anyhow::Result<usize> {
+fn look(
+    rest: &NodeRestClient,
+    http: SocketAddr,
+    screen: &ConsoleScreen,
+    number: u32,
+    finished: &AtomicBool,
+) -> anyhow::Result<usize> {
     let (mut due, mut requests) = (Instant::now() + screen.every * number / CONSOLES, 0);
     let mut stream = screen.events.as_ref().map(|path| observe(http, rest.token(), path)).transpose()?;
     loop {
@@ -159,7 +168,7 @@ fn drain(stream: &mut TcpStream) -> anyhow::Result<()> {
 }
 
 /// Waits for the end of a count of twins. One that consoles began goes on without them, and would burden the stretch without consoles.
-fn until_counted(rest: &Rest) -> anyhow::Result<()> {
+fn until_counted(rest: &NodeRestClient) -> anyhow::Result<()> {
     let counted_at = || anyhow::Ok(get(rest, "/sites:summary")?["countedAt"].take());
     let (before, begun) = (counted_at()?, Instant::now());
     while counted_at()? == before {
@@ -169,7 +178,7 @@ fn until_counted(rest: &Rest) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn get(rest: &Rest, path: &str) -> anyhow::Result<Value> {
+fn get(rest: &NodeRestClient, path: &str) -> anyhow::Result<Value> {
     let (status, body) = rest.ask(Method::GET, &format!("/api/v1{path}"), None, None)?;
     ensure!(status == 200, "GET {path}: {status}");
     Ok(body)

@@ -9,15 +9,15 @@
 use anyhow::Context as _;
 
 use crate::baselines::start_actix;
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::http::{HttpGets, get_request};
-use crate::measure::{CpuUse, CpuWatch, Loaded, closed_loop};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::http::{HttpGetClient, get_request};
+use crate::measure::{ClosedLoopMeasurement, CpuTimeMeter, CpuUse, closed_loop};
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::DOCUMENT_BYTES;
-use crate::reads::{CALLS_IN_FLIGHT, SINGLE_IN_FLIGHT, SdkReads};
-use crate::stage::Stage;
+use crate::reads::{CALLS_IN_FLIGHT, SINGLE_IN_FLIGHT, SdkReadClient};
+use crate::stage::NodeWithFleet;
 
 /// Connections of the REST load.
 const CONNECTIONS: usize = 32;
@@ -28,9 +28,9 @@ const SDK_PER_S_MIN: f64 = 400_000.0;
 /// The share of bare actix-web's rate that REST must reach.
 const OF_ACTIX_MIN: f64 = 0.5;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
-    let stage = Stage::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let stage = NodeWithFleet::set(bench, 0, bench.plan.hot_per_gateway, &documents)?;
     let runtime = bench.runtime.handle().clone();
     runtime.block_on(stage.fleet.report_all())?;
     std::thread::sleep(bench.plan.settle);
@@ -47,7 +47,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     };
     let http = stage.spec.http;
     let body = runtime.block_on(async {
-        let mut client = HttpGets::connect(http, request(http)).await?;
+        let mut client = HttpGetClient::connect(http, request(http)).await?;
         anyhow::Ok(client.get().await?.to_vec())
     })?;
     let actix = start_actix(&body, &dir.join("body"))?;
@@ -56,7 +56,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     for repeat in 0..bench.plan.repeats {
         for (batch, into) in BATCHES.into_iter().zip(&mut sdk) {
             bench.doing(format!("reads of {batch} through the SDK, repeat {}", repeat + 1));
-            into.push(watched(bench, stage.node()?.pid(), SdkReads::hot(&stage.fleet, batch))?);
+            into.push(watched(bench, stage.node()?.pid(), SdkReadClient::hot(&stage.fleet, batch))?);
         }
         for (pid, addr, into) in [(stage.node()?.pid(), http, &mut rest), (actix.pid(), actix.addr, &mut memory)] {
             bench.doing(format!("reads through HTTP, repeat {}", repeat + 1));
@@ -66,53 +66,55 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
                     let mut requests = request(addr);
                     let turn = at * requests.len() / CONNECTIONS;
                     requests.rotate_left(turn);
-                    clients.push(HttpGets::connect(addr, requests).await?);
+                    clients.push(HttpGetClient::connect(addr, requests).await?);
                 }
                 anyhow::Ok(clients)
             })?;
             into.push(watched(bench, pid, clients)?);
         }
     }
-    let per_s = |runs: &[(Loaded, CpuUse)]| runs.iter().map(|run| run.0.per_s()).collect::<Vec<f64>>();
-    let us = |runs: &[(Loaded, CpuUse)], of: fn(&CpuUse) -> f64| {
+    let per_s = |runs: &[(ClosedLoopMeasurement, CpuUse)]| runs.iter().map(|run| run.0.per_s()).collect::<Vec<f64>>();
+    let us = |runs: &[(ClosedLoopMeasurement, CpuUse)], of: fn(&CpuUse) -> f64| {
         runs.iter().map(|run| of(&run.1) * 1e6 / run.0.operations.max(1) as f64).collect::<Vec<f64>>()
     };
     let server: fn(&CpuUse) -> f64 = |used| used.pids_s.first().copied().unwrap_or_default();
     let client: fn(&CpuUse) -> f64 = |used| used.own_s;
-    let mut put = |figure: Figure| bench.figures.push(figure);
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     for (batch, runs) in BATCHES.into_iter().zip(&sdk) {
         let (what, calls) = match batch {
             1 => ("one at a time".to_owned(), SINGLE_IN_FLIGHT),
             _ => (format!("{batch} a call"), CALLS_IN_FLIGHT),
         };
-        let figure = Figure::new("R1", format!("linearizable reads through the SDK, {what}"), "/s", per_s(runs))
-            .note(format!("10 gateways, {calls} calls under way each"));
-        put(if batch == BATCHES[0] { figure.target(Target::AtLeast(SDK_PER_S_MIN)) } else { figure });
-        put(Figure::new("R1", format!("CPU of the node, {what}"), "us", us(runs, server)));
-        put(Figure::new("R1", format!("CPU of the gateways, {what}"), "us", us(runs, client)));
+        let figure =
+            MeasuredFigure::new("R1", format!("linearizable reads through the SDK, {what}"), "/s", per_s(runs))
+                .note(format!("10 gateways, {calls} calls under way each"));
+        put(if batch == BATCHES[0] { figure.target(FigureTarget::AtLeast(SDK_PER_S_MIN)) } else { figure });
+        put(MeasuredFigure::new("R1", format!("CPU of the node, {what}"), "us", us(runs, server)));
+        put(MeasuredFigure::new("R1", format!("CPU of the gateways, {what}"), "us", us(runs, client)));
     }
-    put(Figure::new("R1", "REST / actix-web from memory", "x", ratios(&per_s(&rest), &per_s(&memory)))
-        .target(Target::AtLeast(OF_ACTIX_MIN)));
-    put(Figure::new("R1", "linearizable reads through REST", "/s", per_s(&rest)).share_of("actix-web", &per_s(&memory)));
-    put(Figure::new("R1", "actix-web answering the same bytes from memory", "/s", per_s(&memory))
+    put(MeasuredFigure::new("R1", "REST / actix-web from memory", "x", ratios(&per_s(&rest), &per_s(&memory)))
+        .target(FigureTarget::AtLeast(OF_ACTIX_MIN)));
+    put(MeasuredFigure::new("R1", "linearizable reads through REST", "/s", per_s(&rest))
+        .share_of("actix-web", &per_s(&memory)));
+    put(MeasuredFigure::new("R1", "actix-web answering the same bytes from memory", "/s", per_s(&memory))
         .note(format!("{} bytes, {CONNECTIONS} connections", body.len())));
-    put(Figure::new("R1", "CPU of the node, REST read", "us", us(&rest, server)));
-    put(Figure::new("R1", "CPU of actix-web, the same", "us", us(&memory, server)));
-    put(Figure::new("R1", "CPU of the HTTP client, against REST", "us", us(&rest, client)));
-    put(Figure::new("R1", "CPU of the HTTP client, against actix-web", "us", us(&memory, client)));
+    put(MeasuredFigure::new("R1", "CPU of the node, REST read", "us", us(&rest, server)));
+    put(MeasuredFigure::new("R1", "CPU of actix-web, the same", "us", us(&memory, server)));
+    put(MeasuredFigure::new("R1", "CPU of the HTTP client, against REST", "us", us(&rest, client)));
+    put(MeasuredFigure::new("R1", "CPU of the HTTP client, against actix-web", "us", us(&memory, client)));
     drop(actix);
     stage.end(bench)
 }
 
 /// A closed loop, with the CPU time that it took.
-fn watched<C: crate::measure::Client>(
-    bench: &mut Bench,
+fn watched<C: crate::measure::ClosedLoopClient>(
+    bench: &mut BenchmarkContext,
     pid: u32,
     clients: Vec<C>,
-) -> anyhow::Result<(Loaded, CpuUse)> {
+) -> anyhow::Result<(ClosedLoopMeasurement, CpuUse)> {
     let (mut watch, mut used) = (None, None);
     let mark = || match &watch {
-        None => watch = CpuWatch::begin(&[pid]).ok(),
+        None => watch = CpuTimeMeter::begin(&[pid]).ok(),
         Some(watch) => used = watch.end().ok(),
     };
     let runtime = bench.runtime.handle().clone();

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::By;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
 use crate::measure::closed_loop;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::{BATCH, DOCUMENT_BYTES};
-use crate::stage::Stage;
+use crate::stage::NodeWithFleet;
 
 const CLEAN_MS_MAX: f64 = 200.0;
 /// The target for a restart after a kill: at most this long with up to `KILLED_TWINS` twins, and a second with any number.
@@ -20,8 +20,8 @@ const KILLED_MS_MAX_OF_MORE: f64 = 1_000.0;
 /// Longer than any measured stretch: the kill ends it.
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     // The smallest directory says nothing that an empty one does not.
     for registered in bench.plan.registered_large.iter().skip(1) {
         starts(bench, *registered, &documents)?;
@@ -29,7 +29,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn starts(bench: &mut Bench, registered: u64, documents: &Arc<Documents>) -> anyhow::Result<()> {
+fn starts(bench: &mut BenchmarkContext, registered: u64, documents: &Arc<ReportDocuments>) -> anyhow::Result<()> {
     let mut spec = bench.seeded(crate::stage::SITE, registered, documents)?;
     let ms = |after: Duration| after.as_secs_f64() * 1e3;
     let mut clean = Vec::new();
@@ -39,14 +39,18 @@ fn starts(bench: &mut Bench, registered: u64, documents: &Arc<Documents>) -> any
         clean.push(ms(node.ready_after()));
         node.stop()?;
     }
-    let mut stage = Stage::set(bench, registered, bench.plan.hot_per_gateway, documents)?;
+    let mut stage = NodeWithFleet::set(bench, registered, bench.plan.hot_per_gateway, documents)?;
     let runtime = bench.runtime.handle().clone();
     let mut killed = Vec::new();
     for start in 0..bench.plan.starts {
         bench.doing(format!("kill -9 under load {}", start + 1));
         runtime.block_on(stage.fleet.connected())?;
-        let load =
-            closed_loop(stage.fleet.reporters(BATCH, bench.plan.in_flight, By::Documents), FOR_EVER, FOR_EVER, || {});
+        let load = closed_loop(
+            stage.fleet.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents),
+            FOR_EVER,
+            FOR_EVER,
+            || {},
+        );
         // The time is up in the middle of it all.
         if let Ok(ended) = runtime.block_on(async { tokio::time::timeout(bench.plan.slice / 2, load).await }) {
             ended?;
@@ -56,11 +60,16 @@ fn starts(bench: &mut Bench, registered: u64, documents: &Arc<Documents>) -> any
     runtime.block_on(stage.fleet.connected())?;
     runtime.block_on(stage.fleet.drained())?;
     stage.end(bench)?;
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::new("T1", format!("start to serving, {registered} twins, clean"), "ms", clean)
-        .target(Target::AtMost(CLEAN_MS_MAX)));
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::new("T1", format!("start to serving, {registered} twins, clean"), "ms", clean)
+        .target(FigureTarget::AtMost(CLEAN_MS_MAX)));
     let killed_ms_max = if registered <= KILLED_TWINS { KILLED_MS_MAX } else { KILLED_MS_MAX_OF_MORE };
-    put(Figure::new("T1", format!("start to serving, {registered} twins, after kill -9 under W1"), "ms", killed)
-        .target(Target::AtMost(killed_ms_max)));
+    put(MeasuredFigure::new(
+        "T1",
+        format!("start to serving, {registered} twins, after kill -9 under W1"),
+        "ms",
+        killed,
+    )
+    .target(FigureTarget::AtMost(killed_ms_max)));
     Ok(())
 }

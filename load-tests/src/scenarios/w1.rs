@@ -7,17 +7,17 @@
 
 use anyhow::Context as _;
 
-use crate::baselines::{QuicEcho, RedbAppends, ractor_calls};
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::By;
-use crate::measure::Spread;
+use crate::baselines::{QuicEchoServer, RedbAppends, ractor_calls};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
+use crate::measure::MedianWithRange;
 use crate::output::figure::ratios;
-use crate::output::{Axis, Figure, Plot, Series, Target};
-use crate::peers::{Beside, KINDS, Kind};
+use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
+use crate::peers::{ComparedPeer, KINDS, PeerServiceKind};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
-use crate::stage::Stage;
-use crate::write_load::{Slice, write_slice};
+use crate::stage::NodeWithFleet;
+use crate::write_load::{WriteLoadMeasurement, write_slice};
 
 /// Calls of these sizes give the curve, with those of [`BATCH`].
 const BATCHES: [u32; 3] = [1, 16, 64];
@@ -26,24 +26,24 @@ const CHECKPOINTS_MIN: f64 = 10.0;
 /// The multiple of Redis's rate that W1 must reach.
 const OF_REDIS_MIN: f64 = 1.5;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let hot = bench.plan.hot_per_gateway;
     let cold = bench.plan.registered.saturating_sub(u64::from(hot) * u64::from(GATEWAYS));
-    let stage = Stage::set(bench, cold, hot, &documents)?;
+    let stage = NodeWithFleet::set(bench, cold, hot, &documents)?;
     let dir = bench.directory("w1")?;
 
-    let mut beside = Beside::start(bench, "W1", &KINDS, &documents)?;
+    let mut beside = ComparedPeer::start(bench, "W1", &KINDS, &documents)?;
     let mut appends = RedbAppends::create(&dir.join("raw.redb"))?;
     let echo_dir = bench.directory("echo")?;
-    let echo = bench.runtime.handle().clone().block_on(async { QuicEcho::start(&echo_dir) })?;
+    let echo = bench.runtime.handle().clone().block_on(async { QuicEchoServer::start(&echo_dir) })?;
     let (mut slices, mut prepared) = (Vec::new(), Vec::new());
     let (mut raw, mut echoed, mut called) = (Vec::new(), Vec::new(), Vec::new());
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates, repeat {}", repeat + 1));
-        let slice = write_slice(bench, &stage, BATCH, By::Documents, bench.plan.write_slice)?;
+        let slice = write_slice(bench, &stage, BATCH, ReportStyle::Documents, bench.plan.write_slice)?;
         bench.doing(format!("updates by prepared properties, repeat {}", repeat + 1));
-        prepared.push(write_slice(bench, &stage, BATCH, By::Properties, bench.plan.write_slice)?);
+        prepared.push(write_slice(bench, &stage, BATCH, ReportStyle::Properties, bench.plan.write_slice)?);
         bench.doing(format!("baselines, repeat {}", repeat + 1));
         raw.push(appends.run(slice.rows_per_round(), slice.row_bytes(), bench.plan.baseline)?);
         let plan = bench.plan.clone();
@@ -66,83 +66,101 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
 }
 
 fn figures(
-    bench: &mut Bench,
-    slices: &[Slice],
-    prepared: &[Slice],
+    bench: &mut BenchmarkContext,
+    slices: &[WriteLoadMeasurement],
+    prepared: &[WriteLoadMeasurement],
     generator_us: f64,
     baselines: [&Vec<f64>; 3],
-    beside: &[Beside],
+    beside: &[ComparedPeer],
 ) {
-    let per = |figure: fn(&Slice) -> f64| slices.iter().map(figure).collect::<Vec<f64>>();
-    let by_properties = |figure: fn(&Slice) -> f64| prepared.iter().map(figure).collect::<Vec<f64>>();
-    let updates = per(Slice::updates_per_s);
-    let prepared_per_s = by_properties(Slice::updates_per_s);
-    bench.writes_per_s = Some(Spread::of(updates.iter().copied()).median);
+    let per = |figure: fn(&WriteLoadMeasurement) -> f64| slices.iter().map(figure).collect::<Vec<f64>>();
+    let by_properties = |figure: fn(&WriteLoadMeasurement) -> f64| prepared.iter().map(figure).collect::<Vec<f64>>();
+    let updates = per(WriteLoadMeasurement::updates_per_s);
+    let prepared_per_s = by_properties(WriteLoadMeasurement::updates_per_s);
+    bench.writes_per_s = Some(MedianWithRange::of(updates.iter().copied()).median);
     let [raw, echoed, called] = baselines;
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    put(Figure::new("W1", "durable reported updates", "/s", updates.clone())
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    put(MeasuredFigure::new("W1", "durable reported updates", "/s", updates.clone())
         .share_of("raw redb appends", raw)
         .note("as documents: `report_all`"));
-    put(Figure::new("W1", "the same by prepared properties", "/s", prepared_per_s.clone())
+    put(MeasuredFigure::new("W1", "the same by prepared properties", "/s", prepared_per_s.clone())
         .share_of("raw redb appends", raw)
         .note("the SDK's cheapest way: `update_all`"));
     for beside in beside {
-        if beside.kind == Kind::Redis {
+        if beside.kind == PeerServiceKind::Redis {
             let best = beside.best();
-            put(Figure::new("W1", "durable updates / Redis SET at its best", "x", ratios(&updates, best))
-                .target(Target::AtLeast(OF_REDIS_MIN))
+            put(MeasuredFigure::new("W1", "durable updates / Redis SET at its best", "x", ratios(&updates, best))
+                .target(FigureTarget::AtLeast(OF_REDIS_MIN))
                 .note("floor 0.75"));
-            put(Figure::new("W1", "the same by prepared properties / Redis", "x", ratios(&prepared_per_s, best))
-                .target(Target::AtLeast(OF_REDIS_MIN))
-                .note("floor 0.75"));
+            put(MeasuredFigure::new(
+                "W1",
+                "the same by prepared properties / Redis",
+                "x",
+                ratios(&prepared_per_s, best),
+            )
+            .target(FigureTarget::AtLeast(OF_REDIS_MIN))
+            .note("floor 0.75"));
         }
         beside.figures("W1").into_iter().for_each(&mut put);
     }
-    put(Figure::new("W1", "raw durable redb appends, same rows and rounds", "/s", raw.clone()));
-    put(Figure::new("W1", "QUIC echo of the same frames, in updates", "/s", echoed.clone()));
-    put(Figure::new("W1", "ractor calls", "/s", called.clone()));
-    put(Figure::new(
+    put(MeasuredFigure::new("W1", "raw durable redb appends, same rows and rounds", "/s", raw.clone()));
+    put(MeasuredFigure::new("W1", "QUIC echo of the same frames, in updates", "/s", echoed.clone()));
+    put(MeasuredFigure::new("W1", "ractor calls", "/s", called.clone()));
+    put(MeasuredFigure::new(
         "W1",
         "state checkpoints that it went through",
         "",
-        vec![slices.iter().map(Slice::checkpoints).sum()],
+        vec![slices.iter().map(WriteLoadMeasurement::checkpoints).sum()],
     )
-    .target(Target::AtLeast(CHECKPOINTS_MIN))
-    .note(format!("by prepared properties: {:.0}", prepared.iter().map(Slice::checkpoints).sum::<f64>())));
-    put(Figure::new("W1", "CPU of the node", "us/update", per(Slice::node_us)));
-    put(Figure::new("W1", "CPU of ten gateways with the load generator", "us/update", per(Slice::gateways_us))
-        .note(format!("of it the generator, measured alone: {generator_us:.2} us")));
-    put(Figure::new("W1", "CPU of the node, by prepared properties", "us/update", by_properties(Slice::node_us)));
-    put(Figure::new(
+    .target(FigureTarget::AtLeast(CHECKPOINTS_MIN))
+    .note(format!(
+        "by prepared properties: {:.0}",
+        prepared.iter().map(WriteLoadMeasurement::checkpoints).sum::<f64>()
+    )));
+    put(MeasuredFigure::new("W1", "CPU of the node", "us/update", per(WriteLoadMeasurement::node_us)));
+    put(MeasuredFigure::new(
+        "W1",
+        "CPU of ten gateways with the load generator",
+        "us/update",
+        per(WriteLoadMeasurement::gateways_us),
+    )
+    .note(format!("of it the generator, measured alone: {generator_us:.2} us")));
+    put(MeasuredFigure::new(
+        "W1",
+        "CPU of the node, by prepared properties",
+        "us/update",
+        by_properties(WriteLoadMeasurement::node_us),
+    ));
+    put(MeasuredFigure::new(
         "W1",
         "CPU of ten gateways, by prepared properties",
         "us/update",
-        by_properties(Slice::gateways_us),
+        by_properties(WriteLoadMeasurement::gateways_us),
     ));
-    put(Figure::new("W1", "ack in the full closed loop, p50", "ms", per(Slice::ack_p50_ms)));
-    put(Figure::new("W1", "ack in the full closed loop, p99", "ms", per(Slice::ack_p99_ms)));
-    put(Figure::new("W1", "rows a log round", "", per(|slice| slice.rows_per_round() as f64)));
-    put(Figure::new("W1", "bytes of frames an update", "B", per(Slice::bytes_per_update)));
-    put(Figure::new("W1", "updates a batch on the wire", "", per(Slice::updates_per_batch)));
+    put(MeasuredFigure::new("W1", "ack in the full closed loop, p50", "ms", per(WriteLoadMeasurement::ack_p50_ms)));
+    put(MeasuredFigure::new("W1", "ack in the full closed loop, p99", "ms", per(WriteLoadMeasurement::ack_p99_ms)));
+    put(MeasuredFigure::new("W1", "rows a log round", "", per(|slice| slice.rows_per_round() as f64)));
+    put(MeasuredFigure::new("W1", "bytes of frames an update", "B", per(WriteLoadMeasurement::bytes_per_update)));
+    put(MeasuredFigure::new("W1", "updates a batch on the wire", "", per(WriteLoadMeasurement::updates_per_batch)));
 }
 
 /// Throughput over the size of a call.
-fn curve(bench: &mut Bench, stage: &Stage) -> anyhow::Result<()> {
+fn curve(bench: &mut BenchmarkContext, stage: &NodeWithFleet) -> anyhow::Result<()> {
     let mut points = Vec::new();
     for batch in BATCHES {
         bench.doing(format!("updates in calls of {batch}"));
-        let slice = write_slice(bench, stage, batch, By::Documents, bench.plan.slice).context("the curve")?;
+        let slice = write_slice(bench, stage, batch, ReportStyle::Documents, bench.plan.slice).context("the curve")?;
         points.push((f64::from(batch), slice.updates_per_s()));
         let name = format!("durable updates in calls of {batch}");
-        bench.figures.push(Figure::once("W1", name, "/s", slice.updates_per_s()));
+        bench.figures.push(MeasuredFigure::once("W1", name, "/s", slice.updates_per_s()));
     }
     points.extend(bench.writes_per_s.map(|per_s| (f64::from(BATCH), per_s)));
     bench.plots.push(Plot {
         file: "throughput-over-batch",
         title: "Durable updates over the size of a call".into(),
-        x: Axis::log("updates in one call"),
-        y: Axis::linear("durable updates a second"),
-        series: vec![Series::new("Twinmesh", points)],
+        x: PlotAxis::log("updates in one call"),
+        y: PlotAxis::linear("durable updates a second"),
+        series: vec![PlotSeries::new("Twinmesh", points)],
     });
     Ok(())
 }

@@ -4,15 +4,15 @@
 //! intended start until the SDK says that it is acked. Loads are 200 a second and shares of what W1 measured in the same run. Before each
 //! low load, fdatasync is timed, and at the same low load the round trip of a QUIC frame of the same size to another process.
 
-use crate::baselines::{QuicEcho, fdatasync};
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::fleet::By;
-use crate::measure::{CpuWatch, Latencies, Opened, open_loop};
+use crate::baselines::{QuicEchoServer, fdatasync};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::fleet::ReportStyle;
+use crate::measure::{CpuTimeMeter, LatencyHistogram, OpenLoopMeasurement, open_loop};
 use crate::output::figure::ratios;
-use crate::output::{Axis, Figure, Plot, Series, Target};
+use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
-use crate::stage::Stage;
+use crate::stage::NodeWithFleet;
 use crate::write_load::write_slice;
 
 /// Low load, updates a second.
@@ -25,20 +25,20 @@ const P50_MAX: f64 = 2.0;
 /// Bound of p99 at half load.
 const P99_MS_MAX: f64 = 5.0;
 
-pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
-    let documents = Documents::prepare(DOCUMENT_BYTES)?;
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let hot = bench.plan.hot_per_gateway;
     let cold = bench.plan.registered.saturating_sub(u64::from(hot) * u64::from(GATEWAYS));
-    let stage = Stage::set(bench, cold, hot, &documents)?;
+    let stage = NodeWithFleet::set(bench, cold, hot, &documents)?;
     let dir = bench.directory("w2")?;
     let runtime = bench.runtime.handle().clone();
-    let echo = runtime.block_on(async { QuicEcho::start(&dir) })?;
+    let echo = runtime.block_on(async { QuicEchoServer::start(&dir) })?;
     runtime.block_on(stage.fleet.report_all())?;
     let capacity_per_s = if let Some(per_s) = bench.writes_per_s {
         per_s
     } else {
         bench.doing("W1 was not measured: its load, shortly");
-        write_slice(bench, &stage, BATCH, By::Documents, bench.plan.slice)?.updates_per_s()
+        write_slice(bench, &stage, BATCH, ReportStyle::Documents, bench.plan.slice)?.updates_per_s()
     };
 
     let (mut low, mut floor) = (Vec::new(), Vec::new());
@@ -46,7 +46,7 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
         bench.doing(format!("fdatasync and a QUIC round trip, repeat {}", repeat + 1));
         let syncs = fdatasync(&dir.join("sync"), bench.plan.baseline)?;
         let echoed = runtime.block_on(echo.paced(DOCUMENT_BYTES, bench.arrivals(LOW_PER_S, 1)))?;
-        floor.push(Floor { syncs, round_trip_ms: echoed.ms(0.5) });
+        floor.push(WriteLatencyFloor { syncs, round_trip_ms: echoed.ms(0.5) });
         bench.doing(format!("{LOW_PER_S} updates a second, repeat {}", repeat + 1));
         low.push(at(bench, &stage, LOW_PER_S)?.opened);
     }
@@ -74,23 +74,23 @@ pub(super) fn run(bench: &mut Bench) -> anyhow::Result<()> {
 }
 
 /// The lower bound on the latency of a durable write, measured just before a low load.
-struct Floor {
-    syncs: Latencies,
+struct WriteLatencyFloor {
+    syncs: LatencyHistogram,
     round_trip_ms: f64,
 }
 
 /// The measurements of one open loop.
-struct Ran {
-    opened: Opened,
+struct AckLatencyRun {
+    opened: OpenLoopMeasurement,
     /// CPU of the node, and of this process, for each update of the schedule, in microseconds.
     node_us: f64,
     gateways_us: f64,
 }
 
 /// Runs an open loop at this rate.
-fn at(bench: &mut Bench, stage: &Stage, per_s: f64) -> anyhow::Result<Ran> {
+fn at(bench: &mut BenchmarkContext, stage: &NodeWithFleet, per_s: f64) -> anyhow::Result<AckLatencyRun> {
     let arrivals = bench.arrivals(per_s, stage.fleet.members.len());
-    let watch = CpuWatch::begin(&[stage.node()?.pid()])?;
+    let watch = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
     let runtime = bench.runtime.handle().clone();
     let fire = |lane, group, done| stage.fleet.report_due(lane, group, done);
     let opened = runtime.block_on(open_loop(arrivals, || {}, fire))?;
@@ -98,61 +98,68 @@ fn at(bench: &mut Bench, stage: &Stage, per_s: f64) -> anyhow::Result<Ran> {
     bench.saw(&used);
     let updates = per_s * (arrivals.warm_up + arrivals.lasting).as_secs_f64();
     let node_us = used.pids_s.first().copied().unwrap_or_default() * 1e6 / updates;
-    Ok(Ran { opened, node_us, gateways_us: used.own_s * 1e6 / updates })
+    Ok(AckLatencyRun { opened, node_us, gateways_us: used.own_s * 1e6 / updates })
 }
 
-fn figures(bench: &mut Bench, low: &[Opened], floor: &[Floor], loads: &[(f64, f64, Ran)]) {
-    let of_low = |figure: &dyn Fn(&Opened) -> f64| low.iter().map(figure).collect::<Vec<f64>>();
-    let half: Vec<&Ran> =
+fn figures(
+    bench: &mut BenchmarkContext,
+    low: &[OpenLoopMeasurement],
+    floor: &[WriteLatencyFloor],
+    loads: &[(f64, f64, AckLatencyRun)],
+) {
+    let of_low = |figure: &dyn Fn(&OpenLoopMeasurement) -> f64| low.iter().map(figure).collect::<Vec<f64>>();
+    let half: Vec<&AckLatencyRun> =
         loads.iter().filter(|load| (load.0 - HALF).abs() < f64::EPSILON).map(|load| &load.2).collect();
-    let of_half = |figure: &dyn Fn(&Opened) -> f64| half.iter().map(|ran| figure(&ran.opened)).collect::<Vec<f64>>();
+    let of_half =
+        |figure: &dyn Fn(&OpenLoopMeasurement) -> f64| half.iter().map(|ran| figure(&ran.opened)).collect::<Vec<f64>>();
     let floors: Vec<f64> = floor.iter().map(|floor| floor.syncs.ms(0.5) + floor.round_trip_ms).collect();
     let half_per_s = loads.iter().find(|load| (load.0 - HALF).abs() < f64::EPSILON).map_or(0.0, |load| load.1);
-    let mut put = |figure: Figure| bench.figures.push(figure);
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let p50 = of_low(&|opened| opened.latencies.ms(0.5));
-    put(Figure::new("W2", "ack p50 / (fdatasync + QUIC round trip), 200/s", "x", ratios(&p50, &floors))
-        .target(Target::AtMost(P50_MAX)));
-    put(Figure::new("W2", "ack p50 at 200/s", "ms", p50)
+    put(MeasuredFigure::new("W2", "ack p50 / (fdatasync + QUIC round trip), 200/s", "x", ratios(&p50, &floors))
+        .target(FigureTarget::AtMost(P50_MAX)));
+    put(MeasuredFigure::new("W2", "ack p50 at 200/s", "ms", p50)
         .share_of("fdatasync + QUIC round trip", &floors)
         .note(format!("{} arrivals a repeat", low.first().map_or(0, |opened| opened.arrivals))));
     for quantile in [0.99, 0.999] {
-        put(Figure::new(
+        put(MeasuredFigure::new(
             "W2",
             format!("ack p{} at 200/s", quantile * 100.0),
             "ms",
             of_low(&|opened| opened.latencies.ms(quantile)),
         ));
     }
-    let late = |opened: &Opened| opened.late.ms(0.5);
-    put(Figure::new("W2", "of it the pacer's lateness, p50 at 200/s", "ms", of_low(&late)));
+    let late = |opened: &OpenLoopMeasurement| opened.late.ms(0.5);
+    put(MeasuredFigure::new("W2", "of it the pacer's lateness, p50 at 200/s", "ms", of_low(&late)));
     let name = |quantile: f64| format!("ack p{} at half of W1 ({half_per_s:.0}/s)", quantile * 100.0);
-    put(Figure::new("W2", name(0.99), "ms", of_half(&|opened| opened.latencies.ms(0.99)))
-        .target(Target::AtMost(P99_MS_MAX)));
+    put(MeasuredFigure::new("W2", name(0.99), "ms", of_half(&|opened| opened.latencies.ms(0.99)))
+        .target(FigureTarget::AtMost(P99_MS_MAX)));
     for quantile in [0.5, 0.999] {
-        put(Figure::new("W2", name(quantile), "ms", of_half(&|opened| opened.latencies.ms(quantile))));
+        put(MeasuredFigure::new("W2", name(quantile), "ms", of_half(&|opened| opened.latencies.ms(quantile))));
     }
-    put(Figure::new("W2", "of it the pacer's lateness, p50 at half of W1", "ms", of_half(&late)));
+    put(MeasuredFigure::new("W2", "of it the pacer's lateness, p50 at half of W1", "ms", of_half(&late)));
     let node_us = half.iter().map(|ran| ran.node_us).collect();
-    put(Figure::new("W2", "CPU of the node at half of W1", "us/update", node_us));
+    put(MeasuredFigure::new("W2", "CPU of the node at half of W1", "us/update", node_us));
     let gateways_us = half.iter().map(|ran| ran.gateways_us).collect();
-    put(Figure::new("W2", "CPU of ten gateways with the load generator, the same", "us/update", gateways_us));
-    let of_floor = |figure: &dyn Fn(&Floor) -> f64| floor.iter().map(figure).collect::<Vec<f64>>();
-    put(Figure::new("W2", "fdatasync of 4 KiB, p50", "ms", of_floor(&|floor| floor.syncs.ms(0.5))));
+    put(MeasuredFigure::new("W2", "CPU of ten gateways with the load generator, the same", "us/update", gateways_us));
+    let of_floor = |figure: &dyn Fn(&WriteLatencyFloor) -> f64| floor.iter().map(figure).collect::<Vec<f64>>();
+    put(MeasuredFigure::new("W2", "fdatasync of 4 KiB, p50", "ms", of_floor(&|floor| floor.syncs.ms(0.5))));
     // No p99 of an ack is below it.
-    put(Figure::new("W2", "fdatasync of 4 KiB, p99", "ms", of_floor(&|floor| floor.syncs.ms(0.99))));
-    put(Figure::new("W2", "QUIC round trip of 300 B, p50", "ms", of_floor(&|floor| floor.round_trip_ms)));
+    put(MeasuredFigure::new("W2", "fdatasync of 4 KiB, p99", "ms", of_floor(&|floor| floor.syncs.ms(0.99))));
+    put(MeasuredFigure::new("W2", "QUIC round trip of 300 B, p50", "ms", of_floor(&|floor| floor.round_trip_ms)));
 
-    let mut all: Vec<(f64, &Latencies)> = low.iter().take(1).map(|opened| (LOW_PER_S, &opened.latencies)).collect();
+    let mut all: Vec<(f64, &LatencyHistogram)> =
+        low.iter().take(1).map(|opened| (LOW_PER_S, &opened.latencies)).collect();
     all.extend(loads.iter().map(|(_, per_s, ran)| (*per_s, &ran.opened.latencies)));
     let series = |quantile: f64| {
         let points = all.iter().map(|(per_s, latencies)| (*per_s, latencies.ms(quantile))).collect();
-        Series::new(format!("p{}", quantile * 100.0), points)
+        PlotSeries::new(format!("p{}", quantile * 100.0), points)
     };
     bench.plots.push(Plot {
         file: "latency-over-load",
         title: "Latency of the ack over load (open loop, from the intended start)".into(),
-        x: Axis::linear("durable updates a second"),
-        y: Axis::log("milliseconds"),
+        x: PlotAxis::linear("durable updates a second"),
+        y: PlotAxis::log("milliseconds"),
         series: [0.5, 0.99, 0.999].map(series).into(),
     });
 }

@@ -11,16 +11,16 @@ use super::seeded_id;
 /// Cache while writing.
 const CACHE_BYTES: usize = 256 * 1024 * 1024;
 
-pub(super) type Rows<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
+pub(super) type RawRowTable<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
 
 /// Bytes that carry a twin's id, in known places.
 #[derive(Clone, Debug)]
-pub(crate) struct Renamed {
+pub(crate) struct TwinIdTemplate {
     bytes: Vec<u8>,
     places: Vec<usize>,
 }
 
-impl Renamed {
+impl TwinIdTemplate {
     /// Bytes that carry `id` somewhere, or not.
     fn of(bytes: &[u8], id: &str) -> Self {
         let carries = |at: &usize| bytes[*at..].starts_with(id.as_bytes());
@@ -38,14 +38,14 @@ impl Renamed {
 
 /// A row of each template twin, in order of their numbers: what is copied.
 #[derive(Clone, Debug)]
-pub(super) struct Template {
+pub(super) struct TemplateTwinRows {
     pub(super) table: String,
-    pub(super) rows: Vec<(Renamed, Renamed)>,
+    pub(super) rows: Vec<(TwinIdTemplate, TwinIdTemplate)>,
 }
 
 /// Copies the rows of twins `0..count` for the numbers `count..twins`, twin `n % count` being the model of twin `n`; says what
 /// it copied.
-pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<Template>> {
+pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<TemplateTwinRows>> {
     let file = ChecksummedFile::at(file).context("the node's state file")?;
     let db = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file)?;
     let templates = templates(&db, count)?;
@@ -60,7 +60,7 @@ pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<Te
         txn.set_durability(Durability::Immediate)?;
         txn.set_quick_repair(true);
         {
-            let mut table = txn.open_table(Rows::new(&template.table))?;
+            let mut table = txn.open_table(RawRowTable::new(&template.table))?;
             for number in count..twins {
                 let id = seeded_id(number);
                 let (key, value) = &mut template.rows[(number % count) as usize];
@@ -72,21 +72,21 @@ pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<Te
     Ok(templates)
 }
 
-fn templates(db: &Database, count: u64) -> anyhow::Result<Vec<Template>> {
+fn templates(db: &Database, count: u64) -> anyhow::Result<Vec<TemplateTwinRows>> {
     let ids: Vec<String> = (0..count).map(seeded_id).collect();
     let read = db.begin_read()?;
     let mut templates = Vec::new();
     for table in read.list_tables()? {
         let name = table.name().to_owned();
         // Tables of other types hold no rows of twins.
-        let Ok(rows) = read.open_table(Rows::new(&name)) else { continue };
+        let Ok(rows) = read.open_table(RawRowTable::new(&name)) else { continue };
         // A family may have several rows of a twin: the first of each makes one template, the second the next.
-        let mut of_twin: Vec<Vec<(Renamed, Renamed)>> = vec![Vec::new(); ids.len()];
+        let mut of_twin: Vec<Vec<(TwinIdTemplate, TwinIdTemplate)>> = vec![Vec::new(); ids.len()];
         for row in rows.iter()? {
             let (key, value) = row?;
             let named = |id: &&String| key.value().windows(id.len()).any(|window| window == id.as_bytes());
             if let Some((at, id)) = ids.iter().enumerate().find(|(_, id)| named(id)) {
-                of_twin[at].push((Renamed::of(key.value(), id), Renamed::of(value.value(), id)));
+                of_twin[at].push((TwinIdTemplate::of(key.value(), id), TwinIdTemplate::of(value.value(), id)));
             }
         }
         let rows_each = of_twin.first().map_or(0, Vec::len);
@@ -95,7 +95,7 @@ fn templates(db: &Database, count: u64) -> anyhow::Result<Vec<Template>> {
         }
         for at in 0..rows_each {
             let rows = of_twin.iter().map(|rows| rows[at].clone()).collect();
-            templates.push(Template { table: name.clone(), rows });
+            templates.push(TemplateTwinRows { table: name.clone(), rows });
         }
     }
     Ok(templates)
@@ -109,6 +109,6 @@ mod tests {
     fn every_occurrence_of_the_id_is_renamed() {
         let bytes = [b"a\0", seeded_id(3).as_bytes(), b"b", seeded_id(3).as_bytes()].concat();
         let wanted = [b"a\0", seeded_id(77).as_bytes(), b"b", seeded_id(77).as_bytes()].concat();
-        assert_eq!(Renamed::of(&bytes, &seeded_id(3)).to(&seeded_id(77)), wanted);
+        assert_eq!(TwinIdTemplate::of(&bytes, &seeded_id(3)).to(&seeded_id(77)), wanted);
     }
 }

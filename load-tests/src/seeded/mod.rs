@@ -5,7 +5,7 @@
 //!   release writes, at millions a minute. The file is denser than one that grew row by row.
 //! - [`SeededTwins`] knows what was seeded: the sessions that may report these twins (`reports`), and the rows themselves, for a
 //!   baseline that writes them without a node.
-//! - [`Shuffled`] is an order of them that is none.
+//! - [`SeededPermutation`] is an order of them that is none.
 
 mod copy;
 mod reports;
@@ -14,7 +14,7 @@ mod shuffled;
 
 pub(crate) use reports::reporters;
 pub(crate) use seed::{SEEDERS, SeededTwins, seed};
-pub(crate) use shuffled::Shuffled;
+pub(crate) use shuffled::SeededPermutation;
 
 /// The id of a seeded twin. All have the same length, and rise with the number.
 pub(crate) fn seeded_id(number: u64) -> String {

@@ -22,9 +22,9 @@ use twin_transports::frames::batch::{BatchAck, StateBatch, StateMessage, WireBod
 
 use super::seed::{STAY, SeededTwins, run_of};
 use super::{SEEDERS, seeded_id};
-use crate::document::{Documents, PREPARED};
-use crate::hand_session::HandSession;
-use crate::measure::Client;
+use crate::document::{PREPARED, ReportDocuments};
+use crate::hand_session::RawGatewaySession;
+use crate::measure::ClosedLoopClient;
 use crate::node_process::NodeSpec;
 
 /// How long a report that is refused for want of room is sent again.
@@ -37,7 +37,7 @@ pub(super) struct ReportBodies {
 }
 
 impl ReportBodies {
-    pub(super) fn of(documents: &Documents) -> Arc<Self> {
+    pub(super) fn of(documents: &ReportDocuments) -> Arc<Self> {
         let mut paths: Vec<Path> = Vec::new();
         let mut bodies = Vec::new();
         for number in 0..PREPARED as u64 {
@@ -78,7 +78,11 @@ impl ReportBodies {
 }
 
 /// Reports these twins over a stream of their own, and waits for the ack.
-pub(super) async fn report(session: &HandSession, bodies: &ReportBodies, twins: &[(u64, Seq)]) -> anyhow::Result<()> {
+pub(super) async fn report(
+    session: &RawGatewaySession,
+    bodies: &ReportBodies,
+    twins: &[(u64, Seq)],
+) -> anyhow::Result<()> {
     let (mut writer, mut reader) = session.state_stream().await?;
     writer.send(bodies.batch(1, twins)?).await?;
     match reader.next().await? {
@@ -88,19 +92,19 @@ pub(super) async fn report(session: &HandSession, bodies: &ReportBodies, twins: 
 }
 
 /// The state stream of one seeding gateway, shared by those who report over it.
-struct Uplink {
+struct SharedStateStream {
     writer: tokio::sync::Mutex<(FrameWriter<SendStream>, u64)>,
     waiting: Mutex<HashMap<u64, oneshot::Sender<BatchAck>>>,
-    _session: HandSession,
+    _session: RawGatewaySession,
     _endpoint: Endpoint,
 }
 
-impl Uplink {
+impl SharedStateStream {
     async fn open(node: std::net::SocketAddr, twins: &SeededTwins, seeder: u64) -> anyhow::Result<Arc<Self>> {
         let endpoint = client_endpoint(node)?;
         let credentials = &twins.credentials[seeder as usize];
         let agent = format!("seeding/{seeder}");
-        let session = HandSession::open(&endpoint, node, credentials, run_of(seeder), agent).await?;
+        let session = RawGatewaySession::open(&endpoint, node, credentials, run_of(seeder), agent).await?;
         let (writer, mut reader) = session.state_stream().await?;
         let writer = tokio::sync::Mutex::new((writer, 0));
         let uplink = Arc::new(Self { writer, waiting: Mutex::default(), _session: session, _endpoint: endpoint });
@@ -135,8 +139,8 @@ impl Uplink {
 }
 
 /// A client that reports for any twin in a closed loop.
-pub(crate) struct WideReporter {
-    uplink: Arc<Uplink>,
+pub(crate) struct SeededTwinReporter {
+    uplink: Arc<SharedStateStream>,
     twins: Arc<SeededTwins>,
     bodies: Arc<ReportBodies>,
     seeder: u64,
@@ -148,16 +152,16 @@ pub(crate) struct WideReporter {
 pub(crate) async fn reporters(
     spec: &NodeSpec,
     twins: &Arc<SeededTwins>,
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
     batch: u32,
     in_flight: u32,
-) -> anyhow::Result<Vec<WideReporter>> {
+) -> anyhow::Result<Vec<SeededTwinReporter>> {
     let bodies = ReportBodies::of(documents);
     let mut reporters = Vec::new();
     let batch = batch.min(in_flight);
     for seeder in 0..twins.credentials.len() as u64 {
-        let uplink = Uplink::open(spec.quic, twins, seeder).await?;
-        reporters.extend((0..(in_flight / batch).max(1)).map(|_| WideReporter {
+        let uplink = SharedStateStream::open(spec.quic, twins, seeder).await?;
+        reporters.extend((0..(in_flight / batch).max(1)).map(|_| SeededTwinReporter {
             uplink: Arc::clone(&uplink),
             twins: Arc::clone(twins),
             bodies: Arc::clone(&bodies),
@@ -168,7 +172,7 @@ pub(crate) async fn reporters(
     Ok(reporters)
 }
 
-impl Client for WideReporter {
+impl ClosedLoopClient for SeededTwinReporter {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let mut open: Vec<_> = (0..self.batch).map(|_| self.twins.next_of(self.seeder)).collect();
         let until = tokio::time::Instant::now() + PATIENCE;

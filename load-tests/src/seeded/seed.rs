@@ -10,11 +10,11 @@ use twin_gateway::Credentials;
 use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::device::AttachItem;
 
-use super::copy::{Renamed, Rows, Template, copy};
+use super::copy::{RawRowTable, TemplateTwinRows, TwinIdTemplate, copy};
 use super::reports::{ReportBodies, report};
-use super::{Shuffled, seeded_id};
-use crate::document::Documents;
-use crate::hand_session::{HandSession, Run};
+use super::{SeededPermutation, seeded_id};
+use crate::document::ReportDocuments;
+use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
 use crate::node_process::NodeSpec;
 
 /// Gateways that seed: twin `n` belongs to that of number `n % SEEDERS`. As many as make the load elsewhere.
@@ -31,16 +31,16 @@ pub(crate) struct SeededTwins {
     /// The credentials of each gateway, by its number.
     pub(super) credentials: Vec<Credentials>,
     /// The twins' hot rows as seeded.
-    hot: Vec<(Renamed, Renamed)>,
+    hot: Vec<(TwinIdTemplate, TwinIdTemplate)>,
     /// By gateway: in which order its twins are reported, and the place of the next.
-    orders: Vec<(Shuffled, AtomicU64)>,
+    orders: Vec<(SeededPermutation, AtomicU64)>,
 }
 
 /// The fixed identity of the gateway with this number, so that the node takes every connection for the same boot.
-pub(super) fn run_of(seeder: u64) -> Run {
+pub(super) fn run_of(seeder: u64) -> GatewayBootIdentity {
     let mut bytes = *b"seeding-gateway-";
     bytes[15] = seeder as u8;
-    Run { outbox: OutboxId(bytes), boot: STAY.boot, boot_nonce: bytes }
+    GatewayBootIdentity { outbox: OutboxId(bytes), boot: STAY.boot, boot_nonce: bytes }
 }
 
 impl SeededTwins {
@@ -69,8 +69,8 @@ impl SeededTwins {
     }
 
     /// The table of the hot rows.
-    pub(crate) fn hot_table() -> Rows<'static> {
-        Rows::new(HOT_TABLE)
+    pub(crate) fn hot_table() -> RawRowTable<'static> {
+        RawRowTable::new(HOT_TABLE)
     }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn seed(
     spec: &mut NodeSpec,
     site: &str,
     twins: u64,
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
 ) -> anyhow::Result<SeededTwins> {
     let node = spec.start()?;
     let rest = spec.rest()?;
@@ -103,9 +103,9 @@ pub(crate) fn seed(
     })?;
     node.stop()?;
     let copied = if twins > SEEDERS { copy(&spec.data_dir.join("state.redb"), SEEDERS, twins)? } else { Vec::new() };
-    let hot = copied.into_iter().find(|template| template.table == HOT_TABLE).map(|Template { rows, .. }| rows);
+    let hot = copied.into_iter().find(|template| template.table == HOT_TABLE).map(|TemplateTwinRows { rows, .. }| rows);
     // Each gateway its own order: neighbours on the disk must not come at the same time.
-    let of_gateway = |seeder| Shuffled::of((twins + SEEDERS - 1 - seeder) / SEEDERS, seeder);
+    let of_gateway = |seeder| SeededPermutation::of((twins + SEEDERS - 1 - seeder) / SEEDERS, seeder);
     let orders = (0..SEEDERS.min(twins)).map(|seeder| (of_gateway(seeder), AtomicU64::new(0))).collect();
     Ok(SeededTwins { credentials, hot: hot.unwrap_or_default(), orders })
 }
@@ -115,11 +115,11 @@ async fn register(
     spec: &NodeSpec,
     seeder: u64,
     credentials: &Credentials,
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
 ) -> anyhow::Result<()> {
     let endpoint = client_endpoint(spec.quic)?;
     let agent = format!("seeding/{seeder}");
-    let mut session = HandSession::open(&endpoint, spec.quic, credentials, run_of(seeder), agent).await?;
+    let mut session = RawGatewaySession::open(&endpoint, spec.quic, credentials, run_of(seeder), agent).await?;
     let twin = TwinId::new(&seeded_id(seeder))?;
     let item = AttachItem { twin, stay: STAY, saw: AttachmentNo::default(), knows: Version::default() };
     session.attach(vec![item]).await?;

@@ -5,13 +5,13 @@ const ROUNDS: u64 = 4;
 
 /// A permutation of `0..len` that looks random, and is the same each time for the same seed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shuffled {
+pub(crate) struct SeededPermutation {
     len: u64,
     half_bits: u32,
     seed: u64,
 }
 
-impl Shuffled {
+impl SeededPermutation {
     pub(crate) fn of(len: u64, seed: u64) -> Self {
         // Two halves of so many bits hold every number, and less than four times as many.
         let half_bits = (64 - len.saturating_sub(1).leading_zeros()).div_ceil(2).max(1);
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn each_number_comes_once() {
         for len in [1, 2, 3, 10, 1000, 4097] {
-            let shuffled = Shuffled::of(len, 7);
+            let shuffled = SeededPermutation::of(len, 7);
             let mut seen: Vec<u64> = (0..len).map(|place| shuffled.at(place)).collect();
             seen.sort_unstable();
             assert!(seen.into_iter().eq(0..len), "of {len}");
@@ -70,13 +70,13 @@ mod tests {
 
     #[test]
     fn another_seed_is_another_order() {
-        let (one, other) = (Shuffled::of(1_000_000, 1), Shuffled::of(1_000_000, 2));
+        let (one, other) = (SeededPermutation::of(1_000_000, 1), SeededPermutation::of(1_000_000, 2));
         assert!((0..100).filter(|place| one.at(*place) == other.at(*place)).count() < 3);
     }
 
     #[test]
     fn a_stretch_is_spread_over_all_and_not_evenly() {
-        let shuffled = Shuffled::of(1_000_000, 7);
+        let shuffled = SeededPermutation::of(1_000_000, 7);
         let mut tenths = [0; 10];
         let mut hundredths = [0_u32; 100];
         for place in 0..1000 {

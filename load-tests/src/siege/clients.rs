@@ -11,10 +11,10 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
 
 use super::PATIENCE;
-use super::node::Node;
-use crate::bench::Bench;
-use crate::measure::Latencies;
-use crate::output::{Figure, Target};
+use super::node::BesiegedNode;
+use crate::bench::BenchmarkContext;
+use crate::measure::LatencyHistogram;
+use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Longest that one answer shall take under a siege, and half of them, in milliseconds. Attackers, node and clients share the machine's
 /// cores; alone it is some milliseconds.
@@ -29,24 +29,24 @@ const READ: &str = "read";
 
 /// The state that both clients share with the siege.
 #[derive(Default)]
-struct Shared {
+struct LegitimateClientState {
     stop: AtomicBool,
     acks: AtomicU64,
     answers: AtomicU64,
 }
 
 /// Both, while they go on.
-pub(super) struct Clients {
-    shared: Arc<Shared>,
-    gateway: JoinHandle<anyhow::Result<Latencies>>,
+pub(super) struct LegitimateClients {
+    shared: Arc<LegitimateClientState>,
+    gateway: JoinHandle<anyhow::Result<LatencyHistogram>>,
     /// The name of the client that is not the gateway.
     name: &'static str,
     /// And how often it was cut before it had an answer.
-    client: JoinHandle<anyhow::Result<(Latencies, u32)>>,
+    client: JoinHandle<anyhow::Result<(LatencyHistogram, u32)>>,
 }
 
 /// A new gateway opens, reports once and leaves; how long until its report was acked.
-pub(super) fn report_once(node: &Node, name: &str) -> anyhow::Result<Duration> {
+pub(super) fn report_once(node: &BesiegedNode, name: &str) -> anyhow::Result<Duration> {
     let credentials = node.credentials(name)?;
     let begun = Instant::now();
     runtime()?.block_on(async {
@@ -64,9 +64,9 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-impl Clients {
+impl LegitimateClients {
     /// With a client that reads by REST.
-    pub(super) fn begin(node: &Node) -> anyhow::Result<Self> {
+    pub(super) fn begin(node: &BesiegedNode) -> anyhow::Result<Self> {
         report_once(node, READ)?;
         let door = node.door.clone();
         let read = move || {
@@ -79,12 +79,12 @@ impl Clients {
 
     /// With a client of this name that asks for something, and has its answer when that returns.
     pub(super) fn begin_with(
-        node: &Node,
+        node: &BesiegedNode,
         name: &'static str,
         ask: impl FnMut() -> anyhow::Result<()> + Send + 'static,
     ) -> anyhow::Result<Self> {
         let (credentials, quic, shared) =
-            (node.credentials("gateway")?, node.quic.to_string(), Arc::new(Shared::default()));
+            (node.credentials("gateway")?, node.quic.to_string(), Arc::new(LegitimateClientState::default()));
         let sharing = Arc::clone(&shared);
         let gateway = std::thread::spawn(move || report(credentials, quic, &sharing));
         let sharing = Arc::clone(&shared);
@@ -106,7 +106,7 @@ impl Clients {
 
     /// Stops both; what they were answered. `among`: the attackers come from their address, and until the node has read a request the
     /// client may be one of them and be cut with them.
-    pub(super) fn end(self, bench: &mut Bench, siege: &'static str, among: bool) -> anyhow::Result<()> {
+    pub(super) fn end(self, bench: &mut BenchmarkContext, siege: &'static str, among: bool) -> anyhow::Result<()> {
         self.shared.stop.store(true, Ordering::Relaxed);
         let panicked = |_| anyhow!("a client panicked");
         let acks = self.gateway.join().map_err(panicked)?.context("the gateway")?;
@@ -114,24 +114,24 @@ impl Clients {
         let (answers, cut) = self.client.join().map_err(panicked)?.context(name)?;
         for (who, took) in [("gateway", acks), (name, answers)] {
             let figure = |what: &str, quantile, target| {
-                Figure::once(siege, format!("{who}: {what} answer"), "ms", took.ms(quantile))
-                    .target(Target::AtMost(target))
+                MeasuredFigure::once(siege, format!("{who}: {what} answer"), "ms", took.ms(quantile))
+                    .target(FigureTarget::AtMost(target))
             };
             bench.figures.push(figure("median", 0.5, MEDIAN_MS_MAX).note(format!("of {}", took.count())));
             bench.figures.push(figure("slowest", 1.0, EACH_MS_MAX));
         }
-        let cut = Figure::once(siege, format!("{name}: times that it was cut"), "", f64::from(cut));
-        bench.figures.push(if among { cut } else { cut.target(Target::AtMost(0.0)) });
+        let cut = MeasuredFigure::once(siege, format!("{name}: times that it was cut"), "", f64::from(cut));
+        bench.figures.push(if among { cut } else { cut.target(FigureTarget::AtMost(0.0)) });
         Ok(())
     }
 }
 
-fn report(credentials: Credentials, quic: String, shared: &Shared) -> anyhow::Result<Latencies> {
+fn report(credentials: Credentials, quic: String, shared: &LegitimateClientState) -> anyhow::Result<LatencyHistogram> {
     runtime()?.block_on(async {
         let state = tempfile::tempdir()?;
         let gateway = Gateway::open(Options::new(quic, credentials, state.path()))?;
         let device = TwinId::new("reports")?;
-        let mut took = Latencies::default();
+        let mut took = LatencyHistogram::default();
         while !shared.stop.load(Ordering::Relaxed) {
             let begun = Instant::now();
             let receipt = gateway.report(&device, &json!({"n": took.count()})).await?;
@@ -145,8 +145,11 @@ fn report(credentials: Credentials, quic: String, shared: &Shared) -> anyhow::Re
     })
 }
 
-fn ask_on(mut ask: impl FnMut() -> anyhow::Result<()>, shared: &Shared) -> anyhow::Result<(Latencies, u32)> {
-    let (mut took, mut cut) = (Latencies::default(), 0);
+fn ask_on(
+    mut ask: impl FnMut() -> anyhow::Result<()>,
+    shared: &LegitimateClientState,
+) -> anyhow::Result<(LatencyHistogram, u32)> {
+    let (mut took, mut cut) = (LatencyHistogram::default(), 0);
     while !shared.stop.load(Ordering::Relaxed) {
         let begun = Instant::now();
         while let Err(error) = ask() {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::clients::Clients;
-use super::watched::Watched;
-use super::{PATIENCE, Scale};
+use super::clients::LegitimateClients;
+use super::watched::SiegeResourceMonitor;
+use super::{PATIENCE, SiegeSize};
 
 /// A stranger that was cut comes again after this: all 10,000 of them together a thousand times a second.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
@@ -21,12 +21,12 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts the strangers that were connected once.
 #[derive(Clone)]
-pub(super) struct Arrival {
+pub(super) struct AttackerConnectCounter {
     all: Arc<AtomicUsize>,
     before: Arc<AtomicBool>,
 }
 
-impl Arrival {
+impl AttackerConnectCounter {
     /// Counts this member of the crowd as connected, the first time only.
     pub(super) fn connected(&self) {
         if !self.before.swap(true, Ordering::Relaxed) {
@@ -37,10 +37,10 @@ impl Arrival {
 
 /// So many come, and go on for a while when each of them was connected. `over` is called at the end, with all of them there.
 pub(super) fn besieged_by<F, T>(
-    scale: Scale,
-    clients: &Clients,
-    watched: &mut Watched,
-    behave: impl Fn(usize, Arrival) -> F + Clone + Send + 'static,
+    scale: SiegeSize,
+    clients: &LegitimateClients,
+    watched: &mut SiegeResourceMonitor,
+    behave: impl Fn(usize, AttackerConnectCounter) -> F + Clone + Send + 'static,
     over: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T>
 where
@@ -50,7 +50,7 @@ where
     runtime.block_on(async {
         let all = Arc::new(AtomicUsize::new(0));
         for number in 0..scale.attackers {
-            let arrival = Arrival { all: Arc::clone(&all), before: Arc::default() };
+            let arrival = AttackerConnectCounter { all: Arc::clone(&all), before: Arc::default() };
             let behave = behave.clone();
             tokio::spawn(async move {
                 loop {

@@ -8,13 +8,13 @@ use anyhow::ensure;
 use twin_transports::endpoint::quic_client_config;
 use twin_transports::tls::SERVER_NAME;
 
-use super::clients::{Clients, report_once};
+use super::clients::{LegitimateClients, report_once};
 use super::handshakes::tell_refused;
-use super::node::Node;
-use super::watched::Watched;
-use super::{HOSTILE, PATIENCE, Scale};
-use crate::bench::Bench;
-use crate::output::{Figure, Target};
+use super::node::BesiegedNode;
+use super::watched::SiegeResourceMonitor;
+use super::{HOSTILE, PATIENCE, SiegeSize};
+use crate::bench::BenchmarkContext;
+use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Different packets, which are sent again and again.
 const PACKETS: usize = 1_000;
@@ -46,12 +46,12 @@ fn first_packets(count: usize, ca_pem: &str) -> anyhow::Result<Vec<Vec<u8>>> {
 }
 
 /// A flood of them, as fast as this machine sends.
-pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "first-packets";
-    let node = Node::start(bench)?;
+    let node = BesiegedNode::start(bench)?;
     let packets = first_packets(PACKETS, &node.ca_pem)?;
-    let clients = Clients::begin(&node)?;
-    let mut watched = Watched::begin(&node)?;
+    let clients = LegitimateClients::begin(&node)?;
+    let mut watched = SiegeResourceMonitor::begin(&node)?;
     let (before, begun) = (clients.answered(), Instant::now());
     let (mut sent, mut dropped, mut newcomer) = (0, 0.0, None);
     let flood = scale.attackers * PACKETS_OF_AN_ATTACKER;
@@ -78,10 +78,11 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
         ensure!(over.elapsed() < PATIENCE, "the flood is over, and those with credentials have no answers");
         std::thread::sleep(PAUSE);
     }
-    bench.figures.push(Figure::once(SIEGE, "first packets", "", sent as f64));
-    bench
-        .figures
-        .push(Figure::once(SIEGE, "first packets that were dropped unread", "", dropped).target(Target::AtLeast(1.0)));
+    bench.figures.push(MeasuredFigure::once(SIEGE, "first packets", "", sent as f64));
+    bench.figures.push(
+        MeasuredFigure::once(SIEGE, "first packets that were dropped unread", "", dropped)
+            .target(FigureTarget::AtLeast(1.0)),
+    );
     tell_refused(bench, SIEGE, &node, newcomer.unwrap_or_default())?;
     clients.end(bench, SIEGE, false)?;
     seen.tell(bench, SIEGE)

@@ -9,12 +9,12 @@ use twin_transports::endpoint::quic_client_config;
 use twin_transports::limits::UNAUTHENTICATED_MAX;
 use twin_transports::tls::SERVER_NAME;
 
-use super::clients::{Clients, report_once};
-use super::node::Node;
-use super::watched::Watched;
-use super::{HOSTILE, PATIENCE, Scale};
-use crate::bench::Bench;
-use crate::output::{Figure, Target};
+use super::clients::{LegitimateClients, report_once};
+use super::node::BesiegedNode;
+use super::watched::SiegeResourceMonitor;
+use super::{HOSTILE, PATIENCE, SiegeSize};
+use crate::bench::BenchmarkContext;
+use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Places of those that have not authenticated that one host may have: three quarters.
 const PLACES_OF_A_HOST: usize = UNAUTHENTICATED_MAX / 4 * 3;
@@ -57,11 +57,11 @@ async fn connect_all(
 }
 
 /// As many handshakes as there are attackers.
-pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "handshakes";
-    let node = Node::start(bench)?;
-    let clients = Clients::begin(&node)?;
-    let mut watched = Watched::begin(&node)?;
+    let node = BesiegedNode::start(bench)?;
+    let clients = LegitimateClients::begin(&node)?;
+    let mut watched = SiegeResourceMonitor::begin(&node)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let tried = Arc::new(AtomicUsize::default());
     let attack = runtime.spawn(connect_all(node.quic, node.ca_pem.clone(), scale.attackers, Arc::clone(&tried)));
@@ -89,7 +89,7 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
     };
     tell_refused(bench, SIEGE, &node, newcomer)?;
     let most = (PLACES_OF_A_HOST + CONNECTIONS_OF_OTHERS) as f64;
-    let open = Figure::once(SIEGE, "connections at a time", "", most_open).target(Target::AtMost(most));
+    let open = MeasuredFigure::once(SIEGE, "connections at a time", "", most_open).target(FigureTarget::AtMost(most));
     bench.figures.push(open);
     clients.end(bench, SIEGE, false)?;
     drop(runtime);
@@ -98,18 +98,19 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
 
 /// Adds figures on how the node treated strangers, and how long a gateway that came in the middle waited for its first ack.
 pub(super) fn tell_refused(
-    bench: &mut Bench,
+    bench: &mut BenchmarkContext,
     siege: &'static str,
-    node: &Node,
+    node: &BesiegedNode,
     newcomer: Duration,
 ) -> anyhow::Result<()> {
     let retried = node.metric("twinmesh_quic_retries_total")?;
     bench.figures.push(
-        Figure::once(siege, "strangers that had to show their address", "", retried).target(Target::AtLeast(1.0)),
+        MeasuredFigure::once(siege, "strangers that had to show their address", "", retried)
+            .target(FigureTarget::AtLeast(1.0)),
     );
     let refused = node.metric("twinmesh_sessions_refused_total")?;
-    bench.figures.push(Figure::once(siege, "strangers that were refused", "", refused));
-    let newcomer = Figure::once(siege, "first ack of a new gateway", "s", newcomer.as_secs_f64());
-    bench.figures.push(newcomer.target(Target::AtMost(20.0)));
+    bench.figures.push(MeasuredFigure::once(siege, "strangers that were refused", "", refused));
+    let newcomer = MeasuredFigure::once(siege, "first ack of a new gateway", "s", newcomer.as_secs_f64());
+    bench.figures.push(newcomer.target(FigureTarget::AtMost(20.0)));
     Ok(())
 }

@@ -36,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 /// How large a siege is.
 #[derive(Clone, Copy, Debug)]
-struct Scale {
+struct SiegeSize {
     /// Attackers: connections at a time over TCP, handshakes in all over QUIC.
     attackers: usize,
     /// How long it goes on at least once all of them were there.

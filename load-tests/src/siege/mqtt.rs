@@ -7,17 +7,17 @@ use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 use twin_mqtt::limits::{UNAUTHENTICATED_MAX, WAITING_MAX};
 
-use super::clients::Clients;
-use super::crowd::{Arrival, besieged_by};
-use super::node::Node;
+use super::clients::LegitimateClients;
+use super::crowd::{AttackerConnectCounter, besieged_by};
+use super::node::BesiegedNode;
 use super::one_host::besieged_by_one_host;
-use super::watched::Watched;
-use super::{HOSTILE, Scale};
-use crate::bench::Bench;
+use super::watched::SiegeResourceMonitor;
+use super::{HOSTILE, SiegeSize};
+use crate::bench::BenchmarkContext;
 use crate::measure::procfs::open_files;
-use crate::mqtt::device::{Broker, Device};
+use crate::mqtt::device::{BrokerEndpoint, MqttDevice};
 use crate::mqtt::node::trusted;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::stage::SITE;
 
 /// The device that has a key.
@@ -26,8 +26,8 @@ const DEVICE: &str = "device";
 const OTHER_FILES: usize = 50;
 
 /// A node, the way to its listener, and a device that signs in there anew for each of its reports.
-fn begin(bench: &mut Bench) -> anyhow::Result<(Node, Broker, Clients)> {
-    let node = Node::start_with_mqtt(bench)?;
+fn begin(bench: &mut BenchmarkContext) -> anyhow::Result<(BesiegedNode, BrokerEndpoint, LegitimateClients)> {
+    let node = BesiegedNode::start_with_mqtt(bench)?;
     let broker = trusted(node.mqtt.context("the node speaks no MQTT")?, &node.ca_pem)?;
     let (status, made) =
         node.door.ask("POST", &format!("sites/{SITE}/mqtt-devices"), Some(&json!({ "id": DEVICE })))?;
@@ -37,23 +37,23 @@ fn begin(bench: &mut Bench) -> anyhow::Result<(Node, Broker, Clients)> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let report = move || {
         runtime.block_on(async {
-            let mut device = Device::connect(&signs_in, DEVICE, &key).await?;
+            let mut device = MqttDevice::connect(&signs_in, DEVICE, &key).await?;
             device.publish(&format!("twins/{DEVICE}/reported"), r#"{"n":1}"#).await
         })
     };
-    let clients = Clients::begin_with(&node, "MQTT device", report)?;
+    let clients = LegitimateClients::begin_with(&node, "MQTT device", report)?;
     Ok((node, broker, clients))
 }
 
 /// Plays an unauthenticated client on a connection, until the node closes it.
-async fn behave(number: usize, broker: Broker, arrival: Arrival) -> io::Result<()> {
+async fn behave(number: usize, broker: BrokerEndpoint, arrival: AttackerConnectCounter) -> io::Result<()> {
     let mut stream = broker.reach(HOSTILE).await?;
     arrival.connected();
     match number % 8 {
         // Agrees on TLS, and says nothing more.
         0..3 => _ = broker.agree(stream).await?.read(&mut [0]).await?,
         // Has no credentials that hold, and may get an answer that says so.
-        3..6 => _ = Device::sign_in(broker.agree(stream).await?, DEVICE, "a guess").await,
+        3..6 => _ = MqttDevice::sign_in(broker.agree(stream).await?, DEVICE, "a guess").await,
         // Says nothing at all.
         _ => _ = stream.read(&mut [0]).await?,
     }
@@ -61,10 +61,10 @@ async fn behave(number: usize, broker: Broker, arrival: Arrival) -> io::Result<(
 }
 
 /// A crowd that does not sign in.
-pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "mqtt";
     let (node, broker, clients) = begin(bench)?;
-    let (before, mut watched) = (open_files(node.process.pid())?, Watched::begin(&node)?);
+    let (before, mut watched) = (open_files(node.process.pid())?, SiegeResourceMonitor::begin(&node)?);
     let behave = move |number, arrival| behave(number, broker.clone(), arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node, before))?;
     let seen = watched.end()?;
@@ -74,10 +74,10 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
 }
 
 /// Runs the siege in which one host connects endlessly.
-pub(super) fn besiege_by_one_host(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "mqtt-connects";
     let (node, broker, clients) = begin(bench)?;
-    let (before, watched) = (open_files(node.process.pid())?, Watched::begin(&node)?);
+    let (before, watched) = (open_files(node.process.pid())?, SiegeResourceMonitor::begin(&node)?);
     let (kept, seen) = besieged_by_one_host(scale, broker.addr, &clients, watched, || kept(&node, before))?;
     tell(bench, SIEGE, kept);
     clients.end(bench, SIEGE, false)?;
@@ -85,13 +85,15 @@ pub(super) fn besiege_by_one_host(bench: &mut Bench, scale: Scale) -> anyhow::Re
 }
 
 /// Strangers that the node keeps, and those that it has cut to make room.
-fn kept(node: &Node, files_before: u64) -> anyhow::Result<(f64, f64)> {
+fn kept(node: &BesiegedNode, files_before: u64) -> anyhow::Result<(f64, f64)> {
     let files = open_files(node.process.pid())?.saturating_sub(files_before);
     Ok((files as f64, node.metric("twinmesh_mqtt_refused_total{reason=\"crowded\"}")?))
 }
 
-fn tell(bench: &mut Bench, siege: &'static str, (kept, cut): (f64, f64)) {
-    let most = Target::AtMost((UNAUTHENTICATED_MAX + WAITING_MAX + OTHER_FILES) as f64);
-    bench.figures.push(Figure::once(siege, "strangers that are kept", "", kept).target(most));
-    bench.figures.push(Figure::once(siege, "strangers that were cut", "", cut).target(Target::AtLeast(1.0)));
+fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64)) {
+    let most = FigureTarget::AtMost((UNAUTHENTICATED_MAX + WAITING_MAX + OTHER_FILES) as f64);
+    bench.figures.push(MeasuredFigure::once(siege, "strangers that are kept", "", kept).target(most));
+    bench
+        .figures
+        .push(MeasuredFigure::once(siege, "strangers that were cut", "", cut).target(FigureTarget::AtLeast(1.0)));
 }

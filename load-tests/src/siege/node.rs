@@ -12,39 +12,39 @@ use twin_gateway::Credentials;
 use twin_transports::tls::{SERVER_NAME, client_config};
 
 use super::PATIENCE;
-use crate::bench::Bench;
+use crate::bench::BenchmarkContext;
 use crate::node_process::NodeProcess;
-use crate::rest::Metrics;
+use crate::rest::MetricsSnapshot;
 use crate::stage::SITE;
 
 /// A running node.
-pub(super) struct Node {
+pub(super) struct BesiegedNode {
     pub(super) process: NodeProcess,
     pub(super) quic: SocketAddr,
     /// `None`: it speaks no MQTT.
     pub(super) mqtt: Option<SocketAddr>,
     /// The CA certificate that gateways trust.
     pub(super) ca_pem: String,
-    pub(super) door: Door,
+    pub(super) door: RestEndpoint,
 }
 
-impl Node {
+impl BesiegedNode {
     /// Starts a node whose REST listens on loopback only.
-    pub(super) fn start(bench: &mut Bench) -> anyhow::Result<Self> {
+    pub(super) fn start(bench: &mut BenchmarkContext) -> anyhow::Result<Self> {
         Self::start_at(bench, [127, 0, 0, 1], None)
     }
 
     /// Starts a node on loopback that also serves MQTT devices.
-    pub(super) fn start_with_mqtt(bench: &mut Bench) -> anyhow::Result<Self> {
+    pub(super) fn start_with_mqtt(bench: &mut BenchmarkContext) -> anyhow::Result<Self> {
         Self::start_at(bench, [127, 0, 0, 1], Some(([127, 0, 0, 1], 0).into()))
     }
 
     /// Starts a node whose REST listens on all addresses, and so speaks TLS.
-    pub(super) fn start_beyond_loopback(bench: &mut Bench) -> anyhow::Result<Self> {
+    pub(super) fn start_beyond_loopback(bench: &mut BenchmarkContext) -> anyhow::Result<Self> {
         Self::start_at(bench, [0, 0, 0, 0], None)
     }
 
-    fn start_at(bench: &mut Bench, http: [u8; 4], mqtt: Option<SocketAddr>) -> anyhow::Result<Self> {
+    fn start_at(bench: &mut BenchmarkContext, http: [u8; 4], mqtt: Option<SocketAddr>) -> anyhow::Result<Self> {
         let mut spec = bench.node()?;
         (spec.http, spec.mqtt) = ((http, 0).into(), mqtt);
         let process = spec.start()?;
@@ -58,7 +58,7 @@ impl Node {
             Some(Arc::new(config))
         };
         let addr = SocketAddr::from(([127, 0, 0, 1], spec.http.port()));
-        let door = Door { addr, tls, token };
+        let door = RestEndpoint { addr, tls, token };
         let (status, answer) = door.ask("PUT", &format!("sites/{SITE}"), Some(&json!({"enrolment": "open"})))?;
         ensure!(status < 300, "a site is refused: {status}: {answer}");
         Ok(Self { process, quic: spec.quic, mqtt: spec.mqtt, ca_pem, door })
@@ -75,25 +75,25 @@ impl Node {
     /// The sum of a metric in `/metrics` over all its labels.
     pub(super) fn metric(&self, name: &str) -> anyhow::Result<f64> {
         let (_, text) = self.door.exchange("GET", "/metrics", None)?;
-        Ok(Metrics::new(text).sum(name))
+        Ok(MetricsSnapshot::new(text).sum(name))
     }
 }
 
 /// A connection.
-pub(super) trait Duplex: Read + Write {}
-impl<T: Read + Write> Duplex for T {}
+pub(super) trait DuplexStream: Read + Write {}
+impl<T: Read + Write> DuplexStream for T {}
 
 /// The way to a node's REST, each time over a new connection. A bare socket and not [`twin_client`]: besiegers stop in the middle of the
 /// same handshake, and are compared with it.
 #[derive(Clone)]
-pub(super) struct Door {
+pub(super) struct RestEndpoint {
     pub(super) addr: SocketAddr,
     /// `None`: plain.
     tls: Option<Arc<ClientConfig>>,
     token: String,
 }
 
-impl Door {
+impl RestEndpoint {
     /// The client's side of TLS, before it said anything.
     pub(super) fn tls(&self) -> io::Result<ClientConnection> {
         let config = self.tls.clone().ok_or_else(|| io::Error::other("this node's REST is plain"))?;
@@ -101,7 +101,7 @@ impl Door {
         ClientConnection::new(config, name).map_err(io::Error::other)
     }
 
-    fn connect(&self) -> io::Result<Box<dyn Duplex>> {
+    fn connect(&self) -> io::Result<Box<dyn DuplexStream>> {
         let stream = TcpStream::connect_timeout(&self.addr, PATIENCE)?;
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(PATIENCE))?;

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use socket2::{Domain, Socket, Type};
 
-use super::clients::Clients;
-use super::watched::{Seen, Watched};
-use super::{HOSTILE, PATIENCE, Scale};
+use super::clients::LegitimateClients;
+use super::watched::{SiegeResourceMonitor, SiegeResourceUse};
+use super::{HOSTILE, PATIENCE, SiegeSize};
 
 /// Interval at which the node is sampled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,12 +38,12 @@ fn connect_without_end(to: SocketAddr, keep: usize, made: &AtomicU64, stop: &Ato
 /// Until it has made twice as many connections as there are attackers, of which it keeps half. `over` is called at the end, with all of them
 /// there.
 pub(super) fn besieged_by_one_host<T>(
-    scale: Scale,
+    scale: SiegeSize,
     to: SocketAddr,
-    clients: &Clients,
-    mut watched: Watched,
+    clients: &LegitimateClients,
+    mut watched: SiegeResourceMonitor,
     over: impl FnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<(T, Seen)> {
+) -> anyhow::Result<(T, SiegeResourceUse)> {
     let (made, stop) = (AtomicU64::default(), AtomicBool::default());
     std::thread::scope(|threads| {
         let attacker = threads.spawn(|| connect_without_end(to, scale.attackers, &made, &stop));

@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use twin_node::limits::STRANGERS_MAX;
 
-use super::Scale;
-use super::clients::Clients;
-use super::crowd::{Arrival, besieged_by};
-use super::node::Node;
-use super::watched::Watched;
-use crate::bench::Bench;
-use crate::output::{Figure, Target};
+use super::SiegeSize;
+use super::clients::LegitimateClients;
+use super::crowd::{AttackerConnectCounter, besieged_by};
+use super::node::BesiegedNode;
+use super::watched::SiegeResourceMonitor;
+use crate::bench::BenchmarkContext;
+use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Plays an unauthenticated client on a connection, until the node closes it.
-async fn behave(number: usize, addr: SocketAddr, arrival: Arrival) -> std::io::Result<()> {
+async fn behave(number: usize, addr: SocketAddr, arrival: AttackerConnectCounter) -> std::io::Result<()> {
     let mut stream = tokio::net::TcpStream::connect(addr).await?;
     arrival.connected();
     match number % 32 {
@@ -40,11 +40,11 @@ async fn behave(number: usize, addr: SocketAddr, arrival: Arrival) -> std::io::R
 }
 
 /// A crowd without a token.
-pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "rest";
-    let node = Node::start(bench)?;
-    let clients = Clients::begin(&node)?;
-    let mut watched = Watched::begin(&node)?;
+    let node = BesiegedNode::start(bench)?;
+    let clients = LegitimateClients::begin(&node)?;
+    let mut watched = SiegeResourceMonitor::begin(&node)?;
     let addr = node.door.addr;
     let behave = move |number, arrival| behave(number, addr, arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node))?;
@@ -55,12 +55,14 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
 }
 
 /// Strangers that the node keeps, and those that it has cut to make room.
-pub(super) fn kept(node: &Node) -> anyhow::Result<(f64, f64)> {
+pub(super) fn kept(node: &BesiegedNode) -> anyhow::Result<(f64, f64)> {
     Ok((node.metric("twinmesh_http_strangers")?, node.metric("twinmesh_http_strangers_cut_total")?))
 }
 
-pub(super) fn tell(bench: &mut Bench, siege: &'static str, (kept, cut): (f64, f64)) {
-    let most = Target::AtMost(STRANGERS_MAX as f64);
-    bench.figures.push(Figure::once(siege, "strangers that are kept", "", kept).target(most));
-    bench.figures.push(Figure::once(siege, "strangers that were cut", "", cut).target(Target::AtLeast(1.0)));
+pub(super) fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64)) {
+    let most = FigureTarget::AtMost(STRANGERS_MAX as f64);
+    bench.figures.push(MeasuredFigure::once(siege, "strangers that are kept", "", kept).target(most));
+    bench
+        .figures
+        .push(MeasuredFigure::once(siege, "strangers that were cut", "", cut).target(FigureTarget::AtLeast(1.0)));
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-use super::{Scale, first_packets, handshakes, mqtt, rest, tls};
-use crate::bench::Bench;
+use super::{SiegeSize, first_packets, handshakes, mqtt, rest, tls};
+use crate::bench::BenchmarkContext;
 use crate::cli::{SiegeArgs, SiegeKind};
 use crate::output::{check_files, print_table, say};
-use crate::plan::Plan;
+use crate::plan::BenchmarkPlan;
 
 /// Files that this process, or the node, has open besides the attackers' connections.
 const OTHER_FILES: usize = 500;
@@ -17,7 +17,7 @@ const OTHER_FILES: usize = 500;
 /// Runs the sieges, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &SiegeArgs) -> anyhow::Result<bool> {
     check_files(args.json.as_deref(), None)?;
-    let scale = Scale { attackers: args.attackers as usize, lasting: Duration::from_secs_f64(args.seconds) };
+    let scale = SiegeSize { attackers: args.attackers as usize, lasting: Duration::from_secs_f64(args.seconds) };
     let files = raise_open_files();
     ensure!(
         files >= scale.attackers + OTHER_FILES,
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &SiegeArgs) -> anyhow::Result<bool> {
         scale.attackers,
         scale.attackers + OTHER_FILES
     );
-    let mut bench = Bench::new(Plan::quick(), false, args.dir.as_deref())?;
+    let mut bench = BenchmarkContext::new(BenchmarkPlan::quick(), false, args.dir.as_deref())?;
     say(format_args!("{}\n{} attackers", bench.machine, scale.attackers));
     for kind in SiegeKind::ALL {
         if !args.only.is_empty() && !args.only.contains(&kind) {

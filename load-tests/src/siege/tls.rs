@@ -5,17 +5,17 @@ use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::Scale;
-use super::clients::Clients;
-use super::crowd::{Arrival, besieged_by};
-use super::node::{Door, Node};
+use super::SiegeSize;
+use super::clients::LegitimateClients;
+use super::crowd::{AttackerConnectCounter, besieged_by};
+use super::node::{BesiegedNode, RestEndpoint};
 use super::one_host::besieged_by_one_host;
 use super::rest::{kept, tell};
-use super::watched::Watched;
-use crate::bench::Bench;
+use super::watched::SiegeResourceMonitor;
+use crate::bench::BenchmarkContext;
 
 /// Plays an unauthenticated client on a connection, until the node closes it.
-async fn behave(number: usize, door: Door, arrival: Arrival) -> io::Result<()> {
+async fn behave(number: usize, door: RestEndpoint, arrival: AttackerConnectCounter) -> io::Result<()> {
     let mut stream = TcpStream::connect(door.addr).await?;
     arrival.connected();
     let mut tls = door.tls()?;
@@ -55,11 +55,11 @@ async fn behave(number: usize, door: Door, arrival: Arrival) -> io::Result<()> {
 }
 
 /// A crowd that begins handshakes which lead to nothing.
-pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "tls";
-    let node = Node::start_beyond_loopback(bench)?;
-    let clients = Clients::begin(&node)?;
-    let mut watched = Watched::begin(&node)?;
+    let node = BesiegedNode::start_beyond_loopback(bench)?;
+    let clients = LegitimateClients::begin(&node)?;
+    let mut watched = SiegeResourceMonitor::begin(&node)?;
     let door = node.door.clone();
     let behave = move |number, arrival| behave(number, door.clone(), arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node))?;
@@ -70,11 +70,11 @@ pub(super) fn besiege(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
 }
 
 /// Runs the siege in which one host connects endlessly.
-pub(super) fn besiege_by_one_host(bench: &mut Bench, scale: Scale) -> anyhow::Result<()> {
+pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "connects";
-    let node = Node::start_beyond_loopback(bench)?;
-    let clients = Clients::begin(&node)?;
-    let watched = Watched::begin(&node)?;
+    let node = BesiegedNode::start_beyond_loopback(bench)?;
+    let clients = LegitimateClients::begin(&node)?;
+    let watched = SiegeResourceMonitor::begin(&node)?;
     let (kept, seen) = besieged_by_one_host(scale, node.door.addr, &clients, watched, || kept(&node))?;
     tell(bench, SIEGE, kept);
     clients.end(bench, SIEGE, false)?;

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use super::PATIENCE;
-use super::node::Node;
-use crate::bench::Bench;
+use super::node::BesiegedNode;
+use crate::bench::BenchmarkContext;
 use crate::measure::procfs::resident_bytes;
-use crate::measure::{CpuUse, CpuWatch};
-use crate::output::{Figure, Target};
+use crate::measure::{CpuTimeMeter, CpuUse};
+use crate::output::{FigureTarget, MeasuredFigure};
 
 const MB: f64 = 1e6;
 /// The most that the node's memory may grow by under any siege, in megabytes.
@@ -25,26 +25,26 @@ const IDLE_AGAIN_S_MAX: f64 = 30.0;
 const IDLE_LOOK: Duration = Duration::from_secs(1);
 
 /// Looks at a node during a siege.
-pub(super) struct Watched {
+pub(super) struct SiegeResourceMonitor {
     pid: u32,
     before_bytes: u64,
     most_bytes: u64,
-    cpu: CpuWatch,
+    cpu: CpuTimeMeter,
 }
 
 /// A siege that is over.
-pub(super) struct Seen {
+pub(super) struct SiegeResourceUse {
     pid: u32,
     growth_bytes: u64,
     used: CpuUse,
 }
 
-impl Watched {
+impl SiegeResourceMonitor {
     /// The siege begins.
-    pub(super) fn begin(node: &Node) -> anyhow::Result<Self> {
+    pub(super) fn begin(node: &BesiegedNode) -> anyhow::Result<Self> {
         let pid = node.process.pid();
         let bytes = resident_bytes(pid)?;
-        Ok(Self { pid, before_bytes: bytes, most_bytes: bytes, cpu: CpuWatch::begin(&[pid])? })
+        Ok(Self { pid, before_bytes: bytes, most_bytes: bytes, cpu: CpuTimeMeter::begin(&[pid])? })
     }
 
     /// Looks at its memory, as often as one likes.
@@ -55,15 +55,15 @@ impl Watched {
 
     /// All attackers are there: its cores are looked at from now on.
     pub(super) fn all_are_there(&mut self) -> anyhow::Result<()> {
-        self.cpu = CpuWatch::begin(&[self.pid])?;
+        self.cpu = CpuTimeMeter::begin(&[self.pid])?;
         Ok(())
     }
 
     /// The siege is over, and everybody still there.
-    pub(super) fn end(mut self) -> anyhow::Result<Seen> {
+    pub(super) fn end(mut self) -> anyhow::Result<SiegeResourceUse> {
         self.look()?;
         let growth_bytes = self.most_bytes.saturating_sub(self.before_bytes);
-        Ok(Seen { pid: self.pid, growth_bytes, used: self.cpu.end()? })
+        Ok(SiegeResourceUse { pid: self.pid, growth_bytes, used: self.cpu.end()? })
     }
 }
 
@@ -71,12 +71,12 @@ fn cores(used: &CpuUse) -> f64 {
     used.pids_s.iter().sum::<f64>() / used.lasted_s.max(f64::EPSILON)
 }
 
-impl Seen {
+impl SiegeResourceUse {
     /// The attackers and all others are gone: waits until the node is at rest, and adds what it took to the figures.
-    pub(super) fn tell(self, bench: &mut Bench, siege: &'static str) -> anyhow::Result<()> {
+    pub(super) fn tell(self, bench: &mut BenchmarkContext, siege: &'static str) -> anyhow::Result<()> {
         let over = Instant::now();
         loop {
-            let watch = CpuWatch::begin(&[self.pid])?;
+            let watch = CpuTimeMeter::begin(&[self.pid])?;
             std::thread::sleep(IDLE_LOOK);
             let idle = cores(&watch.end()?);
             if idle < IDLE_CORES_MAX {
@@ -90,7 +90,7 @@ impl Seen {
             ("node: cores under siege", "", cores(&self.used), BESIEGED_CORES_MAX),
             ("node: at rest after", "s", over.elapsed().as_secs_f64(), IDLE_AGAIN_S_MAX),
         ] {
-            bench.figures.push(Figure::once(siege, name, unit, value).target(Target::AtMost(most)));
+            bench.figures.push(MeasuredFigure::once(siege, name, unit, value).target(FigureTarget::AtMost(most)));
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use http::Method;
 
 use crate::ndjson::batch;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 use crate::seeded::seeded_id;
 
 /// Number of times that each twin is changed.
@@ -16,7 +16,7 @@ const ROUNDS: u64 = 2;
 const ITEMS: u64 = 5_000;
 
 /// Changes each seeded twin some times, and then reads all.
-pub(super) async fn age(rest: Rest, http: std::net::SocketAddr, registered: u64) -> anyhow::Result<()> {
+pub(super) async fn age(rest: NodeRestClient, http: std::net::SocketAddr, registered: u64) -> anyhow::Result<()> {
     for round in 0..ROUNDS {
         for begin in (0..registered).step_by(ITEMS as usize) {
             let twins = begin..registered.min(begin + ITEMS);

@@ -7,7 +7,7 @@ use http::Method;
 use rand::RngExt as _;
 use tokio::task::JoinSet;
 
-use super::scene::{Scene, Tally};
+use super::scene::{SoakContext, SoakCounters};
 use crate::ndjson::batch;
 
 /// Items of a batch, and how often there is one.
@@ -17,11 +17,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const EXPORT_OF: u64 = 10;
 
 /// Lets them run until it is over.
-pub(super) fn spawn(scene: &Arc<Scene>, tasks: &mut JoinSet<anyhow::Result<()>>) {
+pub(super) fn spawn(scene: &Arc<SoakContext>, tasks: &mut JoinSet<anyhow::Result<()>>) {
     tasks.spawn(run(Arc::clone(scene)));
 }
 
-async fn run(scene: Arc<Scene>) -> anyhow::Result<()> {
+async fn run(scene: Arc<SoakContext>) -> anyhow::Result<()> {
     let mut number = 0;
     while !scene.pause(INTERVAL).await {
         number += 1;
@@ -34,7 +34,7 @@ async fn run(scene: Arc<Scene>) -> anyhow::Result<()> {
             ("/api/v1/twins:batchGet", twins.iter().map(|twin| format!("{{\"id\":\"{twin}\"}}")).collect())
         };
         match batch(scene.http, scene.rest.token(), path, lines.into_iter()).await {
-            Ok(done) => Tally::add(&scene.tally.items, done),
+            Ok(done) => SoakCounters::add(&scene.tally.items, done),
             Err(error) => scene.tally.unexpected(|| format!("{path}: {error:#}")),
         }
         if number % EXPORT_OF == 0 {
@@ -44,14 +44,14 @@ async fn run(scene: Arc<Scene>) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn export(scene: &Arc<Scene>, number: u64) -> anyhow::Result<()> {
+async fn export(scene: &Arc<SoakContext>, number: u64) -> anyhow::Result<()> {
     // Ids have ten digits, so this is by the thousand.
     let prefix = format!("cold-{:07}", number % (scene.registered / 1000).max(1));
     let path = format!("/api/v1/exports?prefix={prefix}");
     let (rest, asked) = (scene.rest.anew(), path.clone());
     match tokio::task::spawn_blocking(move || rest.send(Method::GET, &asked, None, None)).await? {
         Ok(200) => {}
-        Ok(503) => Tally::add(&scene.tally.refused, 1),
+        Ok(503) => SoakCounters::add(&scene.tally.refused, 1),
         Ok(status) => scene.tally.unexpected(|| format!("GET {path}: {status}")),
         Err(error) => scene.tally.unexpected(|| format!("GET {path}: {error:#}")),
     }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::scene::{Scene, Tally, between_ms};
+use super::scene::{SoakContext, SoakCounters, between_ms};
 use crate::stage::SITE;
 
 /// Observers at a time.
@@ -23,13 +23,13 @@ const READS_NOTHING_OF: u32 = 6;
 const READ_BYTES: usize = 64 * 1024;
 
 /// Lets them come and go until it is over.
-pub(super) fn spawn(scene: &Arc<Scene>, tasks: &mut JoinSet<anyhow::Result<()>>) {
+pub(super) fn spawn(scene: &Arc<SoakContext>, tasks: &mut JoinSet<anyhow::Result<()>>) {
     for _ in 0..OBSERVERS {
         tasks.spawn(observe(Arc::clone(scene)));
     }
 }
 
-async fn observe(scene: Arc<Scene>) -> anyhow::Result<()> {
+async fn observe(scene: Arc<SoakContext>) -> anyhow::Result<()> {
     let mut last = None;
     while !scene.pause(between_ms(AWAY_MS.0, AWAY_MS.1)).await {
         let path = wanted(&scene);
@@ -45,7 +45,7 @@ async fn observe(scene: Arc<Scene>) -> anyhow::Result<()> {
 }
 
 /// A hundredth of the devices of one place, or what is desired in the whole site.
-fn wanted(scene: &Scene) -> String {
+fn wanted(scene: &SoakContext) -> String {
     let mut random = rand::rng();
     let prefix = scene.prefixes[random.random_range(0..scene.prefixes.len())].lock().clone();
     if prefix.is_empty() || random.random_bool(0.3) {
@@ -56,13 +56,18 @@ fn wanted(scene: &Scene) -> String {
 }
 
 /// Follows for a while; the last id that it heard.
-async fn follow(scene: &Scene, path: &str, last: Option<&str>, lasting: Duration) -> anyhow::Result<Option<String>> {
+async fn follow(
+    scene: &SoakContext,
+    path: &str,
+    last: Option<&str>,
+    lasting: Duration,
+) -> anyhow::Result<Option<String>> {
     let mut stream = TcpStream::connect(scene.http).await?;
     let resume = last.map(|id| format!("Last-Event-ID: {id}\r\n")).unwrap_or_default();
     let (host, token) = (scene.http, scene.rest.token());
     let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\n{resume}\r\n");
     stream.write_all(request.as_bytes()).await?;
-    Tally::add(&scene.tally.streams, 1);
+    SoakCounters::add(&scene.tally.streams, 1);
     if rand::rng().random_range(0..READS_NOTHING_OF) == 0 {
         scene.pause(lasting).await;
         return Ok(None);
@@ -88,7 +93,7 @@ async fn follow(scene: &Scene, path: &str, last: Option<&str>, lasting: Duration
         while let Some(end) = input.iter().position(|byte| *byte == b'\n') {
             if let Some(heard) = input[..end].strip_prefix(b"id:") {
                 id = Some(String::from_utf8_lossy(heard).trim().to_owned());
-                Tally::add(&scene.tally.events, 1);
+                SoakCounters::add(&scene.tally.events, 1);
             }
             input.drain(..=end);
         }

@@ -16,8 +16,8 @@ use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::device::AttachItem;
 use twin_transports::frames::session::Heartbeat;
 
-use super::scene::{Scene, Tally, between_ms};
-use crate::hand_session::{HandSession, Run};
+use super::scene::{SoakContext, SoakCounters, between_ms};
+use crate::hand_session::{GatewayBootIdentity, RawGatewaySession};
 
 /// Number of passing gateways that close their sessions properly, one task each.
 pub(super) const POLITE: u32 = 12;
@@ -33,24 +33,24 @@ const AWAY_MS: (u64, u64) = (50, 1_000);
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 
 /// A gateway that connects briefly and leaves.
-struct Passer {
+struct TransientGateway {
     credentials: Credentials,
-    run: Run,
+    run: GatewayBootIdentity,
     number: u32,
 }
 
-impl Passer {
+impl TransientGateway {
     fn new((number, credentials): (u32, Credentials)) -> Self {
-        Self { credentials, run: Run::random(), number }
+        Self { credentials, run: GatewayBootIdentity::random(), number }
     }
 
     /// Comes: with the outbox that it always has, started anew.
-    async fn come(&mut self, scene: &Scene) -> anyhow::Result<(quinn::Endpoint, HandSession)> {
+    async fn come(&mut self, scene: &SoakContext) -> anyhow::Result<(quinn::Endpoint, RawGatewaySession)> {
         let endpoint = client_endpoint(scene.quic)?;
         self.run.boot = self.run.boot.next();
         self.run.boot_nonce = rand::random();
         let agent = format!("passer/{}", self.number);
-        let mut session = HandSession::open(&endpoint, scene.quic, &self.credentials, self.run, agent).await?;
+        let mut session = RawGatewaySession::open(&endpoint, scene.quic, &self.credentials, self.run, agent).await?;
         let item = |device: u32| {
             let twin = TwinId::new(&format!("passer-{}-{device}", self.number))?;
             anyhow::Ok(AttachItem { twin, stay: STAY, saw: AttachmentNo::default(), knows: Version::new(1) })
@@ -58,14 +58,14 @@ impl Passer {
         session.attach((0..DEVICES).map(item).collect::<anyhow::Result<_>>()?).await?;
         let heartbeat = Heartbeat { number: 1, ..Heartbeat::default() };
         session.connection.send_datagram(encode_datagram(&heartbeat))?;
-        Tally::add(&scene.tally.passed, 1);
+        SoakCounters::add(&scene.tally.passed, 1);
         Ok((endpoint, session))
     }
 }
 
 /// Lets them pass until it is over. The credentials are for all of them: the polite ones first.
-pub(super) fn spawn(scene: &Arc<Scene>, credentials: Vec<Credentials>, tasks: &mut JoinSet<anyhow::Result<()>>) {
-    let mut passers: Vec<Passer> = (0..).zip(credentials).map(Passer::new).collect();
+pub(super) fn spawn(scene: &Arc<SoakContext>, credentials: Vec<Credentials>, tasks: &mut JoinSet<anyhow::Result<()>>) {
+    let mut passers: Vec<TransientGateway> = (0..).zip(credentials).map(TransientGateway::new).collect();
     let vanishing = passers.split_off((POLITE as usize).min(passers.len()));
     for passer in passers {
         tasks.spawn(pass_by(Arc::clone(scene), passer));
@@ -74,7 +74,7 @@ pub(super) fn spawn(scene: &Arc<Scene>, credentials: Vec<Credentials>, tasks: &m
     tasks.spawn_blocking(move || vanish(&scene, vanishing));
 }
 
-async fn pass_by(scene: Arc<Scene>, mut passer: Passer) -> anyhow::Result<()> {
+async fn pass_by(scene: Arc<SoakContext>, mut passer: TransientGateway) -> anyhow::Result<()> {
     while !scene.pause(between_ms(AWAY_MS.0, AWAY_MS.1)).await {
         match passer.come(&scene).await {
             Ok((endpoint, session)) => {
@@ -90,15 +90,15 @@ async fn pass_by(scene: Arc<Scene>, mut passer: Passer) -> anyhow::Result<()> {
 }
 
 /// A node may be busy; anything else is unexpected.
-fn refused(scene: &Scene, passer: &Passer, error: &anyhow::Error) {
+fn refused(scene: &SoakContext, passer: &TransientGateway, error: &anyhow::Error) {
     if error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.retry_after().is_some()) {
-        Tally::add(&scene.tally.refused, 1);
+        SoakCounters::add(&scene.tally.refused, 1);
     } else {
         scene.tally.unexpected(|| format!("passer {}: {error:#}", passer.number));
     }
 }
 
-fn vanish(scene: &Scene, mut passers: Vec<Passer>) -> anyhow::Result<()> {
+fn vanish(scene: &SoakContext, mut passers: Vec<TransientGateway>) -> anyhow::Result<()> {
     while !scene.rest_a_while(Duration::from_secs(2)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let together = VANISH_TOGETHER.min(passers.len());
@@ -111,7 +111,7 @@ fn vanish(scene: &Scene, mut passers: Vec<Passer>) -> anyhow::Result<()> {
         }
         // The runtime first: its sockets go with it, and the sessions have nothing left to say goodbye by.
         drop(runtime);
-        Tally::add(&scene.tally.vanished, sessions.len() as u64);
+        SoakCounters::add(&scene.tally.vanished, sessions.len() as u64);
         drop(sessions);
         passers.rotate_left(together);
     }

@@ -5,14 +5,14 @@ use std::sync::atomic::AtomicU64;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use super::samples::{Samples, What};
-use super::scene::Tally;
-use super::spell::Spell;
-use super::trend::Trend;
-use crate::bench::Bench;
+use super::samples::{ResourceSamples, SampledQuantity};
+use super::scene::SoakCounters;
+use super::spell::SoakPeriod;
+use super::trend::CurveTrend;
+use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
-use crate::machine::Machine;
-use crate::output::{Axis, Figure, Plot, Series, Target, print_table, render, say};
+use crate::machine::MachineDescription;
+use crate::output::{FigureTarget, MeasuredFigure, Plot, PlotAxis, PlotSeries, print_table, render, say};
 
 /// The most that a curve may drift, in percent.
 const OFF_PERCENT_MAX: f64 = 10.0;
@@ -25,29 +25,29 @@ const DRAWN_MAX: usize = 180;
 const MB: f64 = 1e6;
 
 #[derive(Serialize)]
-struct Written<'a> {
-    machine: &'a Machine,
+struct SoakReport<'a> {
+    machine: &'a MachineDescription,
     command: String,
     flat: bool,
     noise: &'a [String],
     unexpected: &'a [String],
-    figures: &'a [Figure],
-    curves: Vec<Curve>,
+    figures: &'a [MeasuredFigure],
+    curves: Vec<ResourceCurve>,
 }
 
 #[derive(Serialize)]
-struct Curve {
+struct ResourceCurve {
     of: &'static str,
-    trend: Option<Trend>,
+    trend: Option<CurveTrend>,
     /// Seconds since the begin, and the value.
     points: Vec<(f64, f64)>,
 }
 
 /// Prints and writes it all; is everything as it must be?
 pub(super) fn show(
-    bench: &mut Bench,
+    bench: &mut BenchmarkContext,
     args: &SoakArgs,
-    spell: &Spell,
+    spell: &SoakPeriod,
     capacity_per_s: Option<f64>,
 ) -> anyhow::Result<bool> {
     let (samples, tally) = (&spell.samples, &spell.scene.tally);
@@ -66,16 +66,19 @@ pub(super) fn show(
     }
     say(format_args!("{}, {} looks at the node", if flat { "FLAT" } else { "NOT FLAT" }, samples.len()));
     if let Some(file) = &args.json {
-        let curve =
-            |what: What| Curve { of: what.name(), trend: samples.trend(what), points: samples.drawn(what, DRAWN_MAX) };
-        let written = Written {
+        let curve = |what: SampledQuantity| ResourceCurve {
+            of: what.name(),
+            trend: samples.trend(what),
+            points: samples.drawn(what, DRAWN_MAX),
+        };
+        let written = SoakReport {
             machine: &bench.machine,
             command: std::env::args().skip(1).collect::<Vec<_>>().join(" "),
             flat,
             noise: &noise,
             unexpected: &told,
             figures: &bench.figures,
-            curves: What::ALL.map(curve).into(),
+            curves: SampledQuantity::ALL.map(curve).into(),
         };
         std::fs::write(file, serde_json::to_string_pretty(&written)? + "\n")
             .with_context(|| format!("cannot write {}", file.display()))?;
@@ -91,10 +94,10 @@ pub(super) fn show(
 }
 
 /// Adds the figures that must be flat or bounded.
-fn judged(bench: &mut Bench, samples: &Samples) {
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    let early_and_late = |trend: &Trend, by: f64, unit: &str| {
-        let Trend { early, late, rise, highest } = trend;
+fn judged(bench: &mut BenchmarkContext, samples: &ResourceSamples) {
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    let early_and_late = |trend: &CurveTrend, by: f64, unit: &str| {
+        let CurveTrend { early, late, rise, highest } = trend;
         format!(
             "median of the second sixth {:.1}{unit}, of the last {:.1}{unit}; a line rises by {:.1}{unit}; highest {:.1}{unit}",
             early / by,
@@ -103,59 +106,68 @@ fn judged(bench: &mut Bench, samples: &Samples) {
             highest / by
         )
     };
-    for what in [What::Resident, What::Anonymous, What::StateFile, What::LogFile] {
+    for what in
+        [SampledQuantity::Resident, SampledQuantity::Anonymous, SampledQuantity::StateFile, SampledQuantity::LogFile]
+    {
         let trend = samples.trend(what);
         let off = trend.map(|trend| trend.off_share() * 100.0);
-        let figure = Figure::new("soak", format!("{}, off by", what.name()), "%", off.into_iter().collect());
-        let figure = figure.target(Target::AtMost(OFF_PERCENT_MAX));
+        let figure = MeasuredFigure::new("soak", format!("{}, off by", what.name()), "%", off.into_iter().collect());
+        let figure = figure.target(FigureTarget::AtMost(OFF_PERCENT_MAX));
         put(match &trend {
             Some(trend) => figure.note(early_and_late(trend, MB, " MB")),
             None => figure.note("too few looks"),
         });
     }
-    if let Some(trend) = samples.trend(What::OpenFiles) {
-        put(Figure::once("soak", "open files, off by", "", trend.off())
-            .target(Target::AtMost(OPEN_FILES_OFF_MAX))
+    if let Some(trend) = samples.trend(SampledQuantity::OpenFiles) {
+        put(MeasuredFigure::once("soak", "open files, off by", "", trend.off())
+            .target(FigureTarget::AtMost(OPEN_FILES_OFF_MAX))
             .note(early_and_late(&trend, 1.0, "")));
     }
-    for what in [What::Grains, What::Sessions, What::Connections, What::Observers] {
+    for what in
+        [SampledQuantity::Grains, SampledQuantity::Sessions, SampledQuantity::Connections, SampledQuantity::Observers]
+    {
         if let Some(trend) = samples.trend(what) {
             let name = format!("{}, median of the last sixth", what.name());
-            put(Figure::once("soak", name, "", trend.late).note(early_and_late(&trend, 1.0, "")));
+            put(MeasuredFigure::once("soak", name, "", trend.late).note(early_and_late(&trend, 1.0, "")));
         }
     }
-    for what in [What::Directory, What::Dirty, What::Log, What::Admitted] {
+    for what in [SampledQuantity::Directory, SampledQuantity::Dirty, SampledQuantity::Log, SampledQuantity::Admitted] {
         if let Some(trend) = samples.trend(what) {
             let name = format!("{}, median of the last sixth", what.name());
-            put(Figure::once("soak", name, "MB", trend.late / MB).note(early_and_late(&trend, MB, " MB")));
+            put(MeasuredFigure::once("soak", name, "MB", trend.late / MB).note(early_and_late(&trend, MB, " MB")));
         }
     }
 }
 
 /// Adds the figures on what the clients did, and on what must not have happened.
-fn done(bench: &mut Bench, spell: &Spell, capacity_per_s: Option<f64>) {
+fn done(bench: &mut BenchmarkContext, spell: &SoakPeriod, capacity_per_s: Option<f64>) {
     let tally = &spell.scene.tally;
-    let mut put = |figure: Figure| bench.figures.push(figure);
-    let count = |count: &AtomicU64| Tally::get(count) as f64;
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
+    let count = |count: &AtomicU64| SoakCounters::get(count) as f64;
     let due = count(&tally.due).max(1.0);
     if let Some(capacity) = capacity_per_s {
-        put(Figure::once("soak", "reports that it can take, before", "/s", capacity)
+        put(MeasuredFigure::once("soak", "reports that it can take, before", "/s", capacity)
             .note("on a node of its own, from the same clients"));
     }
-    put(Figure::once("soak", "reports due", "/s", spell.rate_per_s));
-    put(Figure::once("soak", "reports acked", "/s", count(&tally.acked) / spell.lasted_s).note(format!(
+    put(MeasuredFigure::once("soak", "reports due", "/s", spell.rate_per_s));
+    put(MeasuredFigure::once("soak", "reports acked", "/s", count(&tally.acked) / spell.lasted_s).note(format!(
         "{:.0} in all, {:.0} found no gateway with room",
         count(&tally.acked),
         count(&tally.skipped)
     )));
-    put(Figure::once("soak", "reports acked / due", "x", count(&tally.acked) / due)
-        .target(Target::AtLeast(ACKED_SHARE_MIN)));
+    put(MeasuredFigure::once("soak", "reports acked / due", "x", count(&tally.acked) / due)
+        .target(FigureTarget::AtLeast(ACKED_SHARE_MIN)));
     let acks = tally.acks.lock();
-    put(Figure::once("soak", "ack p50", "ms", acks.ms(0.5)).note("from when it was due"));
-    put(Figure::once("soak", "ack p99", "ms", acks.ms(0.99)));
+    put(MeasuredFigure::once("soak", "ack p50", "ms", acks.ms(0.5)).note("from when it was due"));
+    put(MeasuredFigure::once("soak", "ack p99", "ms", acks.ms(0.99)));
     drop(acks);
-    put(Figure::once("soak", "the node took", "cores", spell.used.pids_s.iter().sum::<f64>() / spell.used.lasted_s));
-    put(Figure::once("soak", "the clients took", "cores", spell.used.own_s / spell.used.lasted_s));
+    put(MeasuredFigure::once(
+        "soak",
+        "the node took",
+        "cores",
+        spell.used.pids_s.iter().sum::<f64>() / spell.used.lasted_s,
+    ));
+    put(MeasuredFigure::once("soak", "the clients took", "cores", spell.used.own_s / spell.used.lasted_s));
     for (name, value, note) in [
         ("reporting gateways came", count(&tally.visits), format!("{} new names", count(&tally.new_names))),
         (
@@ -187,42 +199,43 @@ fn done(bench: &mut Bench, spell: &Spell, capacity_per_s: Option<f64>) {
         ("event streams", count(&tally.streams), format!("{} events", count(&tally.events))),
         ("items of batches", count(&tally.items), String::new()),
     ] {
-        let figure = Figure::once("soak", name, "", value);
+        let figure = MeasuredFigure::once("soak", name, "", value);
         put(if note.is_empty() { figure } else { figure.note(note) });
     }
-    put(Figure::once("soak", "unexpected answers", "", count(&tally.unexpected)).target(Target::AtMost(0.0)));
-    put(Figure::once("soak", "sessions, connections and observers left behind", "", spell.left_behind())
-        .target(Target::AtMost(0.0)));
-    put(Figure::once("soak", "resident when everybody has gone", "MB", spell.resident_after() / MB));
+    put(MeasuredFigure::once("soak", "unexpected answers", "", count(&tally.unexpected))
+        .target(FigureTarget::AtMost(0.0)));
+    put(MeasuredFigure::once("soak", "sessions, connections and observers left behind", "", spell.left_behind())
+        .target(FigureTarget::AtMost(0.0)));
+    put(MeasuredFigure::once("soak", "resident when everybody has gone", "MB", spell.resident_after() / MB));
 }
 
-fn plots(samples: &Samples) -> [Plot; 2] {
-    let series = |name: &str, what: What, by: f64| {
+fn plots(samples: &ResourceSamples) -> [Plot; 2] {
+    let series = |name: &str, what: SampledQuantity, by: f64| {
         let minutes = |point: (f64, f64)| (point.0 / 60.0, point.1 / by);
-        Series::new(name, samples.drawn(what, DRAWN_MAX).into_iter().map(minutes).collect())
+        PlotSeries::new(name, samples.drawn(what, DRAWN_MAX).into_iter().map(minutes).collect())
     };
     [
         Plot {
             file: "soak-memory",
             title: "A node at half of its capacity, clients coming and going".into(),
-            x: Axis::linear("minutes"),
-            y: Axis::linear("MB"),
+            x: PlotAxis::linear("minutes"),
+            y: PlotAxis::linear("MB"),
             series: vec![
-                series("resident", What::Resident, MB),
-                series("state file", What::StateFile, MB),
-                series("log file", What::LogFile, MB),
+                series("resident", SampledQuantity::Resident, MB),
+                series("state file", SampledQuantity::StateFile, MB),
+                series("log file", SampledQuantity::LogFile, MB),
             ],
         },
         Plot {
             file: "soak-clients",
             title: "Who is there meanwhile".into(),
-            x: Axis::linear("minutes"),
-            y: Axis::log("at a time"),
+            x: PlotAxis::linear("minutes"),
+            y: PlotAxis::log("at a time"),
             series: vec![
-                series("active grains", What::Grains, 1.0),
-                series("gateway sessions", What::Sessions, 1.0),
-                series("observers", What::Observers, 1.0),
-                series("open files", What::OpenFiles, 1.0),
+                series("active grains", SampledQuantity::Grains, 1.0),
+                series("gateway sessions", SampledQuantity::Sessions, 1.0),
+                series("observers", SampledQuantity::Observers, 1.0),
+                series("open files", SampledQuantity::OpenFiles, 1.0),
             ],
         },
     ]

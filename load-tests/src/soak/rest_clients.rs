@@ -11,8 +11,8 @@ use rand::RngExt as _;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::scene::{Scene, Tally, between_ms};
-use crate::rest::Rest;
+use super::scene::{SoakContext, SoakCounters, between_ms};
+use crate::rest::NodeRestClient;
 use crate::stage::SITE;
 
 /// Clients at a time, a thread each.
@@ -27,28 +27,28 @@ const BREAKS_OFF_OF: u32 = 5;
 const OWN_MAX: usize = 300;
 
 /// Lets them work until it is over.
-pub(super) fn spawn(scene: &Arc<Scene>, tasks: &mut JoinSet<anyhow::Result<()>>) {
+pub(super) fn spawn(scene: &Arc<SoakContext>, tasks: &mut JoinSet<anyhow::Result<()>>) {
     for number in 0..CLIENTS {
         let scene = Arc::clone(scene);
         tasks.spawn_blocking(move || {
-            Client { scene: &scene, number, made: 0, own: VecDeque::new() }.run();
+            BackOfficeClient { scene: &scene, number, made: 0, own: VecDeque::new() }.run();
             Ok(())
         });
     }
 }
 
-struct Client<'a> {
-    scene: &'a Scene,
+struct BackOfficeClient<'a> {
+    scene: &'a SoakContext,
     number: u32,
     made: u64,
     own: VecDeque<String>,
 }
 
-impl Client<'_> {
+impl BackOfficeClient<'_> {
     fn run(mut self) {
         while !self.scene.is_over() {
             let rest = self.scene.rest.anew();
-            Tally::add(&self.scene.tally.clients, 1);
+            SoakCounters::add(&self.scene.tally.clients, 1);
             for _ in 0..REQUESTS {
                 self.request(&rest);
                 if self.scene.rest_a_while(between_ms(PAUSE_MS.0, PAUSE_MS.1)) {
@@ -61,7 +61,7 @@ impl Client<'_> {
         }
     }
 
-    fn request(&mut self, rest: &Rest) {
+    fn request(&mut self, rest: &NodeRestClient) {
         let mut random = rand::rng();
         let price = json!({ "desired": { "price": random.random_range(1..1000), "page": random.random_range(0..4) } });
         match random.random_range(0..10) {
@@ -91,36 +91,36 @@ impl Client<'_> {
     }
 
     /// Makes a twin, and deletes the oldest once there are enough.
-    fn make(&mut self, rest: &Rest) {
+    fn make(&mut self, rest: &NodeRestClient) {
         let twin = format!("made-{}-{}", self.number, self.made);
         self.made += 1;
         let body = json!({ "site": SITE, "tags": { "aisle": self.made % 40 }, "desired": { "price": 1.99 } });
         if self.send(rest, Method::PUT, &format!("/api/v1/twins/{twin}"), Some(body), None) {
-            Tally::add(&self.scene.tally.twins_made, 1);
+            SoakCounters::add(&self.scene.tally.twins_made, 1);
             self.own.push_back(twin);
         }
         if self.own.len() > OWN_MAX
             && let Some(twin) = self.own.pop_front()
             && self.send(rest, Method::DELETE, &format!("/api/v1/twins/{twin}"), None, None)
         {
-            Tally::add(&self.scene.tally.twins_deleted, 1);
+            SoakCounters::add(&self.scene.tally.twins_deleted, 1);
         }
     }
 
     /// `true`: done. A refusal is an answer: twins come and go, and a node may be busy.
     fn send(
         &self,
-        rest: &Rest,
+        rest: &NodeRestClient,
         method: Method,
         path: &str,
         body: Option<serde_json::Value>,
         key: Option<&str>,
     ) -> bool {
         let tally = &self.scene.tally;
-        Tally::add(&tally.requests, 1);
+        SoakCounters::add(&tally.requests, 1);
         match rest.send(method.clone(), path, body.as_ref(), key) {
             Ok(200..300) => return true,
-            Ok(404 | 429 | 503) => Tally::add(&tally.refused, 1),
+            Ok(404 | 429 | 503) => SoakCounters::add(&tally.refused, 1),
             Ok(status) => tally.unexpected(|| format!("{method} {path}: {status}")),
             Err(error) => tally.unexpected(|| format!("{method} {path}: {error:#}")),
         }
@@ -138,7 +138,7 @@ impl Client<'_> {
         if let Ok(mut stream) = TcpStream::connect_timeout(&self.scene.http, Duration::from_secs(5))
             && stream.write_all(head.as_bytes()).is_ok()
         {
-            Tally::add(&self.scene.tally.broken_off, 1);
+            SoakCounters::add(&self.scene.tally.broken_off, 1);
         }
     }
 }

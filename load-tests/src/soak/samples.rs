@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::trend::Trend;
+use super::trend::CurveTrend;
 use crate::measure::procfs::{anonymous_bytes, open_files, resident_bytes};
-use crate::rest::{Metrics, Rest};
+use crate::rest::{MetricsSnapshot, NodeRestClient};
 
 /// The sampled quantities, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum What {
+pub(super) enum SampledQuantity {
     Resident,
     Anonymous,
     StateFile,
@@ -29,7 +29,7 @@ pub(super) enum What {
     Admitted,
 }
 
-impl What {
+impl SampledQuantity {
     pub(super) const ALL: [Self; 13] = [
         Self::Resident,
         Self::Anonymous,
@@ -68,27 +68,27 @@ impl What {
 
 /// The values sampled at one time.
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct ResourceSample {
     at_s: f64,
-    values: [f64; What::ALL.len()],
+    values: [f64; SampledQuantity::ALL.len()],
 }
 
 /// All looks so far.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Samples(Vec<Sample>);
+pub(super) struct ResourceSamples(Vec<ResourceSample>);
 
-impl Samples {
+impl ResourceSamples {
     /// A curve.
-    pub(super) fn points(&self, what: What) -> Vec<(f64, f64)> {
+    pub(super) fn points(&self, what: SampledQuantity) -> Vec<(f64, f64)> {
         self.0.iter().map(|sample| (sample.at_s, sample.values[what as usize])).collect()
     }
 
     /// How it goes.
-    pub(super) fn trend(&self, what: What) -> Option<Trend> {
-        Trend::of(&self.points(what))
+    pub(super) fn trend(&self, what: SampledQuantity) -> Option<CurveTrend> {
+        CurveTrend::of(&self.points(what))
     }
 
-    pub(super) fn last(&self, what: What) -> f64 {
+    pub(super) fn last(&self, what: SampledQuantity) -> f64 {
         self.0.last().map_or(0.0, |sample| sample.values[what as usize])
     }
 
@@ -97,11 +97,11 @@ impl Samples {
     }
 
     /// The curve in so many points at most, each the median of its stretch: for drawing.
-    pub(super) fn drawn(&self, what: What, points_max: usize) -> Vec<(f64, f64)> {
+    pub(super) fn drawn(&self, what: SampledQuantity, points_max: usize) -> Vec<(f64, f64)> {
         let points = self.points(what);
         let stretch = points.len().div_ceil(points_max.max(1)).max(1);
         let middle = |points: &[(f64, f64)]| {
-            let median = crate::measure::Spread::of(points.iter().map(|point| point.1)).median;
+            let median = crate::measure::MedianWithRange::of(points.iter().map(|point| point.1)).median;
             (points[points.len() / 2].0, median)
         };
         points.chunks(stretch).map(middle).collect()
@@ -109,22 +109,22 @@ impl Samples {
 }
 
 /// Samples a node; a process that is gone yields no numbers.
-fn look(pid: u32, data_dir: &Path, metrics: &Metrics) -> [f64; What::ALL.len()] {
+fn look(pid: u32, data_dir: &Path, metrics: &MetricsSnapshot) -> [f64; SampledQuantity::ALL.len()] {
     let size = |name: &str| std::fs::metadata(data_dir.join(name)).map_or(0.0, |file| file.len() as f64);
-    What::ALL.map(|what| match what {
-        What::Resident => resident_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
-        What::Anonymous => anonymous_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
-        What::StateFile => size("state.redb"),
-        What::LogFile => size("log.journal"),
-        What::Directory => bytes_below(data_dir) as f64,
-        What::OpenFiles => open_files(pid).map_or(f64::NAN, |open| open as f64),
-        What::Grains => metrics.sum("twinmesh_grains_active"),
-        What::Sessions => metrics.sum("twinmesh_gateway_sessions"),
-        What::Connections => metrics.sum("twinmesh_quic_connections_open"),
-        What::Observers => metrics.sum("twinmesh_observers"),
-        What::Dirty => metrics.sum("twinmesh_dirty_bytes"),
-        What::Log => metrics.sum("twinmesh_log_bytes"),
-        What::Admitted => metrics.sum("twinmesh_admitted_bytes"),
+    SampledQuantity::ALL.map(|what| match what {
+        SampledQuantity::Resident => resident_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
+        SampledQuantity::Anonymous => anonymous_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
+        SampledQuantity::StateFile => size("state.redb"),
+        SampledQuantity::LogFile => size("log.journal"),
+        SampledQuantity::Directory => bytes_below(data_dir) as f64,
+        SampledQuantity::OpenFiles => open_files(pid).map_or(f64::NAN, |open| open as f64),
+        SampledQuantity::Grains => metrics.sum("twinmesh_grains_active"),
+        SampledQuantity::Sessions => metrics.sum("twinmesh_gateway_sessions"),
+        SampledQuantity::Connections => metrics.sum("twinmesh_quic_connections_open"),
+        SampledQuantity::Observers => metrics.sum("twinmesh_observers"),
+        SampledQuantity::Dirty => metrics.sum("twinmesh_dirty_bytes"),
+        SampledQuantity::Log => metrics.sum("twinmesh_log_bytes"),
+        SampledQuantity::Admitted => metrics.sum("twinmesh_admitted_bytes"),
     })
 }
 
@@ -140,15 +140,15 @@ pub(crate) fn bytes_below(dir: &Path) -> u64 {
 }
 
 /// Looks until it is ended.
-pub(super) struct Looking {
-    samples: Arc<Mutex<Samples>>,
+pub(super) struct ResourceSampler {
+    samples: Arc<Mutex<ResourceSamples>>,
     over: tokio::sync::watch::Sender<bool>,
     thread: JoinHandle<()>,
 }
 
-impl Looking {
-    pub(super) fn begin(pid: u32, data_dir: PathBuf, rest: Rest, interval: Duration) -> Self {
-        let samples = Arc::<Mutex<Samples>>::default();
+impl ResourceSampler {
+    pub(super) fn begin(pid: u32, data_dir: PathBuf, rest: NodeRestClient, interval: Duration) -> Self {
+        let samples = Arc::<Mutex<ResourceSamples>>::default();
         let (over, ended) = tokio::sync::watch::channel(false);
         let found = Arc::clone(&samples);
         let thread = std::thread::spawn(move || {
@@ -159,7 +159,7 @@ impl Looking {
                 if let Ok(metrics) = rest.metrics() {
                     let values = look(pid, &data_dir, &metrics);
                     if values.iter().all(|value| value.is_finite()) {
-                        found.lock().0.push(Sample { at_s: begun.elapsed().as_secs_f64(), values });
+                        found.lock().0.push(ResourceSample { at_s: begun.elapsed().as_secs_f64(), values });
                     }
                 }
                 next = (next + interval).max(Instant::now());
@@ -170,11 +170,11 @@ impl Looking {
     }
 
     /// The latest sampled value of a quantity.
-    pub(super) fn last(&self, what: What) -> f64 {
+    pub(super) fn last(&self, what: SampledQuantity) -> f64 {
         self.samples.lock().last(what)
     }
 
-    pub(super) fn end(self) -> anyhow::Result<Samples> {
+    pub(super) fn end(self) -> anyhow::Result<ResourceSamples> {
         let _ = self.over.send(true);
         self.thread.join().map_err(|_| anyhow::anyhow!("whoever looked at the node panicked"))?;
         Ok(std::mem::take(&mut *self.samples.lock()))
@@ -187,17 +187,18 @@ mod tests {
 
     #[test]
     fn a_curve_is_drawn_by_medians() {
-        let sample = |at: u32| Sample { at_s: f64::from(at), values: [f64::from(at % 10); What::ALL.len()] };
-        let samples = Samples((0..100).map(sample).collect());
-        let drawn = samples.drawn(What::Grains, 10);
+        let sample =
+            |at: u32| ResourceSample { at_s: f64::from(at), values: [f64::from(at % 10); SampledQuantity::ALL.len()] };
+        let samples = ResourceSamples((0..100).map(sample).collect());
+        let drawn = samples.drawn(SampledQuantity::Grains, 10);
         assert_eq!(drawn.len(), 10);
         assert!(drawn.iter().all(|point| (point.1 - 4.5).abs() < 1e-9), "{drawn:?}");
-        assert_eq!(samples.drawn(What::Grains, 1000).len(), 100);
+        assert_eq!(samples.drawn(SampledQuantity::Grains, 1000).len(), 100);
     }
 
     #[test]
     fn everything_that_is_looked_at_has_its_place() {
-        for (at, what) in What::ALL.into_iter().enumerate() {
+        for (at, what) in SampledQuantity::ALL.into_iter().enumerate() {
             assert_eq!(what as usize, at);
         }
     }

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::sync::watch;
 
-use crate::document::Documents;
-use crate::measure::Latencies;
-use crate::rest::Rest;
+use crate::document::ReportDocuments;
+use crate::measure::LatencyHistogram;
+use crate::rest::NodeRestClient;
 
 /// Unexpected answers that are described in words.
 const TOLD_MAX: usize = 5;
 
 /// Counters of the clients' actions.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct SoakCounters {
     /// Reports that were due.
     pub(super) due: AtomicU64,
     /// Reports that were acked.
@@ -54,10 +54,10 @@ pub(super) struct Tally {
     pub(super) unexpected: AtomicU64,
     told: Mutex<Vec<String>>,
     /// From when a report was due to its ack.
-    pub(super) acks: Mutex<Latencies>,
+    pub(super) acks: Mutex<LatencyHistogram>,
 }
 
-impl Tally {
+impl SoakCounters {
     pub(super) fn add(count: &AtomicU64, more: u64) {
         count.fetch_add(more, Ordering::Relaxed);
     }
@@ -80,23 +80,23 @@ impl Tally {
 }
 
 /// The stage of a soak.
-pub(super) struct Scene {
+pub(super) struct SoakContext {
     pub(super) quic: SocketAddr,
     pub(super) http: SocketAddr,
-    pub(super) rest: Rest,
+    pub(super) rest: NodeRestClient,
     pub(super) dir: PathBuf,
-    pub(super) documents: Arc<Documents>,
+    pub(super) documents: Arc<ReportDocuments>,
     /// Devices of each reporting gateway.
     pub(super) devices: u32,
     /// Seeded twins, used now and then.
     pub(super) registered: u64,
     /// The current id prefix of each place's devices; empty if there is none.
     pub(super) prefixes: Vec<Mutex<String>>,
-    pub(super) tally: Tally,
+    pub(super) tally: SoakCounters,
     pub(super) over: watch::Receiver<bool>,
 }
 
-impl Scene {
+impl SoakContext {
     /// Must everybody go?
     pub(super) fn is_over(&self) -> bool {
         *self.over.borrow()
@@ -116,7 +116,7 @@ impl Scene {
         }
     }
 
-    /// As [`Scene::pause`] for a thread: in steps.
+    /// As [`SoakContext::pause`] for a thread: in steps.
     pub(super) fn rest_a_while(&self, lasting: Duration) -> bool {
         const STEP: Duration = Duration::from_millis(50);
         let until = std::time::Instant::now() + lasting;

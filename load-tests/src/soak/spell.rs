@@ -11,16 +11,16 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::ageing::age;
-use super::samples::{Looking, Samples, What};
-use super::scene::{Scene, Tally};
+use super::samples::{ResourceSampler, ResourceSamples, SampledQuantity};
+use super::scene::{SoakContext, SoakCounters};
 use super::{batches, observers, passers, rest_clients, stores};
-use crate::bench::Bench;
+use crate::bench::BenchmarkContext;
 use crate::cli::SoakArgs;
-use crate::document::Documents;
-use crate::measure::{CpuUse, CpuWatch};
+use crate::document::ReportDocuments;
+use crate::measure::{CpuTimeMeter, CpuUse};
 use crate::node_process::NodeSpec;
 use crate::output::say;
-use crate::rest::{Metrics, Rest};
+use crate::rest::{MetricsSnapshot, NodeRestClient};
 use crate::seeded::seed;
 use crate::stage::SITE;
 use crate::thin::register;
@@ -35,27 +35,27 @@ const GOING_MAX: Duration = Duration::from_secs(60);
 const NOTICED_WITHIN: Duration = Duration::from_secs(45);
 
 /// The observations of one stretch of a soak.
-pub(super) struct Spell {
-    pub(super) scene: Arc<Scene>,
-    pub(super) samples: Samples,
+pub(super) struct SoakPeriod {
+    pub(super) scene: Arc<SoakContext>,
+    pub(super) samples: ResourceSamples,
     pub(super) rate_per_s: f64,
     pub(super) lasted_s: f64,
     /// Reports that were acked until the time was up.
     pub(super) acked_per_s: f64,
     /// The CPU use of the node, this process and others.
     pub(super) used: CpuUse,
-    before: Metrics,
-    after: Metrics,
+    before: MetricsSnapshot,
+    after: MetricsSnapshot,
     /// When everybody had left.
-    last: Metrics,
+    last: MetricsSnapshot,
 }
 
-impl Spell {
+impl SoakPeriod {
     /// Starts a node that nobody used before, lets clients come and go on it, and waits until it has noticed that all are gone.
     pub(super) fn run(
-        bench: &mut Bench,
+        bench: &mut BenchmarkContext,
         args: &SoakArgs,
-        documents: &Arc<Documents>,
+        documents: &Arc<ReportDocuments>,
         rate_per_s: f64,
         lasting: Duration,
     ) -> anyhow::Result<Self> {
@@ -79,9 +79,9 @@ impl Spell {
         let (end, over) = watch::channel(false);
         let scene = Arc::new(scene(args, &spec, &rest, dir, documents, over));
         let interval = Duration::from_secs_f64((lasting.as_secs_f64() / LOOKS_MIN).min(1.0));
-        let looking = Looking::begin(node.pid(), spec.data_dir.clone(), rest.clone(), interval);
+        let looking = ResourceSampler::begin(node.pid(), spec.data_dir.clone(), rest.clone(), interval);
         let before = rest.metrics()?;
-        let watch = CpuWatch::begin(&[node.pid()])?;
+        let watch = CpuTimeMeter::begin(&[node.pid()])?;
         let mut tasks = JoinSet::new();
         {
             let _runtime = bench.runtime.enter();
@@ -94,7 +94,7 @@ impl Spell {
         let begun = Instant::now();
         wait(&scene, &looking, lasting, &mut tasks)?;
         let lasted_s = begun.elapsed().as_secs_f64();
-        let acked_per_s = Tally::get(&scene.tally.acked) as f64 / lasted_s;
+        let acked_per_s = SoakCounters::get(&scene.tally.acked) as f64 / lasted_s;
         let used = watch.end()?;
         let after = rest.metrics()?;
         let samples = looking.end()?;
@@ -133,12 +133,12 @@ impl Spell {
 fn scene(
     args: &SoakArgs,
     spec: &NodeSpec,
-    rest: &Rest,
+    rest: &NodeRestClient,
     dir: std::path::PathBuf,
-    documents: &Arc<Documents>,
+    documents: &Arc<ReportDocuments>,
     over: watch::Receiver<bool>,
-) -> Scene {
-    Scene {
+) -> SoakContext {
+    SoakContext {
         quic: spec.quic,
         http: spec.http,
         rest: rest.clone(),
@@ -147,15 +147,15 @@ fn scene(
         devices: args.devices,
         registered: args.registered,
         prefixes: (0..args.gateways).map(|_| Mutex::default()).collect(),
-        tally: Tally::default(),
+        tally: SoakCounters::default(),
         over,
     }
 }
 
 /// Waits until the time is up, with a bar; an error if clients end before.
 fn wait(
-    scene: &Scene,
-    looking: &Looking,
+    scene: &SoakContext,
+    looking: &ResourceSampler,
     lasting: Duration,
     tasks: &mut JoinSet<anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
@@ -171,13 +171,13 @@ fn wait(
             ended??;
             bail!("a client ended by itself");
         }
-        let count = |count: &AtomicU64| Tally::get(count);
+        let count = |count: &AtomicU64| SoakCounters::get(count);
         let message = format!(
             "{:.1} MB resident, {} grains, {} sessions, {} open files, {} acked, {} unexpected",
-            looking.last(What::Resident) / 1e6,
-            looking.last(What::Grains),
-            looking.last(What::Sessions),
-            looking.last(What::OpenFiles),
+            looking.last(SampledQuantity::Resident) / 1e6,
+            looking.last(SampledQuantity::Grains),
+            looking.last(SampledQuantity::Sessions),
+            looking.last(SampledQuantity::OpenFiles),
             count(&scene.tally.acked),
             count(&scene.tally.unexpected),
         );
@@ -194,7 +194,7 @@ fn wait(
 }
 
 /// Sessions, connections and observers.
-fn present(metrics: &Metrics) -> f64 {
+fn present(metrics: &MetricsSnapshot) -> f64 {
     ["twinmesh_gateway_sessions", "twinmesh_quic_connections_open", "twinmesh_observers"]
         .map(|name| metrics.sum(name))
         .iter()
@@ -202,7 +202,7 @@ fn present(metrics: &Metrics) -> f64 {
 }
 
 /// Waits until the node has noticed that everybody is gone; how it is then, or at the latest.
-fn gone(rest: &Rest) -> anyhow::Result<Metrics> {
+fn gone(rest: &NodeRestClient) -> anyhow::Result<MetricsSnapshot> {
     let deadline = Instant::now() + NOTICED_WITHIN;
     loop {
         let metrics = rest.metrics()?;

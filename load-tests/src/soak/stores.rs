@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, NotAcked, Options, Report};
 
-use super::scene::{Scene, Tally, between_ms};
+use super::scene::{SoakContext, SoakCounters, between_ms};
 use crate::plan::BATCH;
 use crate::stage::SITE;
 
@@ -36,31 +36,32 @@ const UNDER_WAY_MAX: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Reports that are due.
-struct Due {
+struct DueReports {
     count: usize,
     intended: Instant,
 }
 
 /// The channel from which a gateway takes due reports while it is there.
-type Place = Mutex<Option<mpsc::Sender<Due>>>;
+type DueReportChannel = Mutex<Option<mpsc::Sender<DueReports>>>;
 
 /// Lets gateways come and go on all places of the scene until it is over.
-pub(super) fn spawn(scene: &Arc<Scene>, rate_per_s: f64, tasks: &mut JoinSet<anyhow::Result<()>>) {
-    let places: Arc<Vec<Place>> = Arc::new(scene.prefixes.iter().map(|_| Place::default()).collect());
+pub(super) fn spawn(scene: &Arc<SoakContext>, rate_per_s: f64, tasks: &mut JoinSet<anyhow::Result<()>>) {
+    let places: Arc<Vec<DueReportChannel>> =
+        Arc::new(scene.prefixes.iter().map(|_| DueReportChannel::default()).collect());
     for number in 0..places.len() {
-        let store = Store { scene: Arc::clone(scene), places: Arc::clone(&places), number, generation: 0 };
+        let store = GatewaySlot { scene: Arc::clone(scene), places: Arc::clone(&places), number, generation: 0 };
         tasks.spawn(store.run());
     }
     tasks.spawn(pace(Arc::clone(scene), places, rate_per_s));
 }
 
 /// Hands out what is due.
-async fn pace(scene: Arc<Scene>, places: Arc<Vec<Place>>, rate_per_s: f64) -> anyhow::Result<()> {
+async fn pace(scene: Arc<SoakContext>, places: Arc<Vec<DueReportChannel>>, rate_per_s: f64) -> anyhow::Result<()> {
     let begun = Instant::now();
     let (mut given, mut turn) = (0_u64, 0);
     while !scene.pause(TICK).await {
         let due = (begun.elapsed().as_secs_f64() * rate_per_s) as u64;
-        Tally::add(&scene.tally.due, due - given);
+        SoakCounters::add(&scene.tally.due, due - given);
         while given < due {
             let count = (due - given).min(u64::from(BATCH));
             let intended = begun + Duration::from_secs_f64(given as f64 / rate_per_s);
@@ -68,10 +69,10 @@ async fn pace(scene: Arc<Scene>, places: Arc<Vec<Place>>, rate_per_s: f64) -> an
             let taker = present.find_map(|at| Some((at, places[at].lock().clone()?)));
             let taken = taker.is_some_and(|(at, sender)| {
                 turn = at + 1;
-                sender.try_send(Due { count: count as usize, intended }).is_ok()
+                sender.try_send(DueReports { count: count as usize, intended }).is_ok()
             });
             if !taken {
-                Tally::add(&scene.tally.skipped, count);
+                SoakCounters::add(&scene.tally.skipped, count);
             }
             given += count;
         }
@@ -80,15 +81,15 @@ async fn pace(scene: Arc<Scene>, places: Arc<Vec<Place>>, rate_per_s: f64) -> an
 }
 
 /// A place in which one gateway follows another.
-struct Store {
-    scene: Arc<Scene>,
-    places: Arc<Vec<Place>>,
+struct GatewaySlot {
+    scene: Arc<SoakContext>,
+    places: Arc<Vec<DueReportChannel>>,
     number: usize,
     generation: u32,
 }
 
 /// A gateway, whether it is there or not.
-struct Visitor {
+struct IntermittentGateway {
     credentials: Credentials,
     name: String,
     outbox: PathBuf,
@@ -96,7 +97,7 @@ struct Visitor {
     next: usize,
 }
 
-impl Store {
+impl GatewaySlot {
     async fn run(mut self) -> anyhow::Result<()> {
         // They do not all come at the same time.
         let mut is_over = self.scene.pause(Duration::from_millis(50 * self.number as u64)).await;
@@ -113,10 +114,10 @@ impl Store {
         Ok(())
     }
 
-    async fn new_name(&mut self) -> anyhow::Result<Visitor> {
+    async fn new_name(&mut self) -> anyhow::Result<IntermittentGateway> {
         self.generation += 1;
         if self.generation > 1 {
-            Tally::add(&self.scene.tally.new_names, 1);
+            SoakCounters::add(&self.scene.tally.new_names, 1);
         }
         let name = format!("soak-{}-{}", self.number, self.generation);
         let prefix = format!("{name}-");
@@ -130,11 +131,11 @@ impl Store {
         let credentials = Credentials::load(&file).context("credentials")?;
         std::fs::remove_file(file)?;
         *self.scene.prefixes[self.number].lock() = prefix;
-        Ok(Visitor { credentials, outbox: self.scene.dir.join(&name), name, devices, next: 0 })
+        Ok(IntermittentGateway { credentials, outbox: self.scene.dir.join(&name), name, devices, next: 0 })
     }
 
     /// Runs one visit of a gateway; `true` if nothing is left in its outbox.
-    async fn visit(&self, visitor: &mut Visitor) -> anyhow::Result<bool> {
+    async fn visit(&self, visitor: &mut IntermittentGateway) -> anyhow::Result<bool> {
         let scene = &self.scene;
         let mut options = Options::new(scene.quic.to_string(), visitor.credentials.clone(), &visitor.outbox);
         options.wait_at_cap = true;
@@ -152,9 +153,9 @@ impl Store {
                 break;
             }
         }
-        Tally::add(&scene.tally.visits, 1);
+        SoakCounters::add(&scene.tally.visits, 1);
         if is_first {
-            Tally::add(&scene.tally.twins_made, visitor.devices.len() as u64);
+            SoakCounters::add(&scene.tally.twins_made, visitor.devices.len() as u64);
         }
         let taking_over = tokio::spawn(take_over(Arc::clone(scene), gateway.clone()));
         let (sender, mut receiver) = mpsc::channel(WAITING_MAX);
@@ -186,12 +187,12 @@ impl Store {
     }
 }
 
-impl Visitor {
+impl IntermittentGateway {
     async fn report(
         &mut self,
-        scene: &Arc<Scene>,
+        scene: &Arc<SoakContext>,
         gateway: &Gateway,
-        due: Due,
+        due: DueReports,
         under_way: &Arc<Semaphore>,
     ) -> anyhow::Result<()> {
         let permit = Arc::clone(under_way).acquire_owned().await?;
@@ -207,7 +208,7 @@ impl Visitor {
         tokio::spawn(async move {
             match receipts.acked().await {
                 Ok(()) => {
-                    Tally::add(&scene.tally.acked, due.count as u64);
+                    SoakCounters::add(&scene.tally.acked, due.count as u64);
                     scene.tally.acks.lock().note(due.intended.elapsed(), due.count as u64);
                 }
                 // It is in the outbox, and goes at the next visit.
@@ -221,7 +222,7 @@ impl Visitor {
 }
 
 /// The devices do what is desired of them.
-async fn take_over(scene: Arc<Scene>, gateway: Gateway) {
+async fn take_over(scene: Arc<SoakContext>, gateway: Gateway) {
     let desired = gateway.desired();
     loop {
         let changes = desired.recv_many(BATCH as usize).await;
@@ -231,12 +232,12 @@ async fn take_over(scene: Arc<Scene>, gateway: Gateway) {
         if count == 0 || gateway.ack_desired_all(applied).await.is_err() {
             return;
         }
-        Tally::add(&scene.tally.applied, count);
+        SoakCounters::add(&scene.tally.applied, count);
     }
 }
 
 /// A gateway left for good: it and its twins are deleted.
-fn delete(scene: &Scene, visitor: Visitor) {
+fn delete(scene: &SoakContext, visitor: IntermittentGateway) {
     let rest = scene.rest.anew();
     let path = format!("/api/v1/sites/{SITE}/gateways/{}", visitor.name);
     let expect = |path: String| match rest.send(Method::DELETE, &path, None, None) {
@@ -244,7 +245,7 @@ fn delete(scene: &Scene, visitor: Visitor) {
         // It is deleted already.
         Ok(404) => false,
         Ok(503) => {
-            Tally::add(&scene.tally.refused, 1);
+            SoakCounters::add(&scene.tally.refused, 1);
             false
         }
         Ok(status) => {
@@ -262,7 +263,7 @@ fn delete(scene: &Scene, visitor: Visitor) {
             return;
         }
         if expect(format!("/api/v1/twins/{device}")) {
-            Tally::add(&scene.tally.twins_deleted, 1);
+            SoakCounters::add(&scene.tally.twins_deleted, 1);
         }
     }
     // It is below the scratch directory, which goes as a whole anyway.

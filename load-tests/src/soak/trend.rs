@@ -6,14 +6,14 @@
 
 use serde::Serialize;
 
-use crate::measure::Spread;
+use crate::measure::MedianWithRange;
 
 /// Parts of a run; the first is warm-up.
 const PARTS: usize = 6;
 
 /// How a curve goes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(super) struct Trend {
+pub(super) struct CurveTrend {
     /// Median of the second sixth.
     pub(super) early: f64,
     /// Median of the last sixth.
@@ -24,14 +24,14 @@ pub(super) struct Trend {
     pub(super) highest: f64,
 }
 
-impl Trend {
+impl CurveTrend {
     /// Of points (seconds, value) in the order of time; `None`: too few to say anything.
     pub(super) fn of(points: &[(f64, f64)]) -> Option<Self> {
         if points.len() < 2 * PARTS {
             return None;
         }
         let part = |number: usize| &points[number * points.len() / PARTS..(number + 1) * points.len() / PARTS];
-        let median = |points: &[(f64, f64)]| Spread::of(points.iter().map(|point| point.1)).median;
+        let median = |points: &[(f64, f64)]| MedianWithRange::of(points.iter().map(|point| point.1)).median;
         let warm = &points[points.len() / PARTS..];
         Some(Self {
             early: median(part(1)),
@@ -69,9 +69,9 @@ fn slope(points: &[(f64, f64)]) -> f64 {
 mod tests {
     use super::*;
 
-    fn curve(value: impl Fn(f64) -> f64) -> Trend {
+    fn curve(value: impl Fn(f64) -> f64) -> CurveTrend {
         let points: Vec<_> = (0..1800).map(|second| (f64::from(second), value(f64::from(second)))).collect();
-        Trend::of(&points).unwrap()
+        CurveTrend::of(&points).unwrap()
     }
 
     #[test]
@@ -105,6 +105,6 @@ mod tests {
 
     #[test]
     fn a_few_points_say_nothing() {
-        assert_eq!(Trend::of(&[(0.0, 1.0); 11]), None);
+        assert_eq!(CurveTrend::of(&[(0.0, 1.0); 11]), None);
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::Error;
-use crate::key::Safety;
-use crate::nodes::Nodes;
+use crate::key::RetrySafety;
+use crate::nodes::NodeSelector;
 use crate::options::Options;
 use crate::request::Request;
 use crate::response::{Response, Stream};
-use crate::retry::{Backoff, Next, Tries, may_repeat};
+use crate::retry::{Backoff, RetryDecision, RetryState, may_repeat};
 use crate::transport::Transport;
 use crate::urls::Urls;
 
@@ -18,7 +18,7 @@ use crate::urls::Urls;
 #[derive(Clone, Debug)]
 pub struct Client {
     transport: Arc<Transport>,
-    nodes: Arc<Nodes>,
+    nodes: Arc<NodeSelector>,
     pub(crate) retry_for: Duration,
 }
 
@@ -32,13 +32,13 @@ impl Client {
             // What it is instead is not shown: it may be another secret.
             return Err(Error::Invalid("the token is not one line of visible ASCII".to_owned()));
         }
-        let (nodes, retry_for) = (Arc::new(Nodes::new(options.urls.clone())), options.retry_for);
+        let (nodes, retry_for) = (Arc::new(NodeSelector::new(options.urls.clone())), options.retry_for);
         Ok(Self { transport: Arc::new(Transport::new(options)), nodes, retry_for })
     }
 
     /// A client of these nodes of the same cluster, with the same token, CA and connections.
     pub fn at(&self, urls: Urls) -> Self {
-        Self { nodes: Arc::new(Nodes::new(urls)), ..self.clone() }
+        Self { nodes: Arc::new(NodeSelector::new(urls)), ..self.clone() }
     }
 
     /// A client with another [`Options::retry_for`], and the same connections.
@@ -93,9 +93,9 @@ impl Client {
     /// Goes round the nodes until one answers, another try would be unsafe or useless, or the time is over.
     fn retry<T>(&self, request: &Request, send: impl Fn(&str, &Request) -> Result<T, Error>) -> Result<T, Error> {
         let mut backoff = Backoff::begin(self.retry_for);
-        let mut tries = Tries::new(request.safety.clone());
+        let mut tries = RetryState::new(request.safety.clone());
         let mut request = Cow::Borrowed(request);
-        let reads = request.safety == Safety::Reads;
+        let reads = request.safety == RetrySafety::Reads;
         loop {
             let round = self.nodes.ask(
                 reads,
@@ -113,9 +113,9 @@ impl Client {
                 self.avoid(&error);
             }
             match tries.failed(&error, backoff.elapsed()) {
-                Next::WithoutKey => request.to_mut().safety = Safety::Unsafe,
-                Next::Pause(asked) if backoff.pause(asked) => {}
-                Next::Pause(_) | Next::GiveUp => return Err(tries.outcome(error)),
+                RetryDecision::WithoutKey => request.to_mut().safety = RetrySafety::Unsafe,
+                RetryDecision::Pause(asked) if backoff.pause(asked) => {}
+                RetryDecision::Pause(_) | RetryDecision::GiveUp => return Err(tries.outcome(error)),
             }
         }
     }

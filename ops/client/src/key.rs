@@ -17,7 +17,7 @@ pub enum Key {
 
 /// Whether a request may be sent again after it may have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Safety {
+pub(crate) enum RetrySafety {
     /// The request changes nothing.
     Reads,
     /// A second effect does no harm.
@@ -28,7 +28,7 @@ pub(crate) enum Safety {
     Unsafe,
 }
 
-impl Safety {
+impl RetrySafety {
     /// The idempotency key to send.
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
@@ -38,7 +38,7 @@ impl Safety {
     }
 }
 
-impl From<&Key> for Safety {
+impl From<&Key> for RetrySafety {
     fn from(key: &Key) -> Self {
         match key {
             Key::Generated => Self::Keyed { key: format!("{:016x}{:016x}", random(), random()), is_generated: true },

@@ -38,4 +38,4 @@ pub use urls::{UrlError, Urls};
 /// The examples of the manual's page are compiled.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/client.md")]
-struct Manual;
+struct ManualDoctests;

@@ -8,13 +8,13 @@ use crate::urls::Urls;
 
 /// The addresses, and which of them is asked first.
 #[derive(Debug)]
-pub(crate) struct Nodes {
+pub(crate) struct NodeSelector {
     pub(crate) urls: Urls,
     /// Index of the node that answered last.
     current: AtomicUsize,
 }
 
-impl Nodes {
+impl NodeSelector {
     pub(crate) fn new(urls: Urls) -> Self {
         Self { urls, current: AtomicUsize::new(0) }
     }
@@ -79,7 +79,7 @@ mod tests {
 
     /// The nodes asked, where each fails so.
     fn asked(may_repeat: bool, was_sent: bool) -> (Vec<String>, Error) {
-        let nodes = Nodes::new("https://n1:1,https://n2:1".parse().unwrap());
+        let nodes = NodeSelector::new("https://n1:1,https://n2:1".parse().unwrap());
         let mut asked = Vec::new();
         let fail = |base: &str| {
             asked.push(base.to_owned());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ureq::http::Method;
 
 use crate::api_path::ApiPath;
-use crate::key::{Key, Safety};
+use crate::key::{Key, RetrySafety};
 
 /// A request to any route, for [`Client::send`](crate::Client::send).
 ///
@@ -17,7 +17,7 @@ pub struct Request {
     pub(crate) path: ApiPath,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
-    pub(crate) safety: Safety,
+    pub(crate) safety: RetrySafety,
     /// Replaces the client's timeout for answers.
     pub(crate) timeout: Option<Duration>,
     /// Added to that timeout.
@@ -27,7 +27,7 @@ pub struct Request {
 impl Request {
     /// A request without a body.
     pub fn new(method: Method, path: ApiPath) -> Self {
-        let safety = if method == Method::GET { Safety::Reads } else { Safety::Unsafe };
+        let safety = if method == Method::GET { RetrySafety::Reads } else { RetrySafety::Unsafe };
         Self { method, path, headers: Vec::new(), body: Vec::new(), safety, timeout: None, longer: Duration::ZERO }
     }
 
@@ -61,13 +61,13 @@ impl Request {
 
     /// Marks a request that changes nothing, though it is no GET.
     pub fn only_reads(mut self) -> Self {
-        self.safety = Safety::Reads;
+        self.safety = RetrySafety::Reads;
         self
     }
 
     /// Marks a change that does no harm if it arrives twice. Replaces a [`Self::key`].
     pub fn repeatable(mut self) -> Self {
-        self.safety = Safety::Repeatable;
+        self.safety = RetrySafety::Repeatable;
         self
     }
 

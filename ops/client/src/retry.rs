@@ -4,21 +4,21 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::error::{Cause, Error};
-use crate::key::{Safety, random};
+use crate::key::{RetrySafety, random};
 use crate::limits::{KEY_LIFE, RETRY_DELAY_FIRST, RETRY_DELAY_MAX};
 use crate::problem::{KEYS_USED_UP, Problem};
 
 /// The state of one request, or of one item of a batch, over its tries.
 #[derive(Debug)]
-pub(crate) struct Tries {
-    pub(crate) safety: Safety,
+pub(crate) struct RetryState {
+    pub(crate) safety: RetrySafety,
     /// A try of a change may have taken effect.
     pub(crate) is_in_doubt: bool,
 }
 
 /// The step after a try that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum RetryDecision {
     /// The error is the outcome.
     GiveUp,
     /// Send it again after a pause of at least this.
@@ -27,25 +27,25 @@ pub(crate) enum Next {
     WithoutKey,
 }
 
-impl Tries {
-    pub(crate) fn new(safety: Safety) -> Self {
+impl RetryState {
+    pub(crate) fn new(safety: RetrySafety) -> Self {
         Self { safety, is_in_doubt: false }
     }
 
     /// Takes the error of a try, which ended `elapsed` after the first one began.
-    pub(crate) fn failed(&mut self, error: &Error, elapsed: Duration) -> Next {
-        self.is_in_doubt |= self.safety != Safety::Reads && error.may_have_taken_effect();
+    pub(crate) fn failed(&mut self, error: &Error, elapsed: Duration) -> RetryDecision {
+        self.is_in_doubt |= self.safety != RetrySafety::Reads && error.may_have_taken_effect();
         // A try that is in doubt may still arrive: only its key keeps it apart from the next one.
         if error.is(KEYS_USED_UP)
             && !self.is_in_doubt
-            && matches!(self.safety, Safety::Keyed { is_generated: true, .. })
+            && matches!(self.safety, RetrySafety::Keyed { is_generated: true, .. })
         {
-            self.safety = Safety::Unsafe;
-            return Next::WithoutKey;
+            self.safety = RetrySafety::Unsafe;
+            return RetryDecision::WithoutKey;
         }
         let asked = error.problem().map_or(Duration::ZERO, Problem::retry_after);
         let sent_by = elapsed.saturating_add(asked.max(RETRY_DELAY_MAX));
-        if may_pass(error) && self.may_send(sent_by) { Next::Pause(asked) } else { Next::GiveUp }
+        if may_pass(error) && self.may_send(sent_by) { RetryDecision::Pause(asked) } else { RetryDecision::GiveUp }
     }
 
     /// Is another try safe, this long after the first one began?
@@ -70,11 +70,11 @@ impl Tries {
 }
 
 /// Is a repeat safe, this long after the first try began?
-pub(crate) fn may_repeat(safety: &Safety, elapsed: Duration) -> bool {
+pub(crate) fn may_repeat(safety: &RetrySafety, elapsed: Duration) -> bool {
     match safety {
-        Safety::Reads | Safety::Repeatable => true,
-        Safety::Keyed { .. } => elapsed < KEY_LIFE,
-        Safety::Unsafe => false,
+        RetrySafety::Reads | RetrySafety::Repeatable => true,
+        RetrySafety::Keyed { .. } => elapsed < KEY_LIFE,
+        RetrySafety::Unsafe => false,
     }
 }
 
@@ -152,7 +152,7 @@ mod tests {
             (refused(412, "precondition-failed"), false, false),
             (unreachable(Cause::Untrusted, false), false, false),
         ] {
-            let is_sent_again = |key: Key| Tries::new((&key).into()).failed(&error, NOW) != Next::GiveUp;
+            let is_sent_again = |key: Key| RetryState::new((&key).into()).failed(&error, NOW) != RetryDecision::GiveUp;
             assert_eq!((is_sent_again(Key::None), is_sent_again(Key::Generated)), (without_key, with_key), "{error}");
         }
     }
@@ -160,18 +160,21 @@ mod tests {
     #[test]
     fn a_key_that_the_node_may_have_forgotten_allows_no_repeat() {
         let lost = unreachable(Cause::Timeout, true);
-        assert_eq!(Tries::new((&Key::Generated).into()).failed(&lost, KEY_LIFE), Next::GiveUp);
-        assert_eq!(Tries::new(Safety::Reads).failed(&lost, KEY_LIFE), Next::Pause(NOW));
+        assert_eq!(RetryState::new((&Key::Generated).into()).failed(&lost, KEY_LIFE), RetryDecision::GiveUp);
+        assert_eq!(RetryState::new(RetrySafety::Reads).failed(&lost, KEY_LIFE), RetryDecision::Pause(NOW));
     }
 
     #[test]
     fn only_a_generated_key_of_a_change_that_is_not_in_doubt_is_left_out() {
         let used_up = refused(429, KEYS_USED_UP);
-        assert_eq!(Tries::new((&Key::Generated).into()).failed(&used_up, NOW), Next::WithoutKey);
-        assert_eq!(Tries::new((&Key::Given("k".to_owned())).into()).failed(&used_up, NOW), Next::Pause(NOW));
-        let mut tries = Tries::new((&Key::Generated).into());
+        assert_eq!(RetryState::new((&Key::Generated).into()).failed(&used_up, NOW), RetryDecision::WithoutKey);
+        assert_eq!(
+            RetryState::new((&Key::Given("k".to_owned())).into()).failed(&used_up, NOW),
+            RetryDecision::Pause(NOW)
+        );
+        let mut tries = RetryState::new((&Key::Generated).into());
         tries.failed(&unreachable(Cause::Timeout, true), NOW);
-        assert_eq!(tries.failed(&used_up, NOW), Next::Pause(NOW));
+        assert_eq!(tries.failed(&used_up, NOW), RetryDecision::Pause(NOW));
         assert!(tries.outcome(used_up).may_have_taken_effect());
     }
 

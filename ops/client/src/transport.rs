@@ -9,7 +9,7 @@ use ureq::tls::{RootCerts, TlsConfig};
 use ureq::{Agent, AsSendBody, Body};
 
 use crate::error::{Cause, Error};
-use crate::key::Safety;
+use crate::key::RetrySafety;
 use crate::options::Options;
 use crate::request::Request;
 use crate::response::{Response, Stream};
@@ -124,7 +124,7 @@ pub(crate) fn broken_off(url: String, error: io::Error, note: &str) -> Error {
 
 /// The remark for a lost answer: none for a read; a change may or may not have been made.
 fn unknown_outcome(request: &Request) -> &'static str {
-    if request.safety == Safety::Reads { "" } else { "; whether the change was made is unknown" }
+    if request.safety == RetrySafety::Reads { "" } else { "; whether the change was made is unknown" }
 }
 
 /// Did the error occur before the request went out?

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use ring::rand::SecureRandom as _;
 use serde::{Deserialize, Serialize};
 use twin_small_file::read_small_file;
-use twin_storage::{DataFile, Disk};
+use twin_storage::{DataFileKind, Disk};
 use twin_transports::tls::{CA_KEY_FILE, OwnCaRecord, TlsError};
 
 /// File name in the data directory.
@@ -109,12 +109,12 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
         return Err(IdentityError::HalfRestored { mark });
     }
     if begin_empty {
-        return match DataFile::ALL.map(|file| disk.path(file)).into_iter().find(|file| file.exists()) {
+        return match DataFileKind::ALL.map(|file| disk.path(file)).into_iter().find(|file| file.exists()) {
             Some(present) => Err(IdentityError::NotEmpty { present }),
             None => Ok(()),
         };
     }
-    let (log, state) = (disk.path(DataFile::Log), disk.path(DataFile::State));
+    let (log, state) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::State));
     // Made by nothing that a node does: data files have something in them before they have their names.
     let is_empty = |file: &Path| fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() == 0);
     let missing = match (log.exists(), state.exists()) {

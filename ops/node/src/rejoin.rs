@@ -10,7 +10,7 @@ use std::path::Path;
 use twin_cluster::membership::joining::{JoinError, JoinRequest, RenewedIdentity, join};
 use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_small_file::read_small_text;
-use twin_storage::{DataFile, Disk, FORMAT_READ};
+use twin_storage::{DataFileKind, Disk, FORMAT_READ};
 use twin_transports::private_file;
 use twin_transports::tls::{CA_FILE, NODE_KEY_FILE, NodeKey};
 
@@ -82,7 +82,7 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, Mem
     let member = beside.join(MEMBER_FILE);
     let Ok(joined) = fs::read(&member) else { return Ok(RejoinStart::default()) };
     let _: JoinedCluster = serde_json::from_slice(&joined).map_err(|error| failed(&member)(error.into()))?;
-    for path in DataFile::ALL.map(|file| disk.path(file)) {
+    for path in DataFileKind::ALL.map(|file| disk.path(file)) {
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&path)(error)),
             _ => {}
@@ -118,7 +118,7 @@ mod tests {
     fn a_new_life_takes_the_place_of_the_old_one_also_where_it_was_cut_short() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, beside) = (DirectoryDisk::new(dir.path()), dir.path().join(REJOIN_DIR));
-        let log = disk.path(DataFile::Log);
+        let log = disk.path(DataFileKind::Log);
         fs::write(&log, "old").unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         // Asked, and not answered yet.

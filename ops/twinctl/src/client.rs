@@ -9,9 +9,9 @@ use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Ca, Events, Options, Request, Stream, UrlError, Urls};
 use twin_small_file::{read_given_file, read_given_text};
 
-use crate::cli::Connection;
-use crate::commands::doctor::Moment;
-use crate::failure::Failure;
+use crate::cli::ConnectionArgs;
+use crate::commands::doctor::UnixSeconds;
+use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, LOOK_TIMEOUT, NODES_MAX, TOKEN_BYTES_MAX};
 
 /// Asks the nodes of one cluster.
@@ -23,7 +23,7 @@ pub(crate) struct Client {
 
 /// The server's answer to a request that it carried out.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct SuccessResponse {
     url: String,
     /// The status, 200 to 299.
     pub(crate) status: u16,
@@ -37,43 +37,43 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
-impl Answer {
+impl SuccessResponse {
     /// The body, read as a `T`.
-    pub(crate) fn read<T: serde::de::DeserializeOwned>(&self) -> Result<T, Failure> {
+    pub(crate) fn read<T: serde::de::DeserializeOwned>(&self) -> Result<T, CommandError> {
         serde_json::from_str(&self.body).map_err(|error| self.not_understood(error.to_string()))
     }
 
     /// The failure that says what is odd about this answer.
-    pub(crate) fn not_understood(&self, reason: String) -> Failure {
-        Failure::Answer { url: self.url.clone(), reason }
+    pub(crate) fn not_understood(&self, reason: String) -> CommandError {
+        CommandError::Answer { url: self.url.clone(), reason }
     }
 }
 
 /// The server's answer, whatever its status.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct RawResponse {
     /// Any status.
     pub(crate) status: StatusCode,
     /// The `Date` header.
     pub(crate) date: Option<String>,
-    /// As in an [`Answer`].
+    /// As in a [`SuccessResponse`].
     pub(crate) staleness_ms: Option<u64>,
     /// When the answer was here.
-    pub(crate) here: Moment,
+    pub(crate) here: UnixSeconds,
     /// The body; bytes that are no text are replaced.
     pub(crate) body: String,
 }
 
 impl Client {
     /// Checks the address, and reads token and CA. Asks nothing yet.
-    pub(crate) fn new(connection: &Connection) -> Result<Self, Failure> {
+    pub(crate) fn new(connection: &ConnectionArgs) -> Result<Self, CommandError> {
         let url = connection.url.as_deref().ok_or_else(|| missing("--url", "TWINMESH_URL"))?;
         let token_file =
             connection.token_file.as_deref().ok_or_else(|| missing("--token-file", "TWINMESH_TOKEN_FILE"))?;
         let urls = read_urls(url)?;
         let ca = connection.ca.as_deref().map(read_ca).transpose()?;
         if ca.is_none() && urls.any_https() {
-            return Err(Failure::Usage(
+            return Err(CommandError::Usage(
                 "https needs --ca FILE (or TWINMESH_CA): `ca.pem` in the node's data directory".to_owned(),
             ));
         }
@@ -107,15 +107,15 @@ impl Client {
     }
 
     /// Asks the node at this address alone. Refused where the token would go there in the clear.
-    pub(crate) fn at(&self, base: &str) -> Result<Self, Failure> {
+    pub(crate) fn at(&self, base: &str) -> Result<Self, CommandError> {
         Ok(Self { rest: self.rest.at(read_urls(base)?), cell: None })
     }
 
     /// Sends a GET and takes any answer.
-    pub(crate) fn look(&self, path: ApiPath) -> Result<Seen, Failure> {
+    pub(crate) fn look(&self, path: ApiPath) -> Result<RawResponse, CommandError> {
         let response = self.rest.exchange(&Request::get(path).timeout(LOOK_TIMEOUT))?;
-        Ok(Seen {
-            here: Moment::here(),
+        Ok(RawResponse {
+            here: UnixSeconds::here(),
             status: response.status,
             date: response.header("date").map(ToOwned::to_owned),
             staleness_ms: response.staleness_ms(),
@@ -124,19 +124,19 @@ impl Client {
     }
 
     /// Sends a GET.
-    pub(crate) fn get(&self, path: ApiPath) -> Result<Answer, Failure> {
+    pub(crate) fn get(&self, path: ApiPath) -> Result<SuccessResponse, CommandError> {
         self.ask(Request::get(path))
     }
 
     /// Sends a request and reads the whole answer.
-    pub(crate) fn ask(&self, request: Request) -> Result<Answer, Failure> {
+    pub(crate) fn ask(&self, request: Request) -> Result<SuccessResponse, CommandError> {
         let response = self.rest.send(&request)?;
         let wait = response.header("wait-outcome").map(ToOwned::to_owned);
         let (replayed, staleness_ms) = (response.is_replayed(), response.staleness_ms());
         let (url, status) = (response.url, response.status.as_u16());
         match String::from_utf8(response.body) {
-            Ok(body) => Ok(Answer { url, status, wait, replayed, staleness_ms, body }),
-            Err(error) => Err(Failure::Answer { url, reason: error.to_string() }),
+            Ok(body) => Ok(SuccessResponse { url, status, wait, replayed, staleness_ms, body }),
+            Err(error) => Err(CommandError::Answer { url, reason: error.to_string() }),
         }
     }
 
@@ -146,31 +146,31 @@ impl Client {
     }
 
     /// Opens an answer of lines.
-    pub(crate) fn open_lines(&self, path: ApiPath) -> Result<Stream, Failure> {
+    pub(crate) fn open_lines(&self, path: ApiPath) -> Result<Stream, CommandError> {
         self.exchange_lines(Request::get(path))
     }
 
     /// Sends a request whose answer is lines.
-    pub(crate) fn exchange_lines(&self, request: Request) -> Result<Stream, Failure> {
+    pub(crate) fn exchange_lines(&self, request: Request) -> Result<Stream, CommandError> {
         Ok(self.open_stream(request, "application/x-ndjson")?.1)
     }
 
     /// Sends a request whose answer is a stream of this media type; says which address answers.
-    pub(crate) fn open_stream(&self, request: Request, wanted: &str) -> Result<(String, Stream), Failure> {
+    pub(crate) fn open_stream(&self, request: Request, wanted: &str) -> Result<(String, Stream), CommandError> {
         let response = self.rest.open(request, wanted)?;
         Ok((response.url, response.body))
     }
 }
 
-fn missing(option: &str, variable: &str) -> Failure {
-    Failure::Usage(format!("{option} is missing (or {variable} in the environment)"))
+fn missing(option: &str, variable: &str) -> CommandError {
+    CommandError::Usage(format!("{option} is missing (or {variable} in the environment)"))
 }
 
 /// Reads `--url`: one address, or several with commas between them.
-fn read_urls(text: &str) -> Result<Urls, Failure> {
+fn read_urls(text: &str) -> Result<Urls, CommandError> {
     let wrong = |url: &str, what: &str| format!("--url {url:?} {what}; it looks like http://127.0.0.1:8080");
     text.parse().map_err(|error| {
-        Failure::Usage(match error {
+        CommandError::Usage(match error {
             UrlError::TooMany(count) => format!("--url names {count} nodes: {NODES_MAX} are enough to find one"),
             UrlError::Malformed { url, reason } => wrong(&url, &reason),
             UrlError::Plain(url) => {
@@ -180,8 +180,8 @@ fn read_urls(text: &str) -> Result<Urls, Failure> {
     })
 }
 
-fn read_token(file: &Path) -> Result<String, Failure> {
-    let wrong = |what: String| Failure::Usage(format!("token file {}: {what}", file.display()));
+fn read_token(file: &Path) -> Result<String, CommandError> {
+    let wrong = |what: String| CommandError::Usage(format!("token file {}: {what}", file.display()));
     let token = read_given_text(file, TOKEN_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
     let token = token.trim();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -191,8 +191,8 @@ fn read_token(file: &Path) -> Result<String, Failure> {
     Ok(token.to_owned())
 }
 
-fn read_ca(file: &Path) -> Result<Ca, Failure> {
-    let wrong = |what: String| Failure::Usage(format!("CA file {}: {what}", file.display()));
+fn read_ca(file: &Path) -> Result<Ca, CommandError> {
+    let wrong = |what: String| CommandError::Usage(format!("CA file {}: {what}", file.display()));
     let pem = read_given_file(file, CA_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
     Ca::from_pem(&pem).map_err(|error| wrong(error.to_string()))
 }

@@ -8,7 +8,7 @@ use crate::commands::doctor::meaning_of_tls;
 
 /// Why a command failed. The messages say what to do where there is something to do.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum CommandError {
     /// The server said no. Mend the request, or wait where the problem says so.
     #[error("{0}")]
     Refused(Box<Problem>),
@@ -58,7 +58,7 @@ pub(crate) enum Failure {
     )]
     Stopped {
         /// The failure that stopped the run.
-        why: Box<Failure>,
+        why: Box<CommandError>,
         /// The first line without an outcome.
         line: u64,
         /// How many items have one.
@@ -109,7 +109,7 @@ pub(crate) enum Failure {
     Output(#[from] io::Error),
 }
 
-impl From<twin_client::Error> for Failure {
+impl From<twin_client::Error> for CommandError {
     fn from(error: twin_client::Error) -> Self {
         use twin_client::Error;
         match error {
@@ -121,7 +121,7 @@ impl From<twin_client::Error> for Failure {
     }
 }
 
-impl Failure {
+impl CommandError {
     /// The process's exit code for this failure.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {

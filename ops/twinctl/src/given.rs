@@ -12,18 +12,18 @@ use std::thread;
 use crate::limits::GIVEN_SILENCE_MAX;
 
 /// Something that is being read.
-pub(crate) struct Given {
+pub(crate) struct InputReader {
     source: Box<dyn Read>,
-    notice: Option<Notice>,
+    notice: Option<SlowInputNotice>,
     length: Option<u64>,
 }
 
-impl Given {
+impl InputReader {
     /// Opens it; `-` is standard input. Waits for the writer of a pipe, and says so.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         if path == Path::new("-") {
             let stdin = io::stdin();
-            let notice = stdin.is_terminal().then(|| Notice::begin("standard input, up to Ctrl-D".to_owned()));
+            let notice = stdin.is_terminal().then(|| SlowInputNotice::begin("standard input, up to Ctrl-D".to_owned()));
             return Ok(Self { source: Box::new(stdin.lock()), notice, length: None });
         }
         let file_type = fs::metadata(path)?.file_type();
@@ -33,7 +33,8 @@ impl Given {
             return Err(io::Error::new(io::ErrorKind::IsADirectory, told));
         }
         let is_pipe = file_type.is_fifo();
-        let notice = is_pipe.then(|| Notice::begin(format!("whoever writes into {}, which is a pipe", path.display())));
+        let notice =
+            is_pipe.then(|| SlowInputNotice::begin(format!("whoever writes into {}, which is a pipe", path.display())));
         let file = File::open(path)?;
         let length = file.metadata().ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len());
         Ok(Self { source: Box::new(file), notice, length })
@@ -45,7 +46,7 @@ impl Given {
     }
 }
 
-impl Read for Given {
+impl Read for InputReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let read = self.source.read(out);
         // It has come, or ended.
@@ -55,9 +56,9 @@ impl Read for Given {
 }
 
 /// Says after a while what is waited for, unless it is dropped before.
-struct Notice(#[allow(dead_code, reason = "dropping it is what it is for")] Sender<()>);
+struct SlowInputNotice(#[allow(dead_code, reason = "dropping it is what it is for")] Sender<()>);
 
-impl Notice {
+impl SlowInputNotice {
     fn begin(of: String) -> Self {
         let (waits, until) = channel();
         thread::spawn(move || {

@@ -5,7 +5,7 @@ use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Ctrl-C, SIGTERM, and the end of the terminal.
-pub(crate) struct Signals {
+pub(crate) struct TerminationSignals {
     interrupt: Signal,
     terminate: Signal,
     /// `None`: it is ignored, as under `nohup`, and would end the program if it were listened for.
@@ -19,7 +19,7 @@ fn ignores_hang_up() -> bool {
     ignored.is_none_or(|ignored| ignored & 1 << (SignalKind::hangup().as_raw_value() - 1) != 0)
 }
 
-impl Signals {
+impl TerminationSignals {
     /// Listens from now on. To be called within a tokio runtime.
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self {

@@ -12,11 +12,11 @@ const ALIGNED_CHARS_MAX: usize = 64;
 
 /// Rows under a heading, in columns as wide as their widest cell.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct TextTable {
     rows: Vec<Vec<String>>,
 }
 
-impl Table {
+impl TextTable {
     /// A table with this heading.
     pub(crate) fn new(heading: &[&str]) -> Self {
         Self { rows: vec![heading.iter().map(ToString::to_string).collect()] }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell_and_lines_end_without_spaces() {
-        let mut table = Table::new(&["NAME", "STATE"]);
+        let mut table = TextTable::new(&["NAME", "STATE"]);
         table.row(["gateway-10".to_owned(), "up".to_owned()]);
         table.row(["é".to_owned(), String::new()]);
         assert_eq!(table.render(), "NAME        STATE\ngateway-10  up\né\n");
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn one_long_cell_does_not_widen_its_column() {
         let long = "x".repeat(600);
-        let mut table = Table::new(&["TARGET", "OUTCOME"]);
+        let mut table = TextTable::new(&["TARGET", "OUTCOME"]);
         table.row([long.clone(), "404".to_owned()]);
         table.row(["label".to_owned(), "200".to_owned()]);
         assert_eq!(table.render(), format!("TARGET  OUTCOME\n{long}  404\nlabel   200\n"));
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_cell_cannot_steer_the_terminal() {
-        let mut table = Table::new(&["AGENT"]);
+        let mut table = TextTable::new(&["AGENT"]);
         table.row(["\u{1b}[2J\nforged".to_owned()]);
         assert_eq!(table.render(), "AGENT\n\u{fffd}[2J\u{fffd}forged\n");
     }

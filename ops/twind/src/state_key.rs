@@ -27,14 +27,14 @@ pub(crate) struct StateKeyArgs {
     #[arg(long, value_name = "FILE", env = "TWIND_STATE_KEY_FILE")]
     state_key_file: Option<PathBuf>,
     /// The key itself. Not as an option: other processes see those.
-    #[arg(skip = std::env::var("TWIND_STATE_KEY").ok().map(Secret))]
-    state_key: Option<Secret>,
+    #[arg(skip = std::env::var("TWIND_STATE_KEY").ok().map(StateKeySecret))]
+    state_key: Option<StateKeySecret>,
 }
 
 #[derive(Clone)]
-struct Secret(String);
+struct StateKeySecret(String);
 
-impl std::fmt::Debug for Secret {
+impl std::fmt::Debug for StateKeySecret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Secret(..)")
     }
@@ -56,7 +56,7 @@ impl StateKeyArgs {
         if let Some(file) = &self.state_key_file {
             return read(file, true).map(Some);
         }
-        if let Some(Secret(text)) = &self.state_key {
+        if let Some(StateKeySecret(text)) = &self.state_key {
             return StateKey::from_text(text).map(Some).map_err(|why| anyhow!("TWIND_STATE_KEY: {why}"));
         }
         let Some(directory) = std::env::var_os(CREDENTIALS_DIRECTORY) else { return Ok(None) };

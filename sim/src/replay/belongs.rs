@@ -61,7 +61,7 @@ pub enum StateError {
 /// drawn once in the life of a cluster, and its backups have it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Belongs {
+struct StateFolderOwner {
     version: u32,
     site: String,
     gateway: String,
@@ -85,7 +85,7 @@ pub(crate) fn is_replays(folder: &Path) -> bool {
 pub(crate) fn claim(folder: &Path, credentials: &Credentials) -> Result<(), StateError> {
     let failed = |source| StateError::Folder { path: folder.to_owned(), source };
     std::fs::create_dir_all(folder).map_err(failed)?;
-    let ours = Belongs {
+    let ours = StateFolderOwner {
         version: VERSION,
         site: credentials.site.to_string(),
         gateway: credentials.name.to_string(),
@@ -115,9 +115,9 @@ pub(crate) fn claim(folder: &Path, credentials: &Credentials) -> Result<(), Stat
     }
 }
 
-fn read(path: &Path, bytes: &[u8]) -> Result<Belongs, StateError> {
+fn read(path: &Path, bytes: &[u8]) -> Result<StateFolderOwner, StateError> {
     let note = |message: String| StateError::Note { path: path.to_owned(), message };
-    let found: Belongs = serde_json::from_slice(bytes).map_err(|error| note(error.to_string()))?;
+    let found: StateFolderOwner = serde_json::from_slice(bytes).map_err(|error| note(error.to_string()))?;
     match (found.version, &found.ca) {
         (1, Some(_)) | (VERSION, None) => Ok(found),
         (1 | VERSION, _) => Err(note("it lacks a field, or has one too many".to_owned())),
@@ -126,6 +126,6 @@ fn read(path: &Path, bytes: &[u8]) -> Result<Belongs, StateError> {
 }
 
 /// Durable before anything that rests on it.
-fn write(folder: &Path, ours: &Belongs) -> io::Result<()> {
+fn write(folder: &Path, ours: &StateFolderOwner) -> io::Result<()> {
     state_file::write(folder, NOTE, &serde_json::to_vec_pretty(ours)?)
 }

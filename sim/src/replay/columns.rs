@@ -10,7 +10,7 @@ use twin_core::value::{Members, Number, Value};
 
 use twin_table_file::{DecimalSeparator, cell};
 
-use super::kinds::Kind;
+use super::kinds::ColumnKind;
 use super::recording_error::Wrong;
 use super::row::fnv1a;
 
@@ -19,14 +19,14 @@ pub const TIMESTAMP: &str = "timestamp";
 
 /// The header of a recording: names of properties, one of them [`TIMESTAMP`].
 #[derive(Clone, Debug)]
-pub(crate) struct Columns {
+pub(crate) struct RecordingColumns {
     names: Vec<Box<str>>,
     timestamp: usize,
     /// Kind of each column.
-    pub(super) kinds: Vec<Kind>,
+    pub(super) kinds: Vec<ColumnKind>,
 }
 
-impl Columns {
+impl RecordingColumns {
     /// Does this row name the columns? One of them is [`TIMESTAMP`], in whatever case.
     pub(super) fn is_header(row: &StringRecord) -> bool {
         timestamp_in(row).is_some()
@@ -53,7 +53,7 @@ impl Columns {
                 return Err(Wrong::ColumnReserved { name: name.to_string() });
             }
         }
-        let kinds = vec![Kind::Numbers(DecimalSeparator::Point); names.len()];
+        let kinds = vec![ColumnKind::Numbers(DecimalSeparator::Point); names.len()];
         Ok(Self { names, timestamp, kinds })
     }
 
@@ -99,8 +99,8 @@ impl Columns {
                 continue;
             }
             let value = match self.kinds[index] {
-                Kind::Texts => Some(Value::from(text)),
-                Kind::Numbers(decimal) => decimal.number(text).and_then(|number| value(&number)),
+                ColumnKind::Texts => Some(Value::from(text)),
+                ColumnKind::Numbers(decimal) => decimal.number(text).and_then(|number| value(&number)),
             };
             let wrong = || Wrong::NotANumber { line, column: name.to_string(), cell: text.chars().take(40).collect() };
             members.insert(name.clone(), value.ok_or_else(wrong)?);

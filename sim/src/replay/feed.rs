@@ -5,21 +5,21 @@ use twin_core::json::compact_len;
 use twin_gateway::{Gateway, Report};
 
 use super::error::ReplayError;
-use super::rate::Pace;
+use super::rate::RowPacer;
 use super::recording_error::RecordingError;
 use super::rows::Rows;
-use super::source::Source;
+use super::source::ReplaySource;
 use crate::limits::{PACE_TICK, ROW_OVERHEAD_BYTES, ROWS_AT_ONCE_BYTES, ROWS_AT_ONCE_MAX};
 
 /// The recordings, each where it was left, read in turn: one row of each, then the next of each.
-pub(super) struct Feed<'a> {
-    sources: Vec<(&'a Source, Rows)>,
+pub(super) struct RecordingFeeder<'a> {
+    sources: Vec<(&'a ReplaySource, Rows)>,
     turn: usize,
 }
 
-impl<'a> Feed<'a> {
+impl<'a> RecordingFeeder<'a> {
     /// Goes on where the outbox says that each recording was left.
-    pub(super) fn open(sources: &'a [Source]) -> Result<Self, RecordingError> {
+    pub(super) fn open(sources: &'a [ReplaySource]) -> Result<Self, RecordingError> {
         let mut opened = Vec::with_capacity(sources.len());
         for source in sources {
             opened.push((source, source.recording().rows_after(source.rows_before().unwrap_or(0))?));
@@ -48,7 +48,12 @@ impl<'a> Feed<'a> {
 
     /// Reports all rows, at the pace. Each commit of the outbox holds rows and positions together, so that after a kill at any
     /// moment the next run goes on with the first row that is not in the outbox.
-    pub(super) async fn run(mut self, gateway: &Gateway, mut pace: Pace, clock: &dyn Clock) -> Result<(), ReplayError> {
+    pub(super) async fn run(
+        mut self,
+        gateway: &Gateway,
+        mut pace: RowPacer,
+        clock: &dyn Clock,
+    ) -> Result<(), ReplayError> {
         let mut tick = tokio::time::interval(PACE_TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -10,7 +10,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::belongs::StateError;
-use super::position::Position;
+use super::position::ReplayPosition;
 use crate::state_file;
 
 /// The file in the state folder.
@@ -18,7 +18,7 @@ const FILE: &str = "positions.json";
 const VERSION: u32 = 1;
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Written {
+struct LegacyPositionsFile {
     version: u32,
     /// By the name of the source, as in the outbox.
     positions: BTreeMap<String, u64>,
@@ -26,9 +26,9 @@ struct Written {
 
 /// By the name of the source.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct FirstPositions(BTreeMap<String, u64>);
+pub(super) struct LegacyReplayPositions(BTreeMap<String, u64>);
 
-impl FirstPositions {
+impl LegacyReplayPositions {
     pub(super) fn load(folder: &Path) -> Result<Self, StateError> {
         let path = folder.join(FILE);
         let note = |message: String| StateError::Note { path: path.clone(), message };
@@ -37,7 +37,7 @@ impl FirstPositions {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(source) => return Err(StateError::Folder { path: folder.to_owned(), source }),
         };
-        let written: Written = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
+        let written: LegacyPositionsFile = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
         if written.version != VERSION {
             return Err(note(format!("version {}, this release writes {VERSION}", written.version)));
         }
@@ -46,16 +46,16 @@ impl FirstPositions {
 
     pub(super) fn save(&self, folder: &Path) -> Result<(), StateError> {
         let failed = |source| StateError::Folder { path: folder.to_owned(), source };
-        let written = Written { version: VERSION, positions: self.0.clone() };
+        let written = LegacyPositionsFile { version: VERSION, positions: self.0.clone() };
         let bytes = serde_json::to_vec(&written).map_err(|error| failed(error.into()))?;
         state_file::write(folder, FILE, &bytes).map_err(failed)
     }
 
-    pub(super) fn get(&self, source: &str) -> Option<Position> {
-        self.0.get(source).copied().and_then(Position::read)
+    pub(super) fn get(&self, source: &str) -> Option<ReplayPosition> {
+        self.0.get(source).copied().and_then(ReplayPosition::read)
     }
 
-    pub(super) fn note(&mut self, source: &str, position: Position) {
+    pub(super) fn note(&mut self, source: &str, position: ReplayPosition) {
         self.0.insert(source.to_owned(), position.number());
     }
 }

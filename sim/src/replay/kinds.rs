@@ -3,12 +3,12 @@
 use csv::StringRecord;
 use twin_table_file::{DecimalSeparator, NumberSpelling, RowPosition, cell, is_of_accounts};
 
-use super::columns::{Columns, is_id};
+use super::columns::{RecordingColumns, is_id};
 use super::recording_error::Wrong;
 
 /// Kind of a column's cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ColumnKind {
     /// Reported as they stand.
     Texts,
     /// Written with this mark before their fractions.
@@ -20,11 +20,11 @@ const NUMBERS_A_WORD: u64 = 10;
 
 /// Evidence of the kinds of a recording's columns, gathered row by row.
 #[derive(Debug)]
-pub(super) struct Evidence(Vec<Column>);
+pub(super) struct ColumnKindEvidence(Vec<ColumnCellStats>);
 
 /// Cells that were seen of a column.
 #[derive(Clone, Debug, Default)]
-struct Column {
+struct ColumnCellStats {
     /// The first cell with a value is a text.
     begins_with_text: Option<bool>,
     /// Cells that are no numbers, and those that are.
@@ -41,9 +41,9 @@ struct Column {
     open: Option<(u64, String)>,
 }
 
-impl Evidence {
+impl ColumnKindEvidence {
     pub(super) fn new(columns: usize) -> Self {
-        Self(vec![Column::default(); columns])
+        Self(vec![ColumnCellStats::default(); columns])
     }
 
     /// Takes a row that has a cell for each column.
@@ -62,10 +62,10 @@ impl Evidence {
     /// A number can be read in two ways, and nothing in the file says which.
     pub(super) fn kinds(
         self,
-        columns: &Columns,
+        columns: &RecordingColumns,
         separator: u8,
         decimal: Option<DecimalSeparator>,
-    ) -> Result<Vec<Kind>, Wrong> {
+    ) -> Result<Vec<ColumnKind>, Wrong> {
         // Where commas separate columns, a number with a point alone has it before its fraction.
         let is_fraction = |cell: &str| separator == b',' && !cell.contains(',');
         let has_comma = self.0.iter().any(|column| column.has_comma);
@@ -73,10 +73,10 @@ impl Evidence {
             .0
             .iter()
             .any(|column| column.has_point || column.open.as_ref().is_some_and(|(_, cell)| is_fraction(cell)));
-        let kind = |(index, column): (usize, Column)| {
+        let kind = |(index, column): (usize, ColumnCellStats)| {
             let has_references = column.numbers > 0 && column.numbers == column.of_accounts;
             if column.has_ids || has_references || column.begins_with_text == Some(true) && !column.has_stray_words() {
-                return Ok(Kind::Texts);
+                return Ok(ColumnKind::Texts);
             }
             let found = match (column.has_point, column.has_comma, column.open) {
                 _ if decimal.is_some() => decimal,
@@ -90,13 +90,13 @@ impl Evidence {
                 }
                 _ => None,
             };
-            Ok(Kind::Numbers(found.unwrap_or(DecimalSeparator::Point)))
+            Ok(ColumnKind::Numbers(found.unwrap_or(DecimalSeparator::Point)))
         };
         self.0.into_iter().enumerate().map(kind).collect()
     }
 }
 
-impl Column {
+impl ColumnCellStats {
     /// Are the words so few among numbers that they stand there by mistake? They are refused where they stand, rather than all numbers reported
     /// as texts.
     fn has_stray_words(&self) -> bool {

@@ -9,16 +9,16 @@ const NUMBERS_MAX: usize = 8;
 
 /// Compares the times of a recording's rows, in whatever form they are.
 #[derive(Debug, Default)]
-pub(super) struct Order {
-    day_first: Steps,
-    month_first: Steps,
+pub(super) struct RowOrderDetector {
+    day_first: TimestampSteps,
+    month_first: TimestampSteps,
 }
 
 /// Steps from one row to the next, where `1/2/2026` is read one way.
 #[derive(Debug, Default)]
-struct Steps {
-    first: Option<Moment>,
-    last: Option<Moment>,
+struct TimestampSteps {
+    first: Option<DateTimeParts>,
+    last: Option<DateTimeParts>,
     later: u64,
     earlier: u64,
     /// Times that are none when read so.
@@ -26,9 +26,9 @@ struct Steps {
 }
 
 /// Year, month, day, hour, minute and second. A plain number is in the place of the second.
-type Moment = [f64; 6];
+type DateTimeParts = [f64; 6];
 
-impl Order {
+impl RowOrderDetector {
     /// Takes the next row's time.
     pub(super) fn add(&mut self, time: &str) {
         let day_first = moment(time, true);
@@ -46,8 +46,8 @@ impl Order {
     }
 }
 
-impl Steps {
-    fn add(&mut self, moment: Option<Moment>) {
+impl TimestampSteps {
+    fn add(&mut self, moment: Option<DateTimeParts>) {
         let Some(moment) = moment else {
             self.unread += 1;
             return;
@@ -61,7 +61,7 @@ impl Steps {
 }
 
 /// Reads a time as far as it takes to compare it with others of its file. Zones are passed over.
-fn moment(time: &str, is_day_first: bool) -> Option<Moment> {
+fn moment(time: &str, is_day_first: bool) -> Option<DateTimeParts> {
     let time = time.trim().trim_start_matches('\'');
     if let Some(number) = DecimalSeparator::Point.number(time).or_else(|| DecimalSeparator::Comma.number(time)) {
         return Some([0.0, 0.0, 0.0, 0.0, 0.0, number.parse().ok()?]);
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     fn is_newest_first(times: &[&str]) -> bool {
-        let mut order = Order::default();
+        let mut order = RowOrderDetector::default();
         for time in times {
             order.add(time);
         }

@@ -19,7 +19,7 @@ pub(super) const ROWS_MAX: u64 = u32::MAX as u64;
 
 /// How far a recording was reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct ReplayPosition {
     /// Rows reported.
     pub(super) rows: u64,
     version: u8,
@@ -28,14 +28,14 @@ pub(super) struct Position {
 
 /// The part of a recording that was already reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Reported {
+pub(super) struct ReportedRows {
     /// Number of leading rows that were reported.
     pub(super) rows: u64,
     /// Number of times that the next row was reported while it had no line end.
     pub(super) next_torn: u8,
 }
 
-impl Position {
+impl ReplayPosition {
     /// That of a row. `torn_before`: how often it was reported before without its line end. After 255 times it is not known again, and its
     /// recording reported anew.
     pub(super) fn of(row: &Row, torn_before: u8) -> Self {
@@ -80,9 +80,9 @@ mod tests {
 
     use super::*;
 
-    fn at(number: u64, is_torn: bool, torn_before: u8) -> Position {
+    fn at(number: u64, is_torn: bool, torn_before: u8) -> ReplayPosition {
         let row = Row { number, line: 1, reported: Value::Null, mark: (u64::MAX / 3).wrapping_mul(number), is_torn };
-        Position::of(&row, torn_before)
+        ReplayPosition::of(&row, torn_before)
     }
 
     #[test]
@@ -91,14 +91,14 @@ mod tests {
             [at(1, false, 0), at(2, true, 0), at(2, true, 1), at(2, false, 0), at(3, false, 0), at(ROWS_MAX, false, 0)];
         assert!(order.windows(2).all(|two| two[0].number() < two[1].number()), "{order:?}");
         for position in order {
-            assert_eq!(Position::read(position.number()), Some(position));
+            assert_eq!(ReplayPosition::read(position.number()), Some(position));
         }
-        assert_eq!(order.map(Position::times_torn), [None, Some(1), Some(2), None, None, None]);
+        assert_eq!(order.map(ReplayPosition::times_torn), [None, Some(1), Some(2), None, None, None]);
     }
 
     #[test]
     fn a_number_of_rows_alone_is_told_from_it() {
-        assert_eq!([0, 1, ROWS_MAX].map(Position::read), [None; 3]);
+        assert_eq!([0, 1, ROWS_MAX].map(ReplayPosition::read), [None; 3]);
         assert!(at(1, true, 0).number() > ROWS_MAX);
     }
 }

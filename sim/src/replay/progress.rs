@@ -2,7 +2,7 @@
 
 use twin_gateway::Gateway;
 
-use super::source::Source;
+use super::source::ReplaySource;
 
 /// How far a replay is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    pub(super) fn of(gateway: &Gateway, sources: &[Source]) -> Self {
+    pub(super) fn of(gateway: &Gateway, sources: &[ReplaySource]) -> Self {
         let status = gateway.status();
         let reported = sources.iter().map(|source| source.rows_reported(gateway)).sum::<u64>();
         Self {

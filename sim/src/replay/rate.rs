@@ -42,14 +42,14 @@ impl std::fmt::Display for Rate {
 
 /// Says how many rows are due.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct RowPacer {
     rate: Rate,
     /// Rows due and not yet taken, fractions included.
     due: f64,
     at: Duration,
 }
 
-impl Pace {
+impl RowPacer {
     /// The first row is due at once.
     pub(crate) fn new(rate: Rate, now: Duration) -> Self {
         Self { rate, due: 1.0, at: now }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     fn rows_within(rate: Rate, step: Duration, steps: u32) -> usize {
-        let mut pace = Pace::new(rate, Duration::ZERO);
+        let mut pace = RowPacer::new(rate, Duration::ZERO);
         let mut rows = 0;
         for tick in 0..=steps {
             let due = pace.due(step * tick, 1000);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_long_wait_is_not_made_up_for_in_one_burst() {
-        let mut pace = Pace::new(Rate::RowsPerSecond(1000.0), Duration::ZERO);
+        let mut pace = RowPacer::new(Rate::RowsPerSecond(1000.0), Duration::ZERO);
         assert_eq!(pace.due(Duration::from_secs(3600), usize::MAX), 101);
     }
 

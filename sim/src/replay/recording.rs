@@ -8,7 +8,7 @@ use twin_table_file::DecimalSeparator;
 
 use super::recording_error::{RecordingError, Wrong};
 use super::rows::Rows;
-use super::survey::Form;
+use super::survey::RecordingFormat;
 use crate::limits::BEGINNING_ROWS_MAX;
 
 /// A recording that was read through once: every row of it can be reported.
@@ -16,7 +16,7 @@ use crate::limits::BEGINNING_ROWS_MAX;
 pub struct Recording {
     path: PathBuf,
     device: TwinId,
-    form: Arc<Form>,
+    form: Arc<RecordingFormat>,
     rows: u64,
     /// Rows in which nothing was measured.
     skipped: u64,
@@ -25,7 +25,7 @@ pub struct Recording {
     left: Option<String>,
     /// The marks of no row, of the first, of the first two, and so on.
     beginnings: Vec<u64>,
-    /// See [`super::columns::Columns::first_mark`].
+    /// See [`super::columns::RecordingColumns::first_mark`].
     first_mark: Option<u64>,
 }
 
@@ -40,10 +40,10 @@ impl Recording {
         if !metadata.is_file() {
             return Err(wrong(Wrong::NotAFile));
         }
-        Self::read_through(path, device, Arc::new(Form::find(path, decimal).map_err(wrong)?))
+        Self::read_through(path, device, Arc::new(RecordingFormat::find(path, decimal).map_err(wrong)?))
     }
 
-    fn read_through(path: &Path, device: TwinId, form: Arc<Form>) -> Result<Self, RecordingError> {
+    fn read_through(path: &Path, device: TwinId, form: Arc<RecordingFormat>) -> Result<Self, RecordingError> {
         let mut rows = Rows::open(path, &form)?;
         let mut beginnings = vec![rows.mark()];
         while let Some(row) = rows.next().transpose()? {

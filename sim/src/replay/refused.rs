@@ -8,10 +8,10 @@ use std::sync::Arc;
 use twin_core::ids::TwinId;
 use twin_gateway::{Class, DeadLetter, Gateway};
 
-use super::source::Source;
-use super::spans::{Spans, count_below};
+use super::source::ReplaySource;
+use super::spans::{DeadLetterSpans, count_below};
 use crate::dead_letters::all_dead_letters;
-use crate::handled::{Entry, Handled, How, rows_of};
+use crate::handled::{DeadLetterAction, HandledDeadLetter, HandledDeadLetters, rows_of};
 use crate::limits::REASONS_LISTED_MAX;
 
 /// How many rows were refused for good, and why.
@@ -32,11 +32,16 @@ pub struct Refused {
 impl Refused {
     /// Collects the dead letters of these recordings, both those in the outbox and those discarded. Letters of other recordings do not
     /// count, even for the same devices.
-    pub(super) fn of(gateway: &Gateway, sources: &[Source], spans: &Spans, handled: &Handled) -> Option<Self> {
+    pub(super) fn of(
+        gateway: &Gateway,
+        sources: &[ReplaySource],
+        spans: &DeadLetterSpans,
+        handled: &HandledDeadLetters,
+    ) -> Option<Self> {
         let letters: Vec<(u64, Arc<DeadLetter>)> =
             all_dead_letters(gateway).map(|listed| (listed.id.number(), listed.letter)).collect();
         let rows = sources.iter().map(|source| source.recording().rows()).sum();
-        let of = |source: &Source| {
+        let of = |source: &ReplaySource| {
             let device = source.device().as_str();
             (device.to_owned(), spans.letters_of(device, source.name()))
         };
@@ -49,7 +54,7 @@ impl Refused {
         theirs: &HashMap<String, Vec<Range<u64>>>,
         letters: &[(u64, Arc<DeadLetter>)],
         ever: u64,
-        handled: &Handled,
+        handled: &HandledDeadLetters,
     ) -> Option<Self> {
         // The first letter has number 1, and none came before it.
         let within = |ranges: &[Range<u64>], number: u64| ranges.iter().any(|range| range.contains(&(number - 1)));
@@ -67,10 +72,10 @@ impl Refused {
         }
         // What is there counts as there: the note is written before the letter goes.
         let is_there = |number: u64| letters.binary_search_by_key(&number, |(number, _)| *number).is_ok();
-        let gone: Vec<(u64, &Entry)> = handled.iter().filter(|(number, _)| !is_there(*number)).collect();
+        let gone: Vec<(u64, &HandledDeadLetter)> = handled.iter().filter(|(number, _)| !is_there(*number)).collect();
         let discarded: u64 = gone
             .iter()
-            .filter(|(number, entry)| entry.how == How::Discarded && is_theirs(&entry.device, *number))
+            .filter(|(number, entry)| entry.how == DeadLetterAction::Discarded && is_theirs(&entry.device, *number))
             .map(|(_, entry)| entry.rows)
             .sum();
         // All that is in the outbox no more, and in nobody's hands, was dropped for room. It may be of devices that are not replayed
@@ -142,7 +147,7 @@ mod tests {
     fn counted(
         theirs: &HashMap<String, Vec<Range<u64>>>,
         letters: &[(u64, Arc<DeadLetter>)],
-        handled: &Handled,
+        handled: &HandledDeadLetters,
     ) -> [u64; 3] {
         let found = Refused::count(100, theirs, letters, 12, handled);
         found.map_or([0; 3], |refused| [refused.refused, refused.discarded, refused.forgotten])
@@ -150,15 +155,15 @@ mod tests {
 
     #[test]
     fn letters_that_were_discarded_are_rows_that_were_refused_and_those_replayed_are_not() {
-        let (mut letters, mut handled) = (ten(), Handled::default());
+        let (mut letters, mut handled) = (ten(), HandledDeadLetters::default());
         assert_eq!(counted(&theirs(), &letters, &handled), [10, 0, 0]);
         for (number, letter) in &letters[..4] {
-            handled.note(*number, letter, How::Discarded);
+            handled.note(*number, letter, DeadLetterAction::Discarded);
         }
         assert_eq!(counted(&theirs(), &letters, &handled), [10, 0, 0], "noted, and still there");
         let gone: Vec<_> = letters.drain(..4).collect();
         assert_eq!(counted(&theirs(), &letters, &handled), [10, 4, 0]);
-        handled.note(gone[0].0, &gone[0].1, How::Replayed);
+        handled.note(gone[0].0, &gone[0].1, DeadLetterAction::Replayed);
         assert_eq!(counted(&theirs(), &letters, &handled), [9, 3, 0]);
         letters.clear();
         assert_eq!(counted(&theirs(), &letters, &handled), [9, 3, 6], "the rest was dropped for room");
@@ -166,9 +171,9 @@ mod tests {
 
     #[test]
     fn what_was_discarded_of_another_device_is_not_this_ones() {
-        let (mut letters, mut handled) = (ten(), Handled::default());
+        let (mut letters, mut handled) = (ten(), HandledDeadLetters::default());
         for (number, letter) in letters.iter().filter(|(number, _)| number % 2 == 0) {
-            handled.note(*number, letter, How::Discarded);
+            handled.note(*number, letter, DeadLetterAction::Discarded);
         }
         letters.retain(|(number, _)| number % 2 == 1);
         let only = |device: &str| theirs().into_iter().filter(|(other, _)| other == device).collect();
@@ -176,7 +181,7 @@ mod tests {
         assert_eq!(counted(&only("b"), &letters, &handled), [5, 0, 0]);
         letters.clear();
         for number in (3..13).step_by(2) {
-            handled.note(number, &letter(number, "b").1, How::Replayed);
+            handled.note(number, &letter(number, "b").1, DeadLetterAction::Replayed);
         }
         assert_eq!(counted(&only("b"), &letters, &handled), [0; 3]);
     }

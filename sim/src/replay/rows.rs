@@ -4,23 +4,23 @@ use std::path::{Path, PathBuf};
 
 use csv::StringRecord;
 
-use super::columns::{Columns, text_of_mark};
-use super::position::{Position, ROWS_MAX, Reported};
+use super::columns::{RecordingColumns, text_of_mark};
+use super::position::{ROWS_MAX, ReplayPosition, ReportedRows};
 use super::recording_error::{RecordingError, Wrong};
 use super::row::{Row, fnv1a, marks_of_text};
-use super::survey::{Form, OldestFirst};
+use super::survey::{OldestFirstRows, RecordingFormat};
 use super::times::{is_total_before, reads_like};
 
 /// The rows of a file that report anything, from the oldest to the newest.
 #[derive(Debug)]
 pub struct Rows {
     path: PathBuf,
-    source: OldestFirst,
-    columns: Columns,
+    source: OldestFirstRows,
+    columns: RecordingColumns,
     record: StringRecord,
     /// Rows that were read, also those that report nothing.
     read: u64,
-    /// See [`Columns::first_mark`].
+    /// See [`RecordingColumns::first_mark`].
     first_mark: Option<u64>,
     next_number: u64,
     /// Of the rows before the last one, and with it.
@@ -38,7 +38,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    pub(super) fn open(path: &Path, form: &Form) -> Result<Self, RecordingError> {
+    pub(super) fn open(path: &Path, form: &RecordingFormat) -> Result<Self, RecordingError> {
         let source = form.rows().map_err(|wrong| RecordingError::new(path, wrong))?;
         let columns = form.columns.clone();
         Ok(Self {
@@ -79,7 +79,7 @@ impl Rows {
         self.marks.1
     }
 
-    /// See [`Columns::first_mark`]; `None`: there was no row yet.
+    /// See [`RecordingColumns::first_mark`]; `None`: there was no row yet.
     pub(super) fn first_mark(&self) -> Option<u64> {
         self.first_mark
     }
@@ -90,14 +90,14 @@ impl Rows {
     }
 
     /// The reported part of a recording that was left at this position; `None` if the rows up to it do not match.
-    pub(super) fn reported_at(&self, position: Position) -> Option<Reported> {
+    pub(super) fn reported_at(&self, position: ReplayPosition) -> Option<ReportedRows> {
         let (before, with) = self.marks;
-        let whole = Reported { rows: position.rows, next_torn: 0 };
+        let whole = ReportedRows { rows: position.rows, next_torn: 0 };
         let Some(next_torn) = position.times_torn() else { return position.is_of(with).then_some(whole) };
         let mut marks = marks_of_text(before, &self.record).skip_while(|mark| !position.is_of(*mark));
         marks.next()?;
         // There may be more of it now.
-        Some(marks.next().map_or(whole, |_| Reported { rows: position.rows - 1, next_torn }))
+        Some(marks.next().map_or(whole, |_| ReportedRows { rows: position.rows - 1, next_torn }))
     }
 
     /// Why the last line is left to the next run: it has no line end, and what is there of it is no row.

@@ -7,16 +7,16 @@ use twin_gateway::{Gateway, Options};
 
 use super::belongs;
 use super::error::ReplayError;
-use super::feed::Feed;
+use super::feed::RecordingFeeder;
 use super::options::ReplayOptions;
 use super::progress::{Progress, Standing};
-use super::rate::Pace;
+use super::rate::RowPacer;
 use super::recording::Recording;
 use super::refused::Refused;
-use super::source::Source;
-use super::spans::{Begin, Spans};
-use super::watch::Watch;
-use crate::handled::Handled;
+use super::source::ReplaySource;
+use super::spans::{DeadLetterSpans, RecordingStartState};
+use super::watch::ReplayMonitor;
+use crate::handled::HandledDeadLetters;
 use crate::limits::STOP_DRAIN;
 
 /// A replay that can begin: recordings and state folder were checked.
@@ -77,8 +77,8 @@ impl Replay {
     pub async fn run(self, stop: CancellationToken, progress: &dyn Progress) -> Result<Summary, ReplayError> {
         let Self { options, recordings } = self;
         let state_dir = options.state_dir.clone();
-        let mut spans = Spans::load(&state_dir)?;
-        let handled = Handled::load(&state_dir)?;
+        let mut spans = DeadLetterSpans::load(&state_dir)?;
+        let handled = HandledDeadLetters::load(&state_dir)?;
         let mut gateway_options = Options::new(options.cluster, options.credentials, options.state_dir);
         gateway_options.outbox_bytes_max = options.outbox_bytes_max;
         gateway_options.lan.clone_from(&options.lan);
@@ -90,7 +90,7 @@ impl Replay {
         gateway_options.trace_batch = options.trace_batch;
         gateway_options.clock = options.clock.clone();
         let gateway = Gateway::open(gateway_options)?;
-        let sources = match Source::find_all(recordings, &gateway, &state_dir) {
+        let sources = match ReplaySource::find_all(recordings, &gateway, &state_dir) {
             Ok(sources) => sources,
             Err(error) => {
                 gateway.shutdown().await;
@@ -100,14 +100,14 @@ impl Replay {
         let before = Standing::of(&gateway, &sources);
         let work = async {
             open_spans(&mut spans, &gateway, &sources, &state_dir).await?;
-            let feed = Feed::open(&sources)?;
-            feed.run(&gateway, Pace::new(options.rate, options.clock.monotonic()), &*options.clock).await?;
+            let feed = RecordingFeeder::open(&sources)?;
+            feed.run(&gateway, RowPacer::new(options.rate, options.clock.monotonic()), &*options.clock).await?;
             gateway.drained().await?;
             Ok(())
         };
         let ended = tokio::select! {
             ended = work => ended,
-            failed = Watch::new(&gateway, &sources).run(progress) => Err(failed),
+            failed = ReplayMonitor::new(&gateway, &sources).run(progress) => Err(failed),
             () = stop.cancelled() => {
                 let Standing { rows, reported, acked, .. } = Standing::of(&gateway, &sources);
                 Err(ReplayError::Stopped { rows, reported, acked })
@@ -127,18 +127,18 @@ impl Replay {
 /// Says durably, before a row of them is reported, that letters from here on are of these recordings. Rows of others that are
 /// still in the outbox are settled first: what becomes of them is not these recordings' doing.
 async fn open_spans(
-    spans: &mut Spans,
+    spans: &mut DeadLetterSpans,
     gateway: &Gateway,
-    sources: &[Source],
+    sources: &[ReplaySource],
     state_dir: &Path,
 ) -> Result<(), ReplayError> {
-    let begins = sources.iter().map(|source| Begin {
+    let begins = sources.iter().map(|source| RecordingStartState {
         device: source.device().as_str(),
         source: source.name(),
         done: source.rows_before(),
         rows: source.recording().rows(),
     });
-    let wanted: Vec<Begin<'_>> = begins.filter(|begin| spans.wants(*begin)).collect();
+    let wanted: Vec<RecordingStartState<'_>> = begins.filter(|begin| spans.wants(*begin)).collect();
     if wanted.is_empty() {
         return Ok(());
     }

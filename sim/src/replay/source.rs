@@ -6,8 +6,8 @@ use twin_core::ids::TwinId;
 use twin_gateway::Gateway;
 
 use super::error::ReplayError;
-use super::first_positions::FirstPositions;
-use super::position::{Position, Reported};
+use super::first_positions::LegacyReplayPositions;
+use super::position::{ReplayPosition, ReportedRows};
 use super::recording::Recording;
 use super::recording_error::{RecordingError, Wrong};
 use super::row::Row;
@@ -18,22 +18,22 @@ use crate::limits::BEGINNING_ROWS_MAX;
 /// **Invariant:** a row is taken for reported only if all rows up to it have the mark that is kept with the position. Whatever else begins
 /// like that recording has a name of its own.
 #[derive(Clone, Debug)]
-pub(super) struct Source {
+pub(super) struct ReplaySource {
     recording: Recording,
     name: String,
     /// When this run began.
-    before: Reported,
+    before: ReportedRows,
     position_before: Option<u64>,
 }
 
-impl Source {
+impl ReplaySource {
     /// Looks each recording up in the outbox.
     pub(super) fn find_all(
         recordings: Vec<Recording>,
         gateway: &Gateway,
         folder: &Path,
     ) -> Result<Vec<Self>, ReplayError> {
-        let mut first = FirstPositions::load(folder)?;
+        let mut first = LegacyReplayPositions::load(folder)?;
         let mut has_new = false;
         let mut sources = Vec::with_capacity(recordings.len());
         for recording in recordings {
@@ -54,8 +54,8 @@ impl Source {
     fn find(
         recording: Recording,
         position: &dyn Fn(&str) -> Option<u64>,
-        first: &FirstPositions,
-    ) -> Result<(Self, Option<Position>), RecordingError> {
+        first: &LegacyReplayPositions,
+    ) -> Result<(Self, Option<ReplayPosition>), RecordingError> {
         let mut known = Vec::new();
         let mut longest_known = 0;
         let mut free = String::new();
@@ -64,7 +64,7 @@ impl Source {
             // Others that begin like it have a number behind the name.
             for number in 1.. {
                 let Some(at) = position(&free) else { break };
-                if let Some(at) = Position::read(at) {
+                if let Some(at) = ReplayPosition::read(at) {
                     known.push((free.clone(), at));
                     if rows == BEGINNING_ROWS_MAX {
                         longest_known = at.rows.max(longest_known);
@@ -77,7 +77,7 @@ impl Source {
         if let Some(name) = recording.first_name()
             && let Some(at) = position(&name)
         {
-            match Position::read(at).or_else(|| first.get(&name)) {
+            match ReplayPosition::read(at).or_else(|| first.get(&name)) {
                 Some(at) => known.push((name, at)),
                 None => unmarked = Some((name, at)),
             }
@@ -91,19 +91,19 @@ impl Source {
         }
         if let Some((name, read)) = unmarked {
             let position = rows_among(&recording, read)?;
-            let before = Reported { rows: position.rows, next_torn: 0 };
+            let before = ReportedRows { rows: position.rows, next_torn: 0 };
             return Ok((found(name, before), Some(position).filter(|position| position.rows > 0)));
         }
         if was_replayed_from_newest(&recording, position, first) {
             // It ended with the oldest row. The newest is reported again, and the device has what it should.
-            let before = Reported { rows: recording.rows().saturating_sub(1), next_torn: 0 };
+            let before = ReportedRows { rows: recording.rows().saturating_sub(1), next_torn: 0 };
             return Ok((Self { recording, name: free, before, position_before: None }, None));
         }
         if longest_known > recording.rows() {
             let wrong = Wrong::Shrunk { rows: recording.rows(), done: longest_known };
             return Err(RecordingError::new(recording.path(), wrong));
         }
-        Ok((found(free, Reported::default()), None))
+        Ok((found(free, ReportedRows::default()), None))
     }
 
     pub(super) fn recording(&self) -> &Recording {
@@ -128,13 +128,13 @@ impl Source {
     /// Rows that were reported by now.
     pub(super) fn rows_reported(&self, gateway: &Gateway) -> u64 {
         let position = gateway.position(&self.name).filter(|now| Some(*now) != self.position_before);
-        position.and_then(Position::read).map_or(self.before.rows, |position| position.rows)
+        position.and_then(ReplayPosition::read).map_or(self.before.rows, |position| position.rows)
     }
 
     /// The position that is kept with a row.
     pub(super) fn position_of(&self, row: &Row) -> u64 {
         let is_next = row.number == self.before.rows + 1;
-        Position::of(row, if is_next { self.before.next_torn } else { 0 }).number()
+        ReplayPosition::of(row, if is_next { self.before.next_torn } else { 0 }).number()
     }
 }
 
@@ -142,21 +142,21 @@ impl Source {
 fn was_replayed_from_newest(
     recording: &Recording,
     position: &dyn Fn(&str) -> Option<u64>,
-    first: &FirstPositions,
+    first: &LegacyReplayPositions,
 ) -> bool {
     let Some(Ok(from_newest)) = recording.newest_first() else { return false };
-    let found = Source::find(from_newest, position, first);
+    let found = ReplaySource::find(from_newest, position, first);
     found.is_ok_and(|(source, _)| source.position_before.is_some() && source.before.rows == recording.rows())
 }
 
 /// The one of these positions at which most rows of the recording were reported.
 fn most_reported(
     recording: &Recording,
-    mut known: Vec<(String, Position)>,
-) -> Result<Option<(String, Reported)>, RecordingError> {
+    mut known: Vec<(String, ReplayPosition)>,
+) -> Result<Option<(String, ReportedRows)>, RecordingError> {
     known.retain(|(_, position)| position.rows <= recording.rows());
     let Some(last) = known.iter().map(|(_, position)| position.rows).max() else { return Ok(None) };
-    let mut most: Option<(&String, Reported)> = None;
+    let mut most: Option<(&String, ReportedRows)> = None;
     let mut rows = recording.read()?;
     while rows.numbered() < last && rows.next().transpose()?.is_some() {
         for (name, position) in known.iter().filter(|(_, position)| position.rows == rows.numbered()) {
@@ -171,15 +171,15 @@ fn most_reported(
 }
 
 /// The position behind the first `read` rows of a file, of which the first release also reported those in which nothing was measured.
-fn rows_among(recording: &Recording, read: u64) -> Result<Position, RecordingError> {
+fn rows_among(recording: &Recording, read: u64) -> Result<ReplayPosition, RecordingError> {
     let mut rows = recording.read()?;
-    let mut position = Position::behind(0, 0);
+    let mut position = ReplayPosition::behind(0, 0);
     while rows.read() < read {
         if rows.next().transpose()?.is_none() {
             break;
         }
         if rows.read() <= read {
-            position = Position::behind(rows.numbered(), rows.mark());
+            position = ReplayPosition::behind(rows.numbered(), rows.mark());
         }
     }
     if rows.read() < read {
@@ -200,12 +200,16 @@ mod tests {
     struct Runs {
         folder: tempfile::TempDir,
         positions: BTreeMap<String, u64>,
-        first: FirstPositions,
+        first: LegacyReplayPositions,
     }
 
     impl Runs {
         fn new() -> Self {
-            Self { folder: tempfile::tempdir().unwrap(), positions: BTreeMap::new(), first: FirstPositions::default() }
+            Self {
+                folder: tempfile::tempdir().unwrap(),
+                positions: BTreeMap::new(),
+                first: LegacyReplayPositions::default(),
+            }
         }
 
         /// Replays this as `s.csv`, up to so many rows; the values of `v` that are reported.
@@ -213,11 +217,11 @@ mod tests {
             let path = self.folder.path().join("s.csv");
             std::fs::write(&path, text).unwrap();
             let known = |name: &str| self.positions.get(name).copied();
-            let (source, taken_over) = Source::find(Recording::check(&path, None)?, &known, &self.first)?;
+            let (source, taken_over) = ReplaySource::find(Recording::check(&path, None)?, &known, &self.first)?;
             if let Some(position) = taken_over {
                 self.first.note(&source.name, position);
                 self.first.save(self.folder.path()).unwrap();
-                assert_eq!(FirstPositions::load(self.folder.path()).unwrap(), self.first);
+                assert_eq!(LegacyReplayPositions::load(self.folder.path()).unwrap(), self.first);
             }
             let mut reported = Vec::new();
             for row in source.recording.rows_after(source.before.rows)?.take(rows_max) {
@@ -305,7 +309,7 @@ mod tests {
         let (name, mut rows) = (replayed.names().last().unwrap(), replayed.read().unwrap());
         let mut replay = |runs: &mut Runs| {
             let row = rows.next().unwrap().unwrap();
-            runs.positions.insert(name.clone(), Position::of(&row, 0).number());
+            runs.positions.insert(name.clone(), ReplayPosition::of(&row, 0).number());
             to_compact(&row.reported.as_object().unwrap()["v"])
         };
         assert_eq!([replay(&mut runs), replay(&mut runs)], ["3", "2"]);

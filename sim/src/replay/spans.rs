@@ -22,7 +22,7 @@ const UNKNOWN: &str = "";
 
 /// Letters from here on, up to the device's next span, are of this recording.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Span {
+struct DeadLetterSpan {
     source: String,
     /// How many letters had ever been buried, of all devices.
     from_letter: u64,
@@ -31,16 +31,16 @@ struct Span {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Written {
+struct SpansFile {
     version: u32,
-    devices: BTreeMap<String, Vec<Span>>,
+    devices: BTreeMap<String, Vec<DeadLetterSpan>>,
 }
 
 const VERSION: u32 = 1;
 
 /// How a recording stands when a run begins.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Begin<'a> {
+pub(super) struct RecordingStartState<'a> {
     pub(super) device: &'a str,
     pub(super) source: &'a str,
     /// Rows reported by runs before; `None`: it is new.
@@ -51,9 +51,9 @@ pub(super) struct Begin<'a> {
 
 /// The spans of each device, in order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Spans(BTreeMap<String, Vec<Span>>);
+pub(super) struct DeadLetterSpans(BTreeMap<String, Vec<DeadLetterSpan>>);
 
-impl Spans {
+impl DeadLetterSpans {
     pub(super) fn load(folder: &Path) -> Result<Self, StateError> {
         let path = folder.join(FILE);
         let note = |message: String| StateError::Note { path: path.clone(), message };
@@ -62,7 +62,7 @@ impl Spans {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(source) => return Err(StateError::Folder { path: folder.to_owned(), source }),
         };
-        let written: Written = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
+        let written: SpansFile = serde_json::from_slice(&bytes).map_err(|error| note(error.to_string()))?;
         if written.version != VERSION {
             return Err(note(format!("version {}, this release writes {VERSION}", written.version)));
         }
@@ -71,13 +71,13 @@ impl Spans {
 
     pub(super) fn save(&self, folder: &Path) -> Result<(), StateError> {
         let failed = |source| StateError::Folder { path: folder.to_owned(), source };
-        let written = Written { version: VERSION, devices: self.0.clone() };
+        let written = SpansFile { version: VERSION, devices: self.0.clone() };
         let bytes = serde_json::to_vec(&written).map_err(|error| failed(error.into()))?;
         state_file::write(folder, FILE, &bytes).map_err(failed)
     }
 
     /// Must a span be opened for this recording before a row of it is reported?
-    pub(super) fn wants(&self, begin: Begin<'_>) -> bool {
+    pub(super) fn wants(&self, begin: RecordingStartState<'_>) -> bool {
         let done = begin.done.unwrap_or(0);
         if done >= begin.rows {
             return false;
@@ -91,16 +91,16 @@ impl Spans {
     }
 
     /// Opens a span. `buried` letters had been buried by then, and the first `dropped` of them are gone.
-    pub(super) fn open(&mut self, begin: Begin<'_>, buried: u64, dropped: u64) {
+    pub(super) fn open(&mut self, begin: RecordingStartState<'_>, buried: u64, dropped: u64) {
         let done = begin.done.unwrap_or(0);
         let spans = self.0.entry(begin.device.to_owned()).or_default();
         if spans.is_empty() {
-            spans.push(Span { source: UNKNOWN.to_owned(), from_letter: 0, from_row: 0 });
+            spans.push(DeadLetterSpan { source: UNKNOWN.to_owned(), from_letter: 0, from_row: 0 });
         }
         if spans.last().is_some_and(|last| last.source == begin.source && last.from_row == done) {
             spans.pop();
         }
-        spans.push(Span { source: begin.source.to_owned(), from_letter: buried, from_row: done });
+        spans.push(DeadLetterSpan { source: begin.source.to_owned(), from_letter: buried, from_row: done });
         // What no letter is left of says nothing any more, which also bounds the list by the letters that are kept.
         let mut next = spans.iter().skip(1).map(|span| span.from_letter).collect::<Vec<_>>().into_iter();
         spans.retain(|span| next.next().is_none_or(|end| end > span.from_letter && end > dropped));
@@ -138,8 +138,8 @@ pub(super) fn count_below(mut ranges: Vec<Range<u64>>, end: u64) -> u64 {
 mod tests {
     use super::*;
 
-    fn begin(source: &str, done: Option<u64>) -> Begin<'_> {
-        Begin { device: "d", source, done, rows: 10 }
+    fn begin(source: &str, done: Option<u64>) -> RecordingStartState<'_> {
+        RecordingStartState { device: "d", source, done, rows: 10 }
     }
 
     fn one(range: Range<u64>) -> Vec<Range<u64>> {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn letters_are_of_the_recording_that_was_replayed_when_they_came() {
-        let mut spans = Spans::default();
+        let mut spans = DeadLetterSpans::default();
         assert!(spans.wants(begin("a", None)));
         spans.open(begin("a", None), 2, 0);
         assert!(!spans.wants(begin("a", Some(4))), "it goes on");
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_span_in_which_nothing_was_reported_is_opened_again() {
-        let mut spans = Spans::default();
+        let mut spans = DeadLetterSpans::default();
         spans.open(begin("a", None), 0, 0);
         assert!(spans.wants(begin("a", None)));
         spans.open(begin("a", None), 3, 0);
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn in_a_folder_without_spans_letters_are_taken_for_those_of_what_was_begun() {
-        let mut spans = Spans::default();
+        let mut spans = DeadLetterSpans::default();
         assert!(!spans.wants(begin("a", Some(4))));
         assert_eq!(spans.letters_of("d", "a"), one(0..u64::MAX));
         assert!(spans.wants(begin("b", None)));
@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn spans_without_letters_go() {
-        let mut spans = Spans::default();
+        let mut spans = DeadLetterSpans::default();
         for n in 0..1000_u64 {
             spans.open(begin(if n % 2 == 0 { "a" } else { "b" }, None), n, n.saturating_sub(10));
         }
@@ -202,12 +202,12 @@ mod tests {
     #[test]
     fn what_is_saved_is_loaded_again() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(Spans::load(folder.path()).unwrap(), Spans::default());
-        let mut spans = Spans::default();
+        assert_eq!(DeadLetterSpans::load(folder.path()).unwrap(), DeadLetterSpans::default());
+        let mut spans = DeadLetterSpans::default();
         spans.open(begin("a", None), 7, 0);
         spans.save(folder.path()).unwrap();
-        assert_eq!(Spans::load(folder.path()).unwrap(), spans);
+        assert_eq!(DeadLetterSpans::load(folder.path()).unwrap(), spans);
         std::fs::write(folder.path().join(FILE), "{}").unwrap();
-        assert!(Spans::load(folder.path()).unwrap_err().to_string().contains("letters.json"));
+        assert!(DeadLetterSpans::load(folder.path()).unwrap_err().to_string().contains("letters.json"));
     }
 }

@@ -8,37 +8,37 @@ use twin_table_file::{
     DecimalSeparator, ReverseRowReader, RowBlockIndex, RowError, RowPosition, TableRows, TableStart, TableText,
 };
 
-use super::columns::Columns;
-use super::kinds::Evidence;
-use super::order::Order;
+use super::columns::RecordingColumns;
+use super::kinds::ColumnKindEvidence;
+use super::order::RowOrderDetector;
 use super::recording_error::Wrong;
 
 /// How a recording is written.
 #[derive(Clone, Debug)]
-pub(super) struct Form {
+pub(super) struct RecordingFormat {
     text: TableText,
-    pub(super) columns: Columns,
+    pub(super) columns: RecordingColumns,
     /// The first row below the header, and below a row of units; `None`: there is none.
     start: Option<TableStart>,
     /// Of a recording whose newest row comes first.
     blocks: Option<Arc<RowBlockIndex>>,
 }
 
-impl Form {
+impl RecordingFormat {
     /// Looks through a file. `decimal`: the mark that its numbers have, where it is known.
     pub(super) fn find(path: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, Wrong> {
         let text = TableText::open(path)?;
-        let (header_at, header) = match TableStart::of_header(&text, Columns::is_header)? {
+        let (header_at, header) = match TableStart::of_header(&text, RecordingColumns::is_header)? {
             Some(found) => found,
             // Refused with what stands there.
             None => first_line(&text)?,
         };
-        let mut columns = Columns::of(&header)?;
+        let mut columns = RecordingColumns::of(&header)?;
         let Some(start) = first_row(&text, header_at, &columns)? else {
             return Ok(Self { text, columns, start: None, blocks: None });
         };
         let (mut evidence, mut order, mut blocks) =
-            (Evidence::new(columns.len()), Order::default(), RowBlockIndex::default());
+            (ColumnKindEvidence::new(columns.len()), RowOrderDetector::default(), RowBlockIndex::default());
         let (mut rows, mut row) = (TableRows::open(&text, start).map_err(Wrong::Read)?, StringRecord::new());
         // Whoever reads the rows says what is wrong with one.
         while let Ok(Some(at)) = rows.next(&mut row) {
@@ -59,11 +59,11 @@ impl Form {
     }
 
     /// Reads the rows from the oldest on.
-    pub(super) fn rows(&self) -> Result<OldestFirst, Wrong> {
-        let Some(start) = self.start else { return Ok(OldestFirst::None) };
+    pub(super) fn rows(&self) -> Result<OldestFirstRows, Wrong> {
+        let Some(start) = self.start else { return Ok(OldestFirstRows::None) };
         Ok(match &self.blocks {
-            None => OldestFirst::Forwards(TableRows::open(&self.text, start).map_err(Wrong::Read)?),
-            Some(blocks) => OldestFirst::Backwards(ReverseRowReader::new(self.text.clone(), Arc::clone(blocks))),
+            None => OldestFirstRows::Forwards(TableRows::open(&self.text, start).map_err(Wrong::Read)?),
+            Some(blocks) => OldestFirstRows::Backwards(ReverseRowReader::new(self.text.clone(), Arc::clone(blocks))),
         })
     }
 }
@@ -75,7 +75,7 @@ fn first_line(text: &TableText) -> Result<(TableStart, StringRecord), Wrong> {
 }
 
 /// The first row with data. What its columns are measured in may stand above it.
-fn first_row(text: &TableText, header_at: TableStart, columns: &Columns) -> Result<Option<TableStart>, Wrong> {
+fn first_row(text: &TableText, header_at: TableStart, columns: &RecordingColumns) -> Result<Option<TableStart>, Wrong> {
     let (mut rows, mut row) = (TableRows::open(text, header_at).map_err(Wrong::Read)?, StringRecord::new());
     rows.next(&mut row)?;
     let mut first = None;
@@ -101,13 +101,13 @@ fn first_row(text: &TableText, header_at: TableStart, columns: &Columns) -> Resu
 
 /// The rows of a recording, the oldest first.
 #[derive(Debug)]
-pub(super) enum OldestFirst {
+pub(super) enum OldestFirstRows {
     None,
     Forwards(TableRows),
     Backwards(ReverseRowReader),
 }
 
-impl OldestFirst {
+impl OldestFirstRows {
     /// Reads the next row into `row`; `None`: there is none.
     pub(super) fn next(&mut self, row: &mut StringRecord) -> Result<Option<RowPosition>, RowError> {
         match self {

@@ -4,19 +4,19 @@ use twin_gateway::{Gateway, TwinLink};
 
 use super::error::ReplayError;
 use super::progress::{Progress, Standing};
-use super::source::Source;
+use super::source::ReplaySource;
 use crate::limits::WATCH_EVERY;
 
 /// Codes of session refusals that no waiting mends.
 const FATAL: [&str; 4] = ["bad-credential", "other-site", "revoked", "unsupported-protocol"];
 
-pub(super) struct Watch<'a> {
+pub(super) struct ReplayMonitor<'a> {
     gateway: &'a Gateway,
-    sources: &'a [Source],
+    sources: &'a [ReplaySource],
 }
 
-impl<'a> Watch<'a> {
-    pub(super) fn new(gateway: &'a Gateway, sources: &'a [Source]) -> Self {
+impl<'a> ReplayMonitor<'a> {
+    pub(super) fn new(gateway: &'a Gateway, sources: &'a [ReplaySource]) -> Self {
         Self { gateway, sources }
     }
 
@@ -42,7 +42,7 @@ impl<'a> Watch<'a> {
 
     /// Another gateway attached a device last. A simulated device is in reach again at once: it is heard, and so claimed.
     fn hear(&self) {
-        for device in self.sources.iter().map(Source::device) {
+        for device in self.sources.iter().map(ReplaySource::device) {
             if let TwinLink::Conflict { last } = self.gateway.link(device) {
                 tracing::debug!(%device, %last, "another gateway has the device: it is asked for");
                 // The outbox says what is wrong with it soon enough.

@@ -35,7 +35,7 @@ impl Kind {
 
 /// A device's response to a desired change, after its delay.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Verdict {
+pub(crate) enum DesiredChangeResponse {
     /// The device reports what it now shows: the change is applied where that is equal.
     Shows(Value),
     /// The device acknowledges the version.
@@ -46,7 +46,7 @@ pub(crate) enum Verdict {
 
 /// A simulated device.
 #[derive(Clone, Debug)]
-pub(crate) struct Device {
+pub(crate) struct SimulatedDevice {
     id: TwinId,
     kind: Kind,
     temperature_c: f64,
@@ -54,10 +54,10 @@ pub(crate) struct Device {
     told_battery_low: bool,
     shown: i64,
     /// A verdict and when it is due: e-paper takes its time. A newer change takes the older one's place.
-    thinking: Option<(Duration, Verdict)>,
+    thinking: Option<(Duration, DesiredChangeResponse)>,
 }
 
-impl Device {
+impl SimulatedDevice {
     pub(crate) fn new(id: TwinId, kind: Kind, rng: &mut impl Rng) -> Self {
         Self {
             id,
@@ -113,18 +113,22 @@ impl Device {
         self.thinking = Some((now + delay, self.verdict(desired, version)));
     }
 
-    fn verdict(&self, desired: &Value, version: Version) -> Verdict {
+    fn verdict(&self, desired: &Value, version: Version) -> DesiredChangeResponse {
         let price = desired.as_object().and_then(|members| members.get("price"));
         match (self.kind, price) {
             (Kind::Label, Some(price)) => match price {
-                Value::Number(number) if as_f64(*number) < 0.0 => {
-                    Verdict::Rejects { path: Path::from_keys(["price"]), version, reason: "a price below zero" }
+                Value::Number(number) if as_f64(*number) < 0.0 => DesiredChangeResponse::Rejects {
+                    path: Path::from_keys(["price"]),
+                    version,
+                    reason: "a price below zero",
+                },
+                Value::Number(_) if self.acks() => DesiredChangeResponse::Acks(version),
+                Value::Number(_) => DesiredChangeResponse::Shows(object([("price", price.clone())])),
+                _ => {
+                    DesiredChangeResponse::Rejects { path: Path::from_keys(["price"]), version, reason: "not a number" }
                 }
-                Value::Number(_) if self.acks() => Verdict::Acks(version),
-                Value::Number(_) => Verdict::Shows(object([("price", price.clone())])),
-                _ => Verdict::Rejects { path: Path::from_keys(["price"]), version, reason: "not a number" },
             },
-            _ => Verdict::Acks(version),
+            _ => DesiredChangeResponse::Acks(version),
         }
     }
 
@@ -139,7 +143,7 @@ impl Device {
     }
 
     /// Takes the device's response, if it is due.
-    pub(crate) fn speak(&mut self, now: Duration) -> Option<Verdict> {
+    pub(crate) fn speak(&mut self, now: Duration) -> Option<DesiredChangeResponse> {
         if self.due()? > now {
             return None;
         }
@@ -184,12 +188,12 @@ mod tests {
 
     const NOW: Duration = Duration::from_secs(10);
 
-    fn label(name: &str) -> (Device, SmallRng) {
+    fn label(name: &str) -> (SimulatedDevice, SmallRng) {
         let mut rng = SmallRng::seed_from_u64(1);
-        (Device::new(TwinId::new(name).unwrap(), Kind::Label, &mut rng), rng)
+        (SimulatedDevice::new(TwinId::new(name).unwrap(), Kind::Label, &mut rng), rng)
     }
 
-    fn verdict_on(name: &str, price: Value) -> Verdict {
+    fn verdict_on(name: &str, price: Value) -> DesiredChangeResponse {
         let (mut device, mut rng) = label(name);
         device.desired(&object([("price", price)]), Version::new(2), NOW, &mut rng);
         assert_eq!(device.speak(NOW), None, "e-paper takes its time");
@@ -198,10 +202,13 @@ mod tests {
 
     #[test]
     fn a_label_shows_its_price_or_acks_it_and_rejects_one_below_zero() {
-        assert_eq!(verdict_on("label-1", Value::from(1.5)), Verdict::Shows(object([("price", Value::from(1.5))])));
-        assert_eq!(verdict_on("label-5", Value::from(1.5)), Verdict::Acks(Version::new(2)));
-        assert!(matches!(verdict_on("label-1", Value::from(-1)), Verdict::Rejects { .. }));
-        assert!(matches!(verdict_on("label-5", Value::from("cheap")), Verdict::Rejects { .. }));
+        assert_eq!(
+            verdict_on("label-1", Value::from(1.5)),
+            DesiredChangeResponse::Shows(object([("price", Value::from(1.5))]))
+        );
+        assert_eq!(verdict_on("label-5", Value::from(1.5)), DesiredChangeResponse::Acks(Version::new(2)));
+        assert!(matches!(verdict_on("label-1", Value::from(-1)), DesiredChangeResponse::Rejects { .. }));
+        assert!(matches!(verdict_on("label-5", Value::from("cheap")), DesiredChangeResponse::Rejects { .. }));
     }
 
     #[test]
@@ -210,7 +217,7 @@ mod tests {
         device.desired(&object([("price", Value::from(1))]), Version::new(2), NOW, &mut rng);
         device.desired(&object([("price", Value::from(2))]), Version::new(3), NOW, &mut rng);
         let late = NOW + APPLY_DELAY_MAX;
-        assert_eq!(device.speak(late), Some(Verdict::Shows(object([("price", Value::from(2))]))));
+        assert_eq!(device.speak(late), Some(DesiredChangeResponse::Shows(object([("price", Value::from(2))]))));
         assert_eq!(device.speak(late), None);
     }
 

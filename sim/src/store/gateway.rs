@@ -13,14 +13,14 @@ use twin_core::ids::TwinId;
 use twin_core::value::Value;
 use twin_gateway::{DesiredChange, Gateway, MethodAnswer, MethodCall, Receipt, Report, ReportError, TwinLink};
 
-use super::device::{Device, Verdict};
+use super::device::{DesiredChangeResponse, SimulatedDevice};
 use super::layout::Placed;
-use super::stats::Counts;
+use super::stats::StoreCounters;
 use crate::limits::{DEVICE_EVENTS_PER_S, MEASURE_EVERY, MEASURED_BATCHES_MAX, REPORTS_AT_ONCE_MAX, STORE_TICK};
 
 /// The devices behind a gateway, and their chance.
-struct Floor {
-    devices: Vec<Device>,
+struct GatewayDevices {
+    devices: Vec<SimulatedDevice>,
     by_id: HashMap<TwinId, usize>,
     next: usize,
     /// Measurements due, in fractions.
@@ -31,8 +31,8 @@ struct Floor {
 /// A gateway with devices.
 pub(crate) struct SimulatedGateway {
     gateway: Gateway,
-    floor: Arc<Mutex<Floor>>,
-    counts: Arc<Counts>,
+    floor: Arc<Mutex<GatewayDevices>>,
+    counts: Arc<StoreCounters>,
     clock: Arc<dyn Clock>,
     reports_per_s: f64,
     phase: Duration,
@@ -46,21 +46,21 @@ impl SimulatedGateway {
         placed: impl Iterator<Item = Placed>,
         reports_per_s: f64,
         seed: u64,
-        counts: Arc<Counts>,
+        counts: Arc<StoreCounters>,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ReportError> {
         let mut rng = SmallRng::seed_from_u64(seed);
         let phase = MEASURE_EVERY.mul_f64(rng.random_range(0.0..1.0));
-        let devices: Vec<Device> = placed.map(|p| Device::new(p.id, p.kind, &mut rng)).collect();
+        let devices: Vec<SimulatedDevice> = placed.map(|p| SimulatedDevice::new(p.id, p.kind, &mut rng)).collect();
         for device in &devices {
             gateway.attach(device.id())?;
         }
         let by_id = devices.iter().enumerate().map(|(index, device)| (device.id().clone(), index)).collect();
-        let floor = Arc::new(Mutex::new(Floor { devices, by_id, next: 0, due: 0.0, rng }));
+        let floor = Arc::new(Mutex::new(GatewayDevices { devices, by_id, next: 0, due: 0.0, rng }));
         let measured = Arc::new(Semaphore::new(MEASURED_BATCHES_MAX));
         let this = Self { gateway, floor, counts, clock, reports_per_s, phase, measured };
-        this.answer("blink", Device::blink);
-        this.answer("identify", Device::identify);
+        this.answer("blink", SimulatedDevice::blink);
+        this.answer("identify", SimulatedDevice::identify);
         Ok(this)
     }
 
@@ -68,12 +68,12 @@ impl SimulatedGateway {
         &self.gateway
     }
 
-    fn answer(&self, method: &str, device_answers: fn(&Device) -> (u16, Value)) {
+    fn answer(&self, method: &str, device_answers: fn(&SimulatedDevice) -> (u16, Value)) {
         let (floor, counts) = (Arc::clone(&self.floor), Arc::clone(&self.counts));
         self.gateway.on_method(method, move |call: MethodCall| {
             let floor = floor.lock();
             let answer = floor.by_id.get(&call.twin).map(|index| device_answers(&floor.devices[*index]));
-            Counts::add(&counts.calls, 1);
+            StoreCounters::add(&counts.calls, 1);
             std::future::ready(MethodAnswer::from(answer.unwrap_or((404, Value::Null))))
         });
     }
@@ -98,9 +98,9 @@ impl SimulatedGateway {
             // The first word after an attach, with nothing in it.
             return;
         }
-        Counts::add(&self.counts.desired_received, 1);
+        StoreCounters::add(&self.counts.desired_received, 1);
         let now = self.clock.monotonic();
-        let Floor { devices, by_id, rng, .. } = &mut *self.floor.lock();
+        let GatewayDevices { devices, by_id, rng, .. } = &mut *self.floor.lock();
         if let Some(index) = by_id.get(&change.twin) {
             devices[*index].desired(&change.desired, change.version, now, rng);
         }
@@ -140,7 +140,7 @@ impl SimulatedGateway {
     /// The next devices in turn measure, all in one commit of the outbox.
     async fn measure(&self, gathered: Duration) -> Result<(), ReportError> {
         let reports = {
-            let Floor { devices, next, due, rng, .. } = &mut *self.floor.lock();
+            let GatewayDevices { devices, next, due, rng, .. } = &mut *self.floor.lock();
             *due += self.reports_per_s * gathered.as_secs_f64();
             let count = if devices.is_empty() { 0 } else { (*due as usize).min(REPORTS_AT_ONCE_MAX) };
             // What could not be measured in time is not measured later.
@@ -161,7 +161,7 @@ impl SimulatedGateway {
         match self.gateway.report_many(reports).await {
             Ok(receipts) => self.time(begun, receipts),
             // Measured again soon: a real gateway would not keep what it has no room for, either.
-            Err(error) if error.is_full() => Counts::add(&self.counts.refused_at_cap, count),
+            Err(error) if error.is_full() => StoreCounters::add(&self.counts.refused_at_cap, count),
             Err(error) => return Err(error),
         }
         Ok(())
@@ -183,21 +183,25 @@ impl SimulatedGateway {
 
     /// Devices whose time has come say what they make of a desired change.
     async fn speak(&self, now: Duration) -> Result<(), ReportError> {
-        let spoken: Vec<(TwinId, Verdict)> = {
+        let spoken: Vec<(TwinId, DesiredChangeResponse)> = {
             let mut floor = self.floor.lock();
             floor.devices.iter_mut().filter_map(|device| Some((device.id().clone(), device.speak(now)?))).collect()
         };
         for (twin, verdict) in spoken {
             let (said, counter) = match verdict {
-                Verdict::Shows(patch) => (self.gateway.report_value(&twin, patch).await, &self.counts.applied),
-                Verdict::Acks(version) => (self.gateway.ack_desired(&twin, version).await, &self.counts.applied),
-                Verdict::Rejects { path, version, reason } => {
+                DesiredChangeResponse::Shows(patch) => {
+                    (self.gateway.report_value(&twin, patch).await, &self.counts.applied)
+                }
+                DesiredChangeResponse::Acks(version) => {
+                    (self.gateway.ack_desired(&twin, version).await, &self.counts.applied)
+                }
+                DesiredChangeResponse::Rejects { path, version, reason } => {
                     (self.gateway.reject_desired(&twin, &path, version, reason).await, &self.counts.rejected)
                 }
             };
             match said {
-                Ok(_) => Counts::add(counter, 1),
-                Err(error) if error.is_full() => Counts::add(&self.counts.refused_at_cap, 1),
+                Ok(_) => StoreCounters::add(counter, 1),
+                Err(error) if error.is_full() => StoreCounters::add(&self.counts.refused_at_cap, 1),
                 Err(error) => return Err(error),
             }
         }
@@ -206,7 +210,7 @@ impl SimulatedGateway {
 
     async fn happen(&self, passed: Duration) -> Result<(), ReportError> {
         let happened = {
-            let Floor { devices, rng, .. } = &mut *self.floor.lock();
+            let GatewayDevices { devices, rng, .. } = &mut *self.floor.lock();
             let chance = (DEVICE_EVENTS_PER_S * devices.len() as f64 * passed.as_secs_f64()).min(1.0);
             if devices.is_empty() || !rng.random_bool(chance) {
                 return Ok(());
@@ -218,8 +222,8 @@ impl SimulatedGateway {
         let (twin, name, payload) = happened;
         let payload = serde_json::to_value(&payload).unwrap_or_default();
         match self.gateway.event(&twin, name, &payload).await {
-            Ok(_) => Counts::add(&self.counts.events, 1),
-            Err(error) if error.is_full() => Counts::add(&self.counts.refused_at_cap, 1),
+            Ok(_) => StoreCounters::add(&self.counts.events, 1),
+            Err(error) if error.is_full() => StoreCounters::add(&self.counts.refused_at_cap, 1),
             Err(error) => return Err(error),
         }
         Ok(())

@@ -11,7 +11,7 @@ use super::device::Kind;
 use super::gateway::SimulatedGateway;
 use super::layout::{Placed, layout};
 use super::options::StoreOptions;
-use super::stats::{Counts, Latencies, StoreView};
+use super::stats::{Latencies, StoreCounters, StoreView};
 
 /// Why a store does not start.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +41,7 @@ pub enum StoreError {
 pub struct Store {
     gateways: Vec<Arc<SimulatedGateway>>,
     placed: Vec<Placed>,
-    counts: Arc<Counts>,
+    counts: Arc<StoreCounters>,
     running: JoinSet<()>,
 }
 
@@ -51,7 +51,7 @@ impl Store {
         if options.gateways.is_empty() {
             return Err(StoreError::NoGateway);
         }
-        let counts = Arc::new(Counts::default());
+        let counts = Arc::new(StoreCounters::default());
         let mut placed = layout(options.devices, options.of);
         placed.retain(|placed| options.place.contains(&placed.gateway));
         let mut gateways = Vec::with_capacity(options.gateways.len());

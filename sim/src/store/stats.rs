@@ -60,7 +60,7 @@ impl Latencies {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct StoreCounters {
     pub(crate) refused_at_cap: AtomicU64,
     pub(crate) events: AtomicU64,
     pub(crate) desired_received: AtomicU64,
@@ -70,7 +70,7 @@ pub(crate) struct Counts {
     latencies: Mutex<(LatencyRecord, LatencyRecord)>,
 }
 
-impl Counts {
+impl StoreCounters {
     pub(crate) fn add(counter: &AtomicU64, by: u64) {
         counter.fetch_add(by, Ordering::Relaxed);
     }

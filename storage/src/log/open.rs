@@ -10,7 +10,7 @@ use super::record;
 use super::tables;
 use crate::consensus::LogId;
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::guard::guarded;
 use crate::limits::LOG_SLOT_BYTES;
 use crate::open_error::{FileLoss, OpenError};
@@ -54,12 +54,12 @@ pub(crate) fn open_journal(
     space: &Arc<DiskSpace>,
     slot_bytes: u64,
 ) -> Result<OpenedLog, OpenError> {
-    let damaged = |error: redb::Error| OpenError::of_redb(disk.path(DataFile::Log), error);
+    let damaged = |error: redb::Error| OpenError::of_redb(disk.path(DataFileKind::Log), error);
     let was_made = guarded(|| tables::has_journal(database)).map_err(damaged)?;
     let opened = Journal::open(disk, space, slot_bytes, was_made).map_err(|error| error.or_replaced(was_made))?;
     let OpenedJournal { journal, groups: mut recovered, unfinished_bytes } = opened;
     if journal.has_begun() && !was_made {
-        let (lost, left) = (disk.path(DataFile::Log), disk.path(DataFile::Journal));
+        let (lost, left) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::Journal));
         return Err(OpenError::Lost { lost, how: FileLoss::New, left });
     }
     if !was_made {
@@ -107,7 +107,7 @@ pub(crate) fn read_last(
         let entry = place
             .read(&*journal.reader())
             .and_then(|bytes| record::read(seal, *number, index, bytes))
-            .map_err(|error| OpenError::Damaged { path: disk.path(DataFile::Journal), cause: error.to_string() })?;
+            .map_err(|error| OpenError::Damaged { path: disk.path(DataFileKind::Journal), cause: error.to_string() })?;
         group.last = group.roots.purged.max(Some(entry.log_id));
     }
     Ok(())

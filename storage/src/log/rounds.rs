@@ -16,7 +16,7 @@ use super::open::StoredGroup;
 use super::tables;
 use crate::codec;
 use crate::consensus::LogId;
-use crate::failure::{DataFile, FailureFlag, StorageFailure};
+use crate::failure::{DataFileKind, FailureFlag, StorageFailure};
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::{LOG_COMPANY_BYTES, LOG_IDLE_FLUSH_AFTER, LOG_ROUND_GAP, RIDERS_MAX, ROUND_BYTES_MAX};
 use crate::stats::StorageStats;
@@ -43,13 +43,13 @@ pub(crate) struct LogThread {
     /// The frame that is being made; empty between rounds.
     frame: JournalFrameBuilder,
     /// The effects to apply, in order, once the round is durable; empty between rounds.
-    effects: Vec<RoundEffect>,
+    effects: Vec<DurableLogEffect>,
     failure: FailureFlag,
     stats: Arc<StorageStats>,
 }
 
 /// A change to a group that takes effect once a round is durable.
-enum RoundEffect {
+enum DurableLogEffect {
     /// An entry was written. Its location is known once its frame is written.
     Written {
         group: Arc<GroupLog>,
@@ -88,7 +88,7 @@ pub(crate) fn spawn(thread: LogThread, receiver: Receiver<LogCommand>) -> io::Re
     let failure = thread.failure.clone();
     std::thread::Builder::new().name("twin-log".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| thread.run(&receiver))).is_err() {
-            failure.set(DataFile::Journal, "its thread panicked".to_owned());
+            failure.set(DataFileKind::Journal, "its thread panicked".to_owned());
         }
     })
 }
@@ -148,7 +148,7 @@ impl LogThread {
             tracing::warn!(%error, "the journal's lock could not be given back");
         }
         if let Err(error) = self.origin.close() {
-            self.failure.set_error(DataFile::Log, &error.into());
+            self.failure.set_error(DataFileKind::Log, &error.into());
         }
     }
 
@@ -216,7 +216,7 @@ impl LogThread {
         // Invariant: after a failure nothing is acked, whatever the disk says later.
         let result = match self.failure.get() {
             Some(failure) => Err(failure),
-            None => self.commit(batch, &committed).map_err(|error| self.failure.set_io(DataFile::Journal, &error)),
+            None => self.commit(batch, &committed).map_err(|error| self.failure.set_io(DataFileKind::Journal, &error)),
         };
         for command in batch.drain(..) {
             command.complete(result.clone().map_err(StorageFailure::into));
@@ -225,7 +225,7 @@ impl LogThread {
         if result.is_ok()
             && let Err(error) = self.carry().and_then(|()| self.journal.keep_spare())
         {
-            self.failure.set_io(DataFile::Journal, &error);
+            self.failure.set_io(DataFileKind::Journal, &error);
         }
     }
 
@@ -246,7 +246,7 @@ impl LogThread {
             match command {
                 LogCommand::Append { group, entries, bytes, .. } => {
                     for (index, record) in entries {
-                        let effect = RoundEffect::Written { group: Arc::clone(group), index: *index, place: None };
+                        let effect = DurableLogEffect::Written { group: Arc::clone(group), index: *index, place: None };
                         self.put(JournalItemKind::Entry, group.number(), *index, record, Some(effect))?;
                     }
                     self.groups.entry(group.number()).or_insert_with(|| Arc::clone(group));
@@ -258,7 +258,7 @@ impl LogThread {
                     self.put(JournalItemKind::Vote, group.number(), 0, vote, None)?;
                 }
                 LogCommand::Truncate { group, from, .. } => {
-                    let effect = RoundEffect::Truncated { group: Arc::clone(group), from: *from };
+                    let effect = DurableLogEffect::Truncated { group: Arc::clone(group), from: *from };
                     self.put(JournalItemKind::Truncated, group.number(), *from, &[], Some(effect))?;
                 }
                 LogCommand::Purge { group, upto } => {
@@ -300,7 +300,7 @@ impl LogThread {
         self.write_frame()?;
         self.roots.remove(&number);
         self.purges.remove(&number);
-        let dropped = self.groups.remove(&number).map(|group| RoundEffect::Dropped { group });
+        let dropped = self.groups.remove(&number).map(|group| DurableLogEffect::Dropped { group });
         let roots = codec::encode(&self.roots, 0)?;
         self.put(JournalItemKind::Begin, 0, 0, &roots, dropped)?;
         self.write_frame()
@@ -313,7 +313,7 @@ impl LogThread {
         group: u32,
         index: u64,
         payload: &[u8],
-        effect: Option<RoundEffect>,
+        effect: Option<DurableLogEffect>,
     ) -> io::Result<()> {
         if self.frame.is_full(self.journal.frame_bytes()) {
             self.write_frame()?;
@@ -330,9 +330,8 @@ impl LogThread {
         }
         let frame_at = self.journal.append(&mut self.frame, &self.roots)?;
         let mut unplaced = self.effects.iter_mut().filter_map(|effect| match effect {
-            RoundEffect::Written { place: place @ None, .. } | RoundEffect::Carried { place: place @ None, .. } => {
-                Some(place)
-            }
+            DurableLogEffect::Written { place: place @ None, .. }
+            | DurableLogEffect::Carried { place: place @ None, .. } => Some(place),
             _ => None,
         });
         for item in self.frame.items() {
@@ -368,7 +367,7 @@ impl LogThread {
                 number,
                 0,
                 &purged,
-                Some(RoundEffect::Purged { group, upto: upto.index }),
+                Some(DurableLogEffect::Purged { group, upto: upto.index }),
             )?;
         }
         Ok(())
@@ -381,7 +380,7 @@ impl LogThread {
         for (number, group) in groups {
             for (index, from) in group.places_where(|place| self.journal.slot_of(place) == slot) {
                 let record = from.read(&*file)?;
-                let effect = RoundEffect::Carried { group: Arc::clone(&group), index, from, place: None };
+                let effect = DurableLogEffect::Carried { group: Arc::clone(&group), index, from, place: None };
                 self.put(JournalItemKind::Entry, number, index, &record, Some(effect))?;
             }
         }
@@ -395,14 +394,16 @@ impl LogThread {
     fn settle(&mut self) {
         for effect in self.effects.drain(..) {
             let (released, counted) = match effect {
-                RoundEffect::Written { group, index, place: Some(place) } => (group.written(index, place), Some(group)),
-                RoundEffect::Carried { group, index, from, place: Some(to) } => {
+                DurableLogEffect::Written { group, index, place: Some(place) } => {
+                    (group.written(index, place), Some(group))
+                }
+                DurableLogEffect::Carried { group, index, from, place: Some(to) } => {
                     (vec![group.carried(index, from, to)], None)
                 }
-                RoundEffect::Truncated { group, from } => (group.truncated(from), Some(group)),
-                RoundEffect::Purged { group, upto } => (group.purged(upto), Some(group)),
-                RoundEffect::Dropped { group } => (group.dropped(), Some(group)),
-                RoundEffect::Written { .. } | RoundEffect::Carried { .. } => continue,
+                DurableLogEffect::Truncated { group, from } => (group.truncated(from), Some(group)),
+                DurableLogEffect::Purged { group, upto } => (group.purged(upto), Some(group)),
+                DurableLogEffect::Dropped { group } => (group.dropped(), Some(group)),
+                DurableLogEffect::Written { .. } | DurableLogEffect::Carried { .. } => continue,
             };
             for place in &released {
                 self.journal.release(place);

@@ -29,7 +29,7 @@ use ring::rand::SecureRandom;
 pub use key::{InvalidStateKey, STATE_KEY_BYTES, StateKey};
 
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::open_error::OpenError;
 
 /// 0 -> format and the check of the key; others -> salts, by number.
@@ -63,7 +63,7 @@ impl fmt::Debug for SealOptions {
 
 /// Seals and opens the values of one file.
 pub(crate) struct ValueCipher {
-    file: DataFile,
+    file: DataFileKind,
     key: StateKey,
     salts: BTreeMap<u32, Vec<u8>>,
     /// Number of the salt of this opening.
@@ -78,7 +78,7 @@ pub(crate) struct ValueCipher {
 /// A value that cannot be opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a sealed value of {0} is damaged, or is not of its place")]
-pub(crate) struct DecryptError(DataFile);
+pub(crate) struct DecryptError(DataFileKind);
 
 /// Part of what makes a new file: it says that its values are sealed, and under which key, before there are any.
 pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions>) -> Result<(), redb::Error> {
@@ -94,7 +94,7 @@ impl ValueCipher {
     pub(crate) fn open(
         database: &Database,
         disk: &dyn Disk,
-        file: DataFile,
+        file: DataFileKind,
         options: Option<&SealOptions>,
     ) -> Result<Option<Arc<Self>>, OpenError> {
         let path = || disk.path(file);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use redb::{AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTableMetadata};
 
 use super::tables::{CheckpointMetadata, GROUPS, decode, put_row_key, rows};
-use crate::failure::{DataFile, FailureFlag};
+use crate::failure::{DataFileKind, FailureFlag};
 use crate::families::{FAMILY_COUNT, Family};
 use crate::guard::guarded;
 use crate::seal::ValueCipher;
@@ -57,7 +57,7 @@ impl CheckpointView {
         guarded(work).map_err(|error: redb::StorageError| {
             self.is_broken.store(true, Ordering::Relaxed);
             let error = redb::Error::from(error);
-            let failure = self.failure.set_error(DataFile::State, &error);
+            let failure = self.failure.set_error(DataFileKind::State, &error);
             redb::StorageError::Corrupted(failure.cause)
         })
     }

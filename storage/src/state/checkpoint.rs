@@ -23,7 +23,7 @@ use super::prefixes;
 use super::snapshot::SnapshotData;
 use super::tables::{CheckpointMetadata, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows};
 use crate::consensus::SnapshotMeta;
-use crate::failure::{DataFile, StorageFailure};
+use crate::failure::{DataFileKind, StorageFailure};
 use crate::families::Family;
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::PACE_ROWS;
@@ -77,7 +77,7 @@ pub(crate) fn spawn(checkpointer: Checkpointer, receiver: Receiver<CheckpointCom
     let failure = checkpointer.shared.failure.clone();
     std::thread::Builder::new().name("twin-checkpoint".to_owned()).spawn(move || {
         if catch_unwind(AssertUnwindSafe(|| checkpointer.run(&receiver))).is_err() {
-            failure.set(DataFile::State, "its thread panicked".to_owned());
+            failure.set(DataFileKind::State, "its thread panicked".to_owned());
         }
     })
 }
@@ -104,14 +104,14 @@ impl Checkpointer {
                     drop(reply.send(self.install(&group, &meta, *snapshot)));
                 }
                 Ok(CheckpointCommand::RaiseFormat { reply }) => {
-                    let raised = guarded(|| raise_format(&self.database, DataFile::State));
-                    let failed = |error| self.shared.failure.set_error(DataFile::State, &error);
+                    let raised = guarded(|| raise_format(&self.database, DataFileKind::State));
+                    let failed = |error| self.shared.failure.set_error(DataFileKind::State, &error);
                     drop(reply.send(raised.map_err(failed)));
                 }
                 Ok(CheckpointCommand::Drop { group, reply }) => drop(reply.send(self.drop_group(&group))),
                 Ok(CheckpointCommand::DroppedFromLog { group, reply }) => {
                     let ended = guarded(|| prefixes::end_drop(&self.database, group.get()));
-                    drop(reply.send(ended.map_err(|error| self.shared.failure.set_error(DataFile::State, &error))));
+                    drop(reply.send(ended.map_err(|error| self.shared.failure.set_error(DataFileKind::State, &error))));
                 }
                 Ok(CheckpointCommand::Stop { reply }) => {
                     drop(reply.send(self.checkpoint()));
@@ -123,7 +123,7 @@ impl Checkpointer {
             took = watch.elapsed();
         }
         if let Err(error) = self.database.close() {
-            self.shared.failure.set_error(DataFile::State, &error.into());
+            self.shared.failure.set_error(DataFileKind::State, &error.into());
         }
     }
 
@@ -135,7 +135,7 @@ impl Checkpointer {
         let frozen = self.freeze();
         if !frozen.is_empty() {
             let base = guarded(|| self.write(&frozen))
-                .map_err(|error| self.shared.failure.set_error(DataFile::State, &error))?;
+                .map_err(|error| self.shared.failure.set_error(DataFileKind::State, &error))?;
             self.publish(frozen, base);
             self.shared.stats.checkpoints.add(1);
             self.shared.stats.checkpoint_latency.record(watch.elapsed());
@@ -250,7 +250,7 @@ impl Checkpointer {
             write.commit()?;
             Ok(changed)
         })
-        .map_err(|error| self.shared.failure.set_error(DataFile::State, &error))
+        .map_err(|error| self.shared.failure.set_error(DataFileKind::State, &error))
     }
 
     /// Takes a group's state away. Its rows are deleted by and by.
@@ -282,7 +282,7 @@ impl Checkpointer {
         if deleted.is_ok() {
             match guarded(|| self.open_base()) {
                 Ok(base) => *self.shared.base.write() = Arc::new(base),
-                Err(error) => drop(self.shared.failure.set_error(DataFile::State, &error)),
+                Err(error) => drop(self.shared.failure.set_error(DataFileKind::State, &error)),
             }
         }
         deleted.is_ok()

@@ -18,14 +18,14 @@ use super::prefixes;
 use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
 use super::tables::{CheckpointMetadata, GROUPS, encode, put_row_key, rows};
 use crate::consensus::SnapshotMeta;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::families::Family;
 use crate::guard::{contradiction, quietly};
 use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS};
 use crate::open::has_raised_format;
 
 /// The rows of a snapshot that are not written yet.
-struct Remaining {
+struct UnwrittenSnapshotRows {
     parser: SnapshotParser,
     /// `None`: all are written, and the stream was whole.
     next: Option<(Family, Bytes, Bytes)>,
@@ -40,11 +40,11 @@ impl Checkpointer {
         if covered.applied != meta.last_log_id {
             return Err(SnapshotError::Malformed("it covers something else than announced").into());
         }
-        let mut remaining = Remaining { next: parser.row()?, parser };
+        let mut remaining = UnwrittenSnapshotRows { next: parser.row()?, parser };
         let (number, before) = (group.cell.get(), group.view.read().prefix);
         let installed = quietly(|| {
             let has_several_cells =
-                has_raised_format(&self.database, DataFile::State).map_err(|error| self.failed(error))?;
+                has_raised_format(&self.database, DataFileKind::State).map_err(|error| self.failed(error))?;
             let prefix = if has_several_cells {
                 self.install_in_parts((number, before), &covered, &mut remaining)?
             } else {
@@ -75,7 +75,7 @@ impl Checkpointer {
         &self,
         (group, before): (u32, u32),
         covered: &CheckpointMetadata,
-        remaining: &mut Remaining,
+        remaining: &mut UnwrittenSnapshotRows,
     ) -> io::Result<u32> {
         // The new rows take the pages of earlier copies, so that these do not pile up.
         while self.delete_leftovers() {
@@ -107,7 +107,7 @@ impl Checkpointer {
         write: &WriteTransaction,
         (group, prefix): (u32, u32),
         covered: &CheckpointMetadata,
-        remaining: &mut Remaining,
+        remaining: &mut UnwrittenSnapshotRows,
     ) -> io::Result<()> {
         for family in Family::ALL {
             let range = group_range(prefix);
@@ -127,7 +127,7 @@ impl Checkpointer {
         &self,
         write: &WriteTransaction,
         prefix: u32,
-        remaining: &mut Remaining,
+        remaining: &mut UnwrittenSnapshotRows,
         (rows_max, bytes_max): (usize, usize),
     ) -> io::Result<()> {
         let (mut key, mut count, mut bytes) = (Vec::new(), 0, 0);
@@ -157,7 +157,7 @@ impl Checkpointer {
 
     /// Notes that the file has failed for good.
     fn failed(&self, error: redb::Error) -> io::Error {
-        self.shared.failure.set_error(DataFile::State, &error).into()
+        self.shared.failure.set_error(DataFileKind::State, &error).into()
     }
 }
 

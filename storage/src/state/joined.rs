@@ -54,13 +54,13 @@ impl std::fmt::Debug for RowBytes {
 
 /// The rows that have the same key.
 #[derive(Debug)]
-pub struct JoinedRows {
+pub struct SameKeyRows {
     /// The key.
     pub key: RowBytes,
     values: [Option<RowBytes>; JOINED_FAMILIES_MAX],
 }
 
-impl JoinedRows {
+impl SameKeyRows {
     /// The value of the family at this place among those asked for; `None`: it has no such row.
     pub fn value(&self, at: usize) -> Option<&[u8]> {
         self.values.get(at)?.as_deref()
@@ -71,14 +71,14 @@ impl JoinedRows {
 #[derive(Debug, Default)]
 pub struct JoinedPage {
     /// The rows, in key order.
-    pub rows: Vec<JoinedRows>,
+    pub rows: Vec<SameKeyRows>,
     /// Go on after this key; `None`: there are no more.
     pub next: Option<Bytes>,
 }
 
 /// A page that was read of the file.
 struct FilePage {
-    rows: Vec<JoinedRows>,
+    rows: Vec<SameKeyRows>,
     /// Key of the last of them where there may be more; `None`: that was all.
     last: Option<Bytes>,
 }
@@ -109,7 +109,7 @@ impl GroupReader {
             };
             if let Some((mut page, only_in_file)) = overlaid {
                 for (row, family) in only_in_file {
-                    let JoinedRows { key, values } = &mut page.rows[row];
+                    let SameKeyRows { key, values } = &mut page.rows[row];
                     let value = base.get(families[family], number, key, &mut Vec::new())?;
                     values[family] = value.map(RowBytes::from);
                 }
@@ -121,7 +121,7 @@ impl GroupReader {
     }
 
     /// Reads the joined rows of these keys, in their order and from one snapshot. Keys without a row yield none. Blocks.
-    pub fn join_keys(&self, families: &[Family], keys: &[Bytes]) -> Result<Vec<JoinedRows>, ReadError> {
+    pub fn join_keys(&self, families: &[Family], keys: &[Bytes]) -> Result<Vec<SameKeyRows>, ReadError> {
         let wanted: Vec<(Family, &Bytes)> =
             families.iter().flat_map(|family| keys.iter().map(|key| (*family, key))).collect();
         let mut found = self.get_many(&wanted)?;
@@ -130,7 +130,7 @@ impl GroupReader {
             for (family, value) in values.iter_mut().enumerate().take(families.len()) {
                 *value = found[family * keys.len() + at].take().map(RowBytes::from);
             }
-            JoinedRows { key: key.clone().into(), values }
+            SameKeyRows { key: key.clone().into(), values }
         };
         Ok(keys.iter().enumerate().map(row).collect())
     }
@@ -168,7 +168,7 @@ impl GroupReader {
                     *place = Some(opened(base, *family, key.value(), value)?);
                 }
             }
-            rows.push(JoinedRows { key: RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES }), values });
+            rows.push(SameKeyRows { key: RowBytes(RowBytesSource::File { guard: key, from: GROUP_BYTES }), values });
             if rows.len() == limit || bytes >= SCAN_BYTES_MAX {
                 let last = rows.last().map(|row| Bytes::copy_from_slice(&row.key));
                 return Ok(FilePage { rows, last });
@@ -229,7 +229,7 @@ fn overlay(
     let mut dirty: Vec<Peekable<Box<dyn Iterator<Item = DirtyRow<'_>> + '_>>> =
         layers.iter().map(|layer| layer.range(families[0], start, prefix).peekable()).collect();
     let mut file = page.rows.into_iter().peekable();
-    let mut rows: Vec<JoinedRows> = Vec::with_capacity(limit);
+    let mut rows: Vec<SameKeyRows> = Vec::with_capacity(limit);
     let mut passed: Option<Bytes> = None;
     let mut only_in_file = Vec::new();
     for _ in 0..limit * JOINED_STEPS_PER_ROW {
@@ -257,7 +257,7 @@ fn overlay(
         let is_new = row.is_none();
         let mut unread = Vec::new();
         let mut row = row
-            .unwrap_or_else(|| JoinedRows { key: key.clone().into(), values: [const { None }; JOINED_FAMILIES_MAX] });
+            .unwrap_or_else(|| SameKeyRows { key: key.clone().into(), values: [const { None }; JOINED_FAMILIES_MAX] });
         for (at, (family, value)) in families.iter().zip(&mut row.values).enumerate() {
             match layers.iter().find_map(|layer| layer.get(*family, &key)) {
                 Some(image) => *value = image.clone().map(RowBytes::from),

@@ -19,7 +19,7 @@ mod snapshot;
 mod tables;
 
 pub use backup::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, read_rows, write_rows};
-pub use joined::{JoinedPage, JoinedRows, RowBytes};
+pub use joined::{JoinedPage, RowBytes, SameKeyRows};
 pub use machine::{SnapshotBuilder, StateMachine};
 pub use reader::{GroupReader, ReadError, ScanPage, StateReader};
 pub use snapshot::{SnapshotChunks, SnapshotData, SnapshotError, SnapshotReceiver};

@@ -12,7 +12,7 @@ use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefi
 
 use super::checkpoint::group_range;
 use super::tables::{GROUPS, rows};
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::families::Family;
 use crate::limits::LEFTOVER_ROWS_DELETED;
 use crate::open::raise_format_with;
@@ -120,7 +120,7 @@ pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> R
     }
     prefixes.insert(group, number)?;
     // An earlier release would not find them.
-    raise_format_with(write, DataFile::State)
+    raise_format_with(write, DataFileKind::State)
 }
 
 /// Lists a number whose rows a start is to delete.

@@ -14,7 +14,7 @@ use twin_core::numbers::CellId;
 use super::Storage;
 use crate::budgets::StorageBudgets;
 use crate::disk::Disk;
-use crate::failure::{DataFile, FailureFlag};
+use crate::failure::{DataFileKind, FailureFlag};
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::log::{self, Journal, LogThread, SharedFile, StoredGroup};
@@ -64,7 +64,7 @@ impl fmt::Debug for OpenedFiles {
     }
 }
 
-fn damaged(disk: &dyn Disk, file: DataFile) -> impl Fn(redb::Error) -> OpenError {
+fn damaged(disk: &dyn Disk, file: DataFileKind) -> impl Fn(redb::Error) -> OpenError {
     let path = disk.path(file);
     move |error| OpenError::of_redb(path.clone(), error)
 }
@@ -80,34 +80,35 @@ impl OpenedFiles {
 
     fn open_all(options: StorageOptions) -> Result<Self, OpenError> {
         let disk = &*options.disk;
-        let has_journal = has_bytes(&disk.path(DataFile::Journal));
+        let has_journal = has_bytes(&disk.path(DataFileKind::Journal));
         check_log_is_there(disk, has_journal)?;
         let stats = Arc::new(StorageStats::default());
         let space = Arc::new(DiskSpace::new(Arc::clone(&options.disk), Arc::clone(&stats), options.disk_reserve_bytes));
         let seal = options.seal.as_ref();
         let watch = Stopwatch::start();
-        let (log_file, _) = open_file(disk, &space, DataFile::Log, LOG_CACHE_BYTES, seal, log::make_tables)
+        let (log_file, _) = open_file(disk, &space, DataFileKind::Log, LOG_CACHE_BYTES, seal, log::make_tables)
             .map_err(|error| error.or_replaced(has_journal))?;
         let log::OpenedLog { journal, groups: mut stored, unfinished_bytes } =
             log::open_journal(&log_file, disk, &space, options.log_slot_bytes)?;
         let log_took = watch.elapsed();
         // As the log began, also where a first start was cut short between the two, and this one has other options.
-        let is_sealed = guarded(|| seal::is_sealed(&log_file)).map_err(damaged(disk, DataFile::Log))?;
+        let is_sealed = guarded(|| seal::is_sealed(&log_file)).map_err(damaged(disk, DataFileKind::Log))?;
         let state_options = seal.cloned().map(|seal| SealOptions { is_wanted: is_sealed, ..seal });
         let (state_file, state) = open_file(
             disk,
             &space,
-            DataFile::State,
+            DataFileKind::State,
             options.state_cache_bytes,
             state_options.as_ref(),
             state::make_tables,
         )
         .map_err(|error| error.or_replaced(journal.has_begun()))?;
-        let log_node = node_of(&log_file).map_err(damaged(disk, DataFile::Log))?;
-        let state_node = node_of(&state_file).map_err(damaged(disk, DataFile::State))?;
+        let log_node = node_of(&log_file).map_err(damaged(disk, DataFileKind::Log))?;
+        let state_node = node_of(&state_file).map_err(damaged(disk, DataFileKind::State))?;
         let journal_node = journal.node().map(ToOwned::to_owned);
         // Looked at first: what does not belong together need not even fit together.
-        let claims = [(DataFile::Log, log_node), (DataFile::Journal, journal_node), (DataFile::State, state_node)];
+        let claims =
+            [(DataFileKind::Log, log_node), (DataFileKind::Journal, journal_node), (DataFileKind::State, state_node)];
         let mut claims = claims.into_iter().filter_map(|(file, node)| Some((file, node?)));
         let first = claims.next();
         if let Some((file, node)) = &first
@@ -117,20 +118,20 @@ impl OpenedFiles {
             return Err(OpenError::Strangers { path, node: node.clone(), other, other_node });
         }
         drop(claims);
-        let log_seal = ValueCipher::open(&log_file, disk, DataFile::Log, seal)?;
-        let state_seal = ValueCipher::open(&state_file, disk, DataFile::State, state_options.as_ref())?;
+        let log_seal = ValueCipher::open(&log_file, disk, DataFileKind::Log, seal)?;
+        let state_seal = ValueCipher::open(&state_file, disk, DataFileKind::State, state_options.as_ref())?;
         log::read_last(&journal, disk, log_seal.as_deref(), &mut stored)?;
-        let covered = guarded(|| state::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
-        let dropped = guarded(|| state::dropped_groups(&state_file)).map_err(damaged(disk, DataFile::State))?;
+        let covered = guarded(|| state::load(&state_file)).map_err(damaged(disk, DataFileKind::State))?;
+        let dropped = guarded(|| state::dropped_groups(&state_file)).map_err(damaged(disk, DataFileKind::State))?;
         check_match(disk, &stored, &covered, &dropped)?;
         let found = journal.last_frame();
         for (witness, durable) in [
-            (DataFile::State, guarded(|| state::journal_durable(&state_file))),
-            (DataFile::Log, guarded(|| log::journal_durable(&log_file))),
+            (DataFileKind::State, guarded(|| state::journal_durable(&state_file))),
+            (DataFileKind::Log, guarded(|| log::journal_durable(&log_file))),
         ] {
             let durable = durable.map_err(damaged(disk, witness))?;
             if found < durable {
-                let (path, witness) = (disk.path(DataFile::Journal), disk.path(witness));
+                let (path, witness) = (disk.path(DataFileKind::Journal), disk.path(witness));
                 return Err(OpenError::LogBehind { path, witness, found, durable });
             }
         }
@@ -178,7 +179,7 @@ impl OpenedFiles {
     /// that says nothing, and the next claim goes on.
     pub fn claim(&mut self, node: &str) -> Result<(), OpenError> {
         let disk = &*self.options.disk;
-        for (file, database) in [(DataFile::State, &self.state_file), (DataFile::Log, &self.log_file)] {
+        for (file, database) in [(DataFileKind::State, &self.state_file), (DataFileKind::Log, &self.log_file)] {
             match node_of(database).map_err(damaged(disk, file))? {
                 Some(found) if found != node => {
                     return Err(OpenError::OtherNode { path: disk.path(file), found, expected: node.to_owned() });
@@ -187,7 +188,7 @@ impl OpenedFiles {
                 None => claim(database, node).map_err(|cause| OpenError::of_redb(disk.path(file), cause))?,
             }
         }
-        let path = || disk.path(DataFile::Journal);
+        let path = || disk.path(DataFileKind::Journal);
         match self.journal.node() {
             Some(found) if found != node => {
                 return Err(OpenError::OtherNode { path: path(), found: found.to_owned(), expected: node.to_owned() });
@@ -206,9 +207,9 @@ impl OpenedFiles {
         let disk = &*options.disk;
         let failure = FailureFlag::new(state_file.damage());
         let base = guarded(|| CheckpointView::open(&state_file, state_seal.clone(), failure.clone()));
-        let base = base.map_err(damaged(disk, DataFile::State))?;
+        let base = base.map_err(damaged(disk, DataFileKind::State))?;
 
-        let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFile::State))?;
+        let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFileKind::State))?;
 
         // Now the directory is there.
         space.look();
@@ -256,15 +257,15 @@ impl OpenedFiles {
         let mut log_thread = LogThread::new(journal, file, log_file, &stored, logs, (failure, stats));
         for group in dropped {
             let gone = log_thread.drop_group(group);
-            gone.map_err(|cause| OpenError::Io { path: disk.path(DataFile::Journal), cause })?;
-            guarded(|| state::end_drop(&state_file, group)).map_err(damaged(disk, DataFile::State))?;
+            gone.map_err(|cause| OpenError::Io { path: disk.path(DataFileKind::Journal), cause })?;
+            guarded(|| state::end_drop(&state_file, group)).map_err(damaged(disk, DataFileKind::State))?;
         }
         storage.space.be_patient();
-        let thread = |file: DataFile| move |cause| OpenError::Thread { file, cause };
-        storage.threads.push(log::spawn(log_thread, log_receiver).map_err(thread(DataFile::Journal))?);
+        let thread = |file: DataFileKind| move |cause| OpenError::Thread { file, cause };
+        storage.threads.push(log::spawn(log_thread, log_receiver).map_err(thread(DataFileKind::Journal))?);
         let interval = options.checkpoint_interval;
         let checkpointer = Checkpointer { database: state_file, seal: state_seal, shared: state, interval };
-        storage.threads.push(state::spawn(checkpointer, state_receiver).map_err(thread(DataFile::State))?);
+        storage.threads.push(state::spawn(checkpointer, state_receiver).map_err(thread(DataFileKind::State))?);
         Ok(storage)
     }
 }
@@ -276,7 +277,7 @@ fn has_bytes(path: &Path) -> bool {
 
 /// Refuses a journal without the file beside it, before that is made anew: what is refused stays as it is.
 fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
-    let (lost, left) = (disk.path(DataFile::Log), disk.path(DataFile::Journal));
+    let (lost, left) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::Journal));
     let how = match std::fs::metadata(&lost) {
         Ok(found) if found.is_file() && found.len() == 0 => FileLoss::Empty,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => FileLoss::Gone,
@@ -296,14 +297,16 @@ fn check_match(
         let checkpoint = covered.get(number).and_then(|covered| covered.applied).map(|id| id.index);
         let Some(purged) = log.purged().map(|id| id.index) else { continue };
         if checkpoint.is_none_or(|checkpoint| checkpoint < purged) {
-            let (path, group) = (disk.path(DataFile::State), CellId::new(*number));
+            let (path, group) = (disk.path(DataFileKind::State), CellId::new(*number));
             return Err(OpenError::StateBehind { path, group, purged, checkpoint });
         }
     }
     // A replica without its vote could vote twice in a term, or lead a term that is long over.
     let lost = covered.iter().find(|(number, covered)| covered.applied.is_some() && !stored.contains_key(number));
     match lost {
-        Some((number, _)) => Err(OpenError::LogLost { path: disk.path(DataFile::Log), group: CellId::new(*number) }),
+        Some((number, _)) => {
+            Err(OpenError::LogLost { path: disk.path(DataFileKind::Log), group: CellId::new(*number) })
+        }
         None => Ok(()),
     }
 }

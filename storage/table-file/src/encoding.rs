@@ -8,7 +8,7 @@ use crate::limits::READ_BYTES;
 
 /// The encoding of a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(crate) enum TextEncoding {
     /// UTF-8, behind a byte-order mark of this many bytes.
     Utf8 { mark_bytes: u64 },
     /// Any other encoding, to be decoded as a whole.
@@ -20,7 +20,7 @@ pub(crate) enum Encoding {
 /// Zip files, which `.xlsx` and `.ods` are, and the format of `.xls`.
 const WORKBOOKS: [&[u8]; 2] = [b"PK\x03\x04", b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1"];
 
-impl Encoding {
+impl TextEncoding {
     /// Looks through the whole text: a letter with an accent may stand anywhere.
     pub(crate) fn of(mut text: impl Read) -> io::Result<Self> {
         let mut buffer = vec![0; 4 * READ_BYTES];
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn an_encoding_is_known_by_the_whole_text() {
-        let utf_8 = Encoding::Utf8 { mark_bytes: 0 };
+        let utf_8 = TextEncoding::Utf8 { mark_bytes: 0 };
         let late = [&b"a,b\n".repeat(100_000)[..], b"\xb0C\n"].concat();
         let little: Vec<u8> = "a;b\r\n1;2\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = "a;b\r\n1;2\r\n".encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -122,25 +122,25 @@ mod tests {
             (&b""[..], utf_8),
             (b"a,b\n", utf_8),
             ("Temp\u{e9}rature (\u{b0}C)".as_bytes(), utf_8),
-            (b"\xef\xbb\xbfa", Encoding::Utf8 { mark_bytes: 3 }),
-            (b"Temp\xe9rature (\xb0C)", Encoding::Other(WINDOWS_1252)),
-            (&late, Encoding::Other(WINDOWS_1252)),
-            (&little, Encoding::Other(UTF_16LE)),
-            (&big, Encoding::Other(UTF_16BE)),
-            (b"\xff\xfea\0", Encoding::Other(UTF_16LE)),
-            (b"PK\x03\x04\x14\0", Encoding::Workbook),
+            (b"\xef\xbb\xbfa", TextEncoding::Utf8 { mark_bytes: 3 }),
+            (b"Temp\xe9rature (\xb0C)", TextEncoding::Other(WINDOWS_1252)),
+            (&late, TextEncoding::Other(WINDOWS_1252)),
+            (&little, TextEncoding::Other(UTF_16LE)),
+            (&big, TextEncoding::Other(UTF_16BE)),
+            (b"\xff\xfea\0", TextEncoding::Other(UTF_16LE)),
+            (b"PK\x03\x04\x14\0", TextEncoding::Workbook),
             // Damaged: which row it is, its reader says.
             (b"1,2\n1\xff,2\n", utf_8),
             (b"\xc3\xa9\n\xe9\n", utf_8),
             // Cut within a character.
             (b"1. M\xc3", utf_8),
         ] {
-            assert_eq!(Encoding::of(text).unwrap(), expected, "{:?}", text.get(..20));
+            assert_eq!(TextEncoding::of(text).unwrap(), expected, "{:?}", text.get(..20));
         }
         // Characters at the edges of what is read at once.
         let many = "\u{20ac}".repeat(100_000);
         for from in ["", "a", "ab"] {
-            assert_eq!(Encoding::of(format!("{from}{many}").as_bytes()).unwrap(), utf_8);
+            assert_eq!(TextEncoding::of(format!("{from}{many}").as_bytes()).unwrap(), utf_8);
         }
     }
 }

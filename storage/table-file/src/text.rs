@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Read, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::encoding::Encoding;
+use crate::encoding::TextEncoding;
 use crate::limits::RECODED_BYTES_MAX;
 
 /// A text that can be read from any place on, again and again. A file in UTF-8 stays on the disk, and may grow; any other is decoded once and
@@ -36,8 +36,8 @@ pub enum TextError {
 impl TableText {
     /// Looks through a file to find out its encoding.
     pub fn open(path: &Path) -> Result<Self, TextError> {
-        match Encoding::of(File::open(path)?)? {
-            Encoding::Utf8 { mark_bytes } => Ok(Self(TextStorage::File { path: path.to_owned(), mark_bytes })),
+        match TextEncoding::of(File::open(path)?)? {
+            TextEncoding::Utf8 { mark_bytes } => Ok(Self(TextStorage::File { path: path.to_owned(), mark_bytes })),
             other => {
                 let mut bytes = Vec::new();
                 File::open(path)?.take(RECODED_BYTES_MAX + 1).read_to_end(&mut bytes)?;
@@ -48,14 +48,16 @@ impl TableText {
 
     /// The text that these bytes are, in whatever encoding.
     pub fn of_bytes(bytes: &[u8]) -> Result<Self, TextError> {
-        Self::decode(bytes, Encoding::of(bytes)?)
+        Self::decode(bytes, TextEncoding::of(bytes)?)
     }
 
-    fn decode(bytes: &[u8], encoding: Encoding) -> Result<Self, TextError> {
+    fn decode(bytes: &[u8], encoding: TextEncoding) -> Result<Self, TextError> {
         let encoding = match encoding {
-            Encoding::Workbook => return Err(TextError::Workbook),
-            Encoding::Utf8 { mark_bytes } => return Ok(Self(TextStorage::Memory(bytes[mark_bytes as usize..].into()))),
-            Encoding::Other(encoding) => encoding,
+            TextEncoding::Workbook => return Err(TextError::Workbook),
+            TextEncoding::Utf8 { mark_bytes } => {
+                return Ok(Self(TextStorage::Memory(bytes[mark_bytes as usize..].into())));
+            }
+            TextEncoding::Other(encoding) => encoding,
         };
         if bytes.len() as u64 > RECODED_BYTES_MAX {
             return Err(TextError::TooLarge);

@@ -83,7 +83,7 @@ fn read_all(storage: &Storage, rows: &Rows) -> Option<Rows> {
 
 /// The point at which a flipped bit was detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
+enum CorruptionDetectionTime {
     AtTheStart,
     Later,
     Never,
@@ -105,7 +105,7 @@ impl Bit {
 }
 
 /// Flips it before the start or behind it: redb reads the whole file at a start where it was built with its own assertions.
-async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when: &str) -> Seen {
+async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when: &str) -> CorruptionDetectionTime {
     if is_before {
         bit.flip(directory);
     }
@@ -114,7 +114,7 @@ async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when
         Err(error) => {
             let said = error.to_string();
             assert!(said.contains("state.redb"), "{when}: {said}");
-            return Seen::AtTheStart;
+            return CorruptionDetectionTime::AtTheStart;
         }
     };
     if !is_before {
@@ -124,17 +124,17 @@ async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when
         let failure = storage.failure().borrow().clone().unwrap_or_else(|| panic!("{when}: the node is not told"));
         let said = failure.to_string();
         assert!(failure.damaged && said.contains("twind restore --from FILE --data-dir DIR"), "{when}: {said}");
-        return Seen::Later;
+        return CorruptionDetectionTime::Later;
     };
     assert!(found == *rows, "{when}: rows are missing or changed, without a word");
     // What is written on top rests on pages that nobody read so far.
     let entry = batch(1, 10, 10, vec![RowChange::put(Family::Token, bytes("new"), bytes("new"))]);
     apply(&mut storage.group(CELL).state_machine, vec![entry]).await;
     if storage.checkpoint().await.is_err() {
-        return Seen::Later;
+        return CorruptionDetectionTime::Later;
     }
     assert!(read_all(&storage, rows).is_none_or(|found| found == *rows), "{when}: changed by a checkpoint on top");
-    Seen::Never
+    CorruptionDetectionTime::Never
 }
 
 #[tokio::test]
@@ -160,9 +160,9 @@ async fn a_flipped_bit_is_told_or_of_no_effect_wherever_it_is() {
     let count = |what| seen.iter().filter(|seen| **seen == what).count();
     println!(
         "told at the start {}, later {}, never {}",
-        count(Seen::AtTheStart),
-        count(Seen::Later),
-        count(Seen::Never)
+        count(CorruptionDetectionTime::AtTheStart),
+        count(CorruptionDetectionTime::Later),
+        count(CorruptionDetectionTime::Never)
     );
-    assert!(count(Seen::Later) as u64 > flips / 8, "many pages are rows of now");
+    assert!(count(CorruptionDetectionTime::Later) as u64 > flips / 8, "many pages are rows of now");
 }

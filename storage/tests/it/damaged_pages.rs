@@ -6,7 +6,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 use twin_storage::consensus::{TypeConfig, openraft};
-use twin_storage::{DataFile, Family, OpenError, OpenedFiles, RowChange, Storage, StorageFailure, StorageOptions};
+use twin_storage::{DataFileKind, Family, OpenError, OpenedFiles, RowChange, Storage, StorageFailure, StorageOptions};
 
 use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, log_id, options};
 
@@ -91,7 +91,7 @@ fn damage_rows(directory: &Path, damage: Damage, which: impl Fn(usize) -> bool) 
 }
 
 fn is_told(failure: &StorageFailure) {
-    assert_eq!(failure.file, DataFile::State);
+    assert_eq!(failure.file, DataFileKind::State);
     let said = failure.to_string();
     assert!(
         failure.damaged && said.contains("state.redb") && said.contains("restore") && said.contains("backup"),

@@ -10,7 +10,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::TypeConfigExt;
 use twin_storage::consensus::{LeaderId, TypeConfig, Vote, openraft};
 use twin_storage::redb::StorageBackend;
-use twin_storage::{DataFile, DirectoryDisk, Disk, GroupStores, Storage, StorageOptions};
+use twin_storage::{DataFileKind, DirectoryDisk, Disk, GroupStores, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, barrier, crash_copy, log_id, open};
 
@@ -18,7 +18,7 @@ use crate::world::{CELL, append, apply, barrier, crash_copy, log_id, open};
 #[derive(Debug)]
 struct FaultyDisk {
     real: DirectoryDisk,
-    faulty: DataFile,
+    faulty: DataFileKind,
     fails: Arc<AtomicBool>,
 }
 
@@ -29,17 +29,17 @@ struct FaultyFile {
 }
 
 impl Disk for FaultyDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let real = self.real.open(file)?;
         let fails = if file == self.faulty { Arc::clone(&self.fails) } else { Arc::default() };
         Ok(Box::new(FaultyFile { real, fails }))
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         self.real.put_in_place(file)
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         self.real.path(file)
     }
 }
@@ -75,7 +75,7 @@ impl StorageBackend for FaultyFile {
     twin_waiting_file::hand_on_locks!(self.real);
 }
 
-fn on_faulty(file: DataFile) -> (tempfile::TempDir, Storage, Arc<AtomicBool>) {
+fn on_faulty(file: DataFileKind) -> (tempfile::TempDir, Storage, Arc<AtomicBool>) {
     let directory = tempfile::tempdir().expect("a directory");
     let fails = Arc::<AtomicBool>::default();
     let disk = FaultyDisk { real: DirectoryDisk::new(directory.path()), faulty: file, fails: Arc::clone(&fails) };
@@ -86,7 +86,7 @@ fn on_faulty(file: DataFile) -> (tempfile::TempDir, Storage, Arc<AtomicBool>) {
 
 #[tokio::test]
 async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
-    let (directory, storage, fails) = on_faulty(DataFile::Journal);
+    let (directory, storage, fails) = on_faulty(DataFileKind::Journal);
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     // The first round is followed by a slot to spare; this one comes after it.
@@ -96,7 +96,7 @@ async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
     log.append([barrier(1, 1, 1)], IOFlushed::signal(sent)).await.expect("taken");
     flushed.await.expect("the callback is called").expect_err("the disk failed");
     let failure = storage.failure().borrow().clone().expect("the node can see it");
-    assert_eq!(failure.file, DataFile::Journal);
+    assert_eq!(failure.file, DataFileKind::Journal);
     assert!(failure.cause.contains("on fire"), "{failure}");
 
     // The disk recovers; we do not: what is on it is unknown.
@@ -115,7 +115,7 @@ async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
 
 #[tokio::test]
 async fn an_entry_that_leaves_a_hole_in_the_log_is_refused_and_changes_nothing() {
-    let (_directory, storage, _) = on_faulty(DataFile::Journal);
+    let (_directory, storage, _) = on_faulty(DataFileKind::Journal);
     let mut log = storage.group(CELL).log;
     append(&mut log, vec![barrier(1, 0, 0), barrier(1, 1, 1)]).await;
     for wrong in [vec![barrier(1, 3, 3)], vec![barrier(1, 1, 1)], vec![barrier(1, 2, 2), barrier(1, 4, 4)]] {
@@ -129,14 +129,14 @@ async fn an_entry_that_leaves_a_hole_in_the_log_is_refused_and_changes_nothing()
 
 #[tokio::test]
 async fn after_a_failed_checkpoint_the_log_acks_nothing_either() {
-    let (_directory, storage, fails) = on_faulty(DataFile::State);
+    let (_directory, storage, fails) = on_faulty(DataFileKind::State);
     let GroupStores { mut log, mut state_machine, durable } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut state_machine, vec![barrier(1, 0, 0)]).await;
     fails.store(true, Ordering::Relaxed);
     storage.checkpoint().await.expect_err("the disk failed");
     assert_eq!(*durable.borrow(), None, "a failed checkpoint is not durable");
-    assert_eq!(storage.failure().borrow().as_ref().map(|failure| failure.file), Some(DataFile::State));
+    assert_eq!(storage.failure().borrow().as_ref().map(|failure| failure.file), Some(DataFileKind::State));
     let (sent, _flushed) = TypeConfig::oneshot();
     log.append([barrier(1, 1, 1)], IOFlushed::signal(sent)).await.expect_err("failed for good");
 }

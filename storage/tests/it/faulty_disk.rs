@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 pub(crate) use twin_faulty_disk::{PowerCutEffect, PowerCuts, SeededRng};
 use twin_storage::redb::StorageBackend;
-use twin_storage::{DataFile, Disk};
+use twin_storage::{DataFileKind, Disk};
 
 /// A disk in memory that can lose power, run full and be slow. Clones are the same.
 #[derive(Clone, Debug)]
@@ -27,19 +27,19 @@ impl Deref for FaultyDisk {
 }
 
 impl Disk for FaultyDisk {
-    fn open(&self, file: DataFile) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let opened = match file {
-            DataFile::Journal => self.0.open_allocated(file.file_name()),
-            DataFile::Log | DataFile::State => self.0.open(file.file_name()),
+            DataFileKind::Journal => self.0.open_allocated(file.file_name()),
+            DataFileKind::Log | DataFileKind::State => self.0.open(file.file_name()),
         };
         opened.map(|(backend, _)| backend)
     }
 
-    fn put_in_place(&self, file: DataFile) -> io::Result<()> {
+    fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         self.0.put_in_place(file.file_name())
     }
 
-    fn path(&self, file: DataFile) -> PathBuf {
+    fn path(&self, file: DataFileKind) -> PathBuf {
         Path::new("/faulty").join(file.file_name())
     }
 

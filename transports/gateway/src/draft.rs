@@ -21,7 +21,7 @@ use crate::core::append::MessageDrafts;
 use crate::error::ReportError;
 use crate::limits::SOURCE_BYTES_MAX;
 use crate::outbox::body::{Body, encode_body};
-use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
+use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 use crate::outbox::format::Class;
 use crate::patch::encode_patch;
 
@@ -81,7 +81,7 @@ fn encode_checked(
     patch: Value,
     dictionary: &RwLock<PathDictionary>,
     drafts: &mut MessageDrafts,
-) -> Result<PathsNeeded, ReportError> {
+) -> Result<DictionaryLengthNeeded, ReportError> {
     // What does not fit by itself fits no section; what only the sum makes too large is the node's to refuse.
     let size_bytes = compact_len(&patch);
     if size_bytes > REPORTED_BYTES_MAX && hub_len(&patch) > REPORTED_BYTES_MAX {

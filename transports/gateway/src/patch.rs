@@ -6,14 +6,18 @@ use twin_core::value::{Members, Number, Value};
 use twin_transports::codec::pack;
 
 use crate::outbox::body::{remove, report_head, set_head};
-use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
+use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 
 /// A byte of a value's MessagePack stands for at most so many of its JSON, commas included: a control character in a string,
 /// which takes six.
 const JSON_BYTES_PER_BYTE: usize = 6;
 
 /// Appends the report's body; `None`: nothing was appended, the general way must be gone.
-pub(crate) fn encode_patch(patch: &Value, dictionary: &PathDictionary, out: &mut Vec<u8>) -> Option<PathsNeeded> {
+pub(crate) fn encode_patch(
+    patch: &Value,
+    dictionary: &PathDictionary,
+    out: &mut Vec<u8>,
+) -> Option<DictionaryLengthNeeded> {
     let Value::Object(members) = patch else { return None };
     let ops = leaves(members);
     if ops > OPS_MAX {
@@ -43,7 +47,7 @@ fn leaves(members: &Members) -> usize {
 struct PatchEncoder<'a> {
     dictionary: &'a PathDictionary,
     out: &'a mut Vec<u8>,
-    needed: PathsNeeded,
+    needed: DictionaryLengthNeeded,
     /// Upper bound on the JSON size of the keys.
     json_bytes: usize,
 }

@@ -17,7 +17,7 @@ use crate::core::append::MessageDrafts;
 use crate::draft::{invalid, too_large};
 use crate::error::ReportError;
 use crate::outbox::body::{inline_path, remove, report_head, set_head};
-use crate::outbox::dictionary::{INLINE, PathDictionary, PathsNeeded, json_bytes};
+use crate::outbox::dictionary::{DictionaryLengthNeeded, INLINE, PathDictionary, json_bytes};
 use crate::outbox::format::Class;
 use crate::patch::leaf;
 
@@ -60,7 +60,7 @@ pub struct Update {
     twin: TwinId,
     ops: Vec<u8>,
     count: usize,
-    paths: PathsNeeded,
+    paths: DictionaryLengthNeeded,
     json_bytes: usize,
     dictionary: u64,
     wrong: Option<ReportError>,

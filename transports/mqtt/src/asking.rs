@@ -9,7 +9,7 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::numbers::AttachmentNo;
 use twin_core::refusal::Refusal;
-use twin_core::view::{Audience, TwinView};
+use twin_core::view::{TwinView, ViewAudience};
 use twin_transports::server::SessionBackend;
 
 use crate::ended::DisconnectReason;
@@ -78,7 +78,7 @@ impl<B: SessionBackend> TwinCommandSender<B> {
 
     /// The whole twin.
     pub(crate) async fn view(&self) -> Result<TwinView, DisconnectReason> {
-        match self.ask(TwinCommand::View { audience: Audience::BackOffice }, 0).await? {
+        match self.ask(TwinCommand::View { audience: ViewAudience::BackOffice }, 0).await? {
             Ok(CommandAnswer::View { view, .. }) => Ok(view),
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),
             Err(refusal) => Err(DisconnectReason::NotTaken(refusal)),

@@ -14,7 +14,9 @@ use twin_core::numbers::{OutboxId, Version, WallTime};
 use twin_core::refusal::Refusal;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, VerifiedHello};
+use twin_transports::server::{
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, VerifiedHello,
+};
 
 use crate::admission::LoginEvidence;
 use crate::asking::TwinCommandSender;
@@ -45,8 +47,8 @@ impl<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Send + Sync + 'stati
         reply.send((self.0)(command));
     }
 
-    fn submit_all(&self, batch: Vec<Submission>) {
-        for Submission { twin, command, bytes, reply } in batch {
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
             self.submit(&twin, command, bytes, reply);
         }
     }

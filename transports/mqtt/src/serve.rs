@@ -16,7 +16,7 @@ use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
-use twin_core::view::{Audience, TwinView};
+use twin_core::view::{TwinView, ViewAudience};
 use twin_transports::auth::{CertificateKey, read_certificate};
 use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::server::SessionBackend;
@@ -345,7 +345,7 @@ impl<B: SessionBackend> MqttServerState<B> {
 
     async fn view(&self, device: &TwinId) -> Result<TwinView, Refusal> {
         let (reply, answered) = oneshot::channel();
-        let view = TwinCommand::View { audience: Audience::BackOffice };
+        let view = TwinCommand::View { audience: ViewAudience::BackOffice };
         self.backend.submit(device, view, 0, ReplyHandle::once(move |answer| drop(reply.send(answer))));
         match answered.await.unwrap_or(Err(Refusal::OutcomeUnknown))? {
             CommandAnswer::View { view, .. } => Ok(view),

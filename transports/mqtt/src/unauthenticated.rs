@@ -46,8 +46,8 @@ struct PreLoginLimiterInner {
 struct PreLoginTable {
     last: u64,
     by_age: BTreeMap<u64, PreLoginEntry>,
-    by_source: SourceCounts,
-    waiting: SourceCounts,
+    by_source: ConnectionsPerSource,
+    waiting: ConnectionsPerSource,
 }
 
 #[derive(Debug)]
@@ -59,12 +59,12 @@ struct PreLoginEntry {
 
 /// How many connections each source has.
 #[derive(Debug, Default)]
-struct SourceCounts {
+struct ConnectionsPerSource {
     all: usize,
     each: HashMap<IpAddr, usize>,
 }
 
-impl SourceCounts {
+impl ConnectionsPerSource {
     fn add(&mut self, source: IpAddr) {
         self.all += 1;
         *self.each.entry(source).or_default() += 1;

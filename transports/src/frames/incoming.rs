@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use serde::Deserialize;
 use twin_core::ids::TwinId;
-use twin_core::msgpack::{Malformed, MsgpackReader};
+use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::path::Path;
 use twin_core::report::{PackedOps, ReportError};
@@ -68,7 +68,7 @@ pub(crate) fn read(body: &Bytes) -> Result<(IncomingBatch, usize), FrameError> {
 #[derive(Debug, thiserror::Error)]
 enum BatchDecodeError {
     #[error("{0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMsgpack),
     #[error("{0}")]
     Serde(#[from] rmp_serde::decode::Error),
     #[error(transparent)]
@@ -108,7 +108,7 @@ impl<'a> FrameBodyDecoder<'a> {
         let fields = fields(reader, 5, "StateMessage")?;
         let twin = small(reader)?;
         if reader.array()? != 2 {
-            return Err(Malformed::Expected("a stay [boot, counter]").into());
+            return Err(MalformedMsgpack::Expected("a stay [boot, counter]").into());
         }
         let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
         let (first, more) = (Seq::new(reader.unsigned()?), reader.unsigned()?);
@@ -126,8 +126,8 @@ impl<'a> FrameBodyDecoder<'a> {
 }
 
 /// A record has at least these fields; what a newer release adds is at its end.
-fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, Malformed> {
-    u32::try_from(reader.unsigned()?).map_err(|_| Malformed::Expected("a number of 32 bits"))
+fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, MalformedMsgpack> {
+    u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a number of 32 bits"))
 }
 
 fn serde<'a, T: Deserialize<'a>>(reader: &mut MsgpackReader<'a>) -> Result<T, BatchDecodeError> {

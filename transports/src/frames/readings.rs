@@ -4,7 +4,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
 use twin_core::ids::TwinId;
-use twin_core::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use twin_core::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use twin_core::record;
 use twin_core::refusal::Refusal;
 
@@ -100,7 +100,8 @@ pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
         }
         let mut twins = Vec::with_capacity(count);
         for _ in 0..count {
-            let text = std::str::from_utf8(reader.text()?).map_err(|_| Malformed::Expected("a twin id in UTF-8"))?;
+            let text =
+                std::str::from_utf8(reader.text()?).map_err(|_| MalformedMsgpack::Expected("a twin id in UTF-8"))?;
             twins.push(TwinId::new(text)?);
         }
         skip(&mut reader, fields - 2)?;
@@ -115,7 +116,7 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
         let mut reader = MsgpackReader::new(body);
         let fields = fields(&mut reader, 3, "Views")?;
         let request = reader.unsigned()?;
-        let first = u32::try_from(reader.unsigned()?).map_err(|_| Malformed::Expected("a number of 32 bits"))?;
+        let first = u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a number of 32 bits"))?;
         let count = reader.array()?;
         if count > READ_TWINS_MAX {
             return Err(ReadingDecodeError::TooMany(count));
@@ -125,7 +126,7 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
             results.push(if reader.pass(&OK) {
                 match reader.next_item()? {
                     MsgpackToken::Binary(view) => Ok(body.slice_ref(view)),
-                    _ => return Err(Malformed::Expected("the bytes of a view").into()),
+                    _ => return Err(MalformedMsgpack::Expected("the bytes of a view").into()),
                 }
             } else {
                 let mut deserializer = rmp_serde::Deserializer::from_read_ref(reader.raw()?);
@@ -142,7 +143,7 @@ pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
 #[derive(Debug, thiserror::Error)]
 enum ReadingDecodeError {
     #[error("{0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMsgpack),
     #[error("{0}")]
     Id(#[from] twin_core::ids::IdError),
     #[error("{0}")]

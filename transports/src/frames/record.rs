@@ -1,12 +1,12 @@
 //! Records read by hand: arrays that only ever grow at the end, see [`twin_core::wire`].
 
-use twin_core::msgpack::{Malformed, MsgpackReader};
+use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 
 /// A record cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BadRecord {
     #[error("{0}")]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] MalformedMsgpack),
     #[error("a {0} lacks a field")]
     Short(&'static str),
 }
@@ -18,6 +18,6 @@ pub(super) fn fields(reader: &mut MsgpackReader<'_>, known: usize, what: &'stati
 }
 
 /// Passes over what a newer release put at its end.
-pub(super) fn skip(reader: &mut MsgpackReader<'_>, values: usize) -> Result<(), Malformed> {
+pub(super) fn skip(reader: &mut MsgpackReader<'_>, values: usize) -> Result<(), MalformedMsgpack> {
     (0..values).try_for_each(|_| reader.raw().map(|_| ()))
 }

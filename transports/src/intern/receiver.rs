@@ -5,7 +5,7 @@ use std::sync::Arc;
 use twin_core::alarm::Alarm;
 use twin_core::command::StateBody;
 use twin_core::ids::TwinId;
-use twin_core::msgpack::Malformed;
+use twin_core::msgpack::MalformedMsgpack;
 use twin_core::numbers::{Seq, Stay};
 use twin_core::path::Path;
 use twin_core::report::{PackedReport, ReportError};
@@ -163,7 +163,7 @@ impl InternReceiver {
             IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm),
             // A report whose map or key is not in its shortest form.
             IncomingBody::Other(WireBody::Report(_)) => {
-                return Err(ReportError::from(Malformed::Expected("a report in its shortest form")).into());
+                return Err(ReportError::from(MalformedMsgpack::Expected("a report in its shortest form")).into());
             }
         };
         Ok(ReceivedState { twin: self.twin(twin)?.clone(), stay, first, last, body })

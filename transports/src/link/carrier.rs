@@ -14,22 +14,22 @@ use crate::limits::{
 /// A link that takes [`PASSENGERS_MAX`] others. Its windows grow with them, so that what one of them does not read stops nobody else. Cheap to
 /// clone.
 #[derive(Clone, Debug)]
-pub struct RelayLink(Arc<RelayLinkInner>);
+pub struct ProxyUplink(Arc<ProxyUplinkInner>);
 
 #[derive(Debug)]
-struct RelayLinkInner {
+struct ProxyUplinkInner {
     link: Link,
     passengers: watch::Sender<u32>,
 }
 
 /// A place on a link, until dropped.
 #[derive(Debug)]
-pub struct RelayPermit(RelayLink);
+pub struct ProxyUplinkPermit(ProxyUplink);
 
-impl RelayLink {
+impl ProxyUplink {
     /// The gateway's side.
     pub fn of_gateway(link: Link) -> Self {
-        Self(Arc::new(RelayLinkInner { link, passengers: watch::Sender::default() }))
+        Self(Arc::new(ProxyUplinkInner { link, passengers: watch::Sender::default() }))
     }
 
     /// The node's side: lets the gateway open streams for others.
@@ -51,7 +51,7 @@ impl RelayLink {
     }
 
     /// Reserves a slot for one more relayed session; `None` if all are taken.
-    pub fn board(&self) -> Option<RelayPermit> {
+    pub fn board(&self) -> Option<ProxyUplinkPermit> {
         let has_place = self.0.passengers.send_if_modified(|passengers| {
             let has_place = *passengers < PASSENGERS_MAX;
             if has_place {
@@ -60,7 +60,7 @@ impl RelayLink {
             }
             has_place
         });
-        has_place.then(|| RelayPermit(self.clone()))
+        has_place.then(|| ProxyUplinkPermit(self.clone()))
     }
 
     /// Resolves when the last of them has left, or the link is gone; after [`CARRIER_LINGERS_MAX`] at the latest.
@@ -73,14 +73,14 @@ impl RelayLink {
     }
 }
 
-impl RelayPermit {
+impl ProxyUplinkPermit {
     /// The link that carries the relayed stream.
     pub fn link(&self) -> &Link {
         self.0.link()
     }
 }
 
-impl Drop for RelayPermit {
+impl Drop for ProxyUplinkPermit {
     fn drop(&mut self) {
         let inner = &self.0.0;
         inner.passengers.send_modify(|passengers| {
@@ -90,7 +90,7 @@ impl Drop for RelayPermit {
     }
 }
 
-impl RelayLinkInner {
+impl ProxyUplinkInner {
     /// A link over a byte stream has room for all from the start.
     fn make_room(&self, passengers: u32) {
         if let Link::Quic(connection) = &self.link {

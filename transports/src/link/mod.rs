@@ -27,7 +27,7 @@ use twin_core::ids::{GatewayId, GatewayName};
 
 pub(crate) use self::byte_stream::BoxedStream;
 pub use self::byte_stream::ByteStream;
-pub use self::carrier::{RelayLink, RelayPermit};
+pub use self::carrier::{ProxyUplink, ProxyUplinkPermit};
 pub use self::halves::{RecvStream, SendStream};
 pub use self::over_tls::HandshakeFailure;
 use self::over_tls::refusal_in;

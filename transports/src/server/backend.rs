@@ -74,7 +74,7 @@ pub struct SessionGrant {
 }
 
 /// A numbered message on its way to its twin.
-pub struct Submission {
+pub struct SubmittedMessage {
     /// The twin that the command is for.
     pub twin: TwinId,
     /// A [`TwinCommand::State`] or [`TwinCommand::Event`].
@@ -149,7 +149,7 @@ pub trait SessionBackend: Send + Sync + 'static {
     }
 
     /// Gives the messages of one batch to their twins, in their order: [`SessionBackend::submit`] for each, at less cost.
-    fn submit_all(&self, batch: Vec<Submission>);
+    fn submit_all(&self, batch: Vec<SubmittedMessage>);
 
     /// Calls `watcher` at each committed change of a twin, until what this gives is dropped. `None`: as many watch as may.
     fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {

@@ -10,17 +10,17 @@ use twin_core::ids::GatewayId;
 
 use super::tcp::{IncomingConnection, RelayOrigin};
 use crate::codec::FrameReader;
-use crate::link::{Link, RecvStream, RelayLink, SendStream};
+use crate::link::{Link, ProxyUplink, RecvStream, SendStream};
 
 /// Takes the streams of one session that are other gateways' links.
 pub(super) struct RelayedLinkAcceptor {
-    carrier: RelayLink,
+    carrier: ProxyUplink,
     arriving: mpsc::Sender<IncomingConnection>,
 }
 
 impl RelayedLinkAcceptor {
     pub(super) fn new(link: &Link, arriving: &mpsc::Sender<IncomingConnection>) -> Self {
-        Self { carrier: RelayLink::of_node(link.clone()), arriving: arriving.clone() }
+        Self { carrier: ProxyUplink::of_node(link.clone()), arriving: arriving.clone() }
     }
 
     /// How many others the link carries.
@@ -28,7 +28,7 @@ impl RelayedLinkAcceptor {
         self.carrier.passengers()
     }
 
-    /// See [`RelayLink::until_left`].
+    /// See [`ProxyUplink::until_left`].
     pub(super) async fn until_left(&self) {
         self.carrier.until_left().await;
     }

@@ -13,7 +13,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 
-use super::backend::{SessionBackend, Submission};
+use super::backend::{SessionBackend, SubmittedMessage};
 use super::collector::{AnswerCollector, AnswerSink};
 use super::downlink::SessionDownlink;
 use super::session::ServerSession;
@@ -94,7 +94,7 @@ pub(super) fn deliver<B: SessionBackend>(session: &ServerSession<B>, items: Vec<
     let collector = AnswerCollector::new(DeliveryAnswerSink { downlink: session.downlink.clone(), items });
     let submission = |(index, (twin, command))| {
         let reply = collector.reply(index);
-        Submission { twin, command, bytes: weight::command_bytes(), reply }
+        SubmittedMessage { twin, command, bytes: weight::command_bytes(), reply }
     };
     session.backend.submit_all(commands.into_iter().enumerate().map(submission).collect());
     collector.seal();

@@ -20,7 +20,7 @@ use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 
 use super::attached::{AttachedTwins, DesiredAction, DesiredFetch};
-use super::backend::{Downlink, HANDED_ON, SessionBackend, SessionGrant, Submission};
+use super::backend::{Downlink, HANDED_ON, SessionBackend, SessionGrant, SubmittedMessage};
 use super::collector::{AnswerCollector, AnswerSink};
 use super::delivered::{UnrecordedDeliveries, deliver};
 use super::deltas::{DeltaFrame, DeltaQueue, DesiredDeltaRef};
@@ -305,7 +305,7 @@ pub(super) async fn fetch_desired<B: SessionBackend>(session: &ServerSession<B>)
         let collector = AnswerCollector::new(FetchAnswerSink { downlink: downlink.clone(), fetches });
         let submission = |(index, (twin, command))| {
             let reply = collector.reply(index);
-            Submission { twin, command, bytes: weight::command_bytes(), reply }
+            SubmittedMessage { twin, command, bytes: weight::command_bytes(), reply }
         };
         backend.submit_all(commands.into_iter().enumerate().map(submission).collect());
         collector.seal();

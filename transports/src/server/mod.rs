@@ -38,7 +38,7 @@ mod weight;
 
 pub use accept::{GatewayServer, ServerError, ServerHandle};
 pub use backend::{
-    CallPayloadLimits, Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, TwinWatcher,
+    CallPayloadLimits, Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, TwinWatcher,
     VerifiedHello, WatchGuard,
 };
 pub use distrust::DistrustingAddresses;

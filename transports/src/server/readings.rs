@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::refusal::Refusal;
-use twin_core::view::Audience;
+use twin_core::view::ViewAudience;
 
-use super::backend::{SessionBackend, Submission};
+use super::backend::{SessionBackend, SubmittedMessage};
 use super::clip::clipped;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::ending::SessionShutdown;
@@ -76,7 +76,7 @@ fn submit<B: SessionBackend>(
     permit: OwnedSemaphorePermit,
     answers: mpsc::Sender<AnsweredRead>,
 ) {
-    let audience = Audience::Site(session.gateway.site.clone());
+    let audience = ViewAudience::Site(session.gateway.site.clone());
     let results = vec![None; get.twins.len()];
     let collector = AnswerCollector::new(ViewAnswerSink {
         request: get.request,
@@ -84,7 +84,7 @@ fn submit<B: SessionBackend>(
         answers,
         waiting: session.views_waiting.clone(),
     });
-    let submissions = get.twins.into_iter().enumerate().map(|(index, twin)| Submission {
+    let submissions = get.twins.into_iter().enumerate().map(|(index, twin)| SubmittedMessage {
         twin,
         command: TwinCommand::View { audience: audience.clone() },
         bytes: weight::command_bytes(),

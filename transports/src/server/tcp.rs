@@ -23,7 +23,7 @@ use super::options::ServerOptions;
 use super::stats::TransportStats;
 use crate::endpoint::server_endpoint;
 use crate::limits::{ACCEPT_PAUSE, PORT_TRIES, TCP_BACKLOG};
-use crate::link::{BoxedStream, HandshakeFailure, Link, RelayPermit, set_tcp_options};
+use crate::link::{BoxedStream, HandshakeFailure, Link, ProxyUplinkPermit, set_tcp_options};
 use crate::open_files;
 use crate::refuse::RefusalCode;
 use crate::tls::ALPN;
@@ -53,7 +53,7 @@ pub(super) struct IncomingConnection {
 /// The gateway on whose link a relayed byte stream came.
 pub(super) struct RelayOrigin {
     pub(super) by: GatewayId,
-    pub(super) _place: RelayPermit,
+    pub(super) _place: ProxyUplinkPermit,
 }
 
 impl IncomingConnection {

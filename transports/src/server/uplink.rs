@@ -10,7 +10,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
 
-use super::backend::{SessionBackend, Submission};
+use super::backend::{SessionBackend, SubmittedMessage};
 use super::clip::clipped;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::crediting::StreamCredit;
@@ -171,7 +171,7 @@ impl UplinkStream {
                 ReceivedBody::Report(report) => TwinCommand::Report { sender, first, last, report },
                 ReceivedBody::Other(body) => TwinCommand::State { sender, first, last, body },
             };
-            Submission { twin, command, bytes, reply: collector.reply(index) }
+            SubmittedMessage { twin, command, bytes, reply: collector.reply(index) }
         });
         session.backend.submit_all(submissions.collect());
         collector.seal();
@@ -194,7 +194,7 @@ impl UplinkStream {
         let _inside = span.as_ref().map(Span::enter);
         let mut submissions = Vec::with_capacity(batch.messages.len());
         for (index, message) in batch.messages.into_iter().enumerate() {
-            submissions.push(Submission {
+            submissions.push(SubmittedMessage {
                 twin: self.tables.twin(message.twin).map_err(bad_index)?.clone(),
                 bytes: weight::event_bytes(&message.name, &message.payload),
                 command: TwinCommand::Event {

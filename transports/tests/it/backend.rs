@@ -19,7 +19,9 @@ use twin_transports::credit::NodeLoad;
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::server::{Downlink, GatewayCredential, SessionBackend, SessionGrant, Submission, VerifiedHello};
+use twin_transports::server::{
+    Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, VerifiedHello,
+};
 
 /// The backend's way of answering a submitted command.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -203,8 +205,8 @@ impl SessionBackend for Recorder {
         }
     }
 
-    fn submit_all(&self, batch: Vec<Submission>) {
-        for Submission { twin, command, bytes, reply } in batch {
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
             self.submit(&twin, command, bytes, reply);
         }
     }

@@ -10,7 +10,7 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Value};
-use twin_core::view::{Audience, TwinView};
+use twin_core::view::{TwinView, ViewAudience};
 use twin_transports::codec::Frame;
 use twin_transports::frames::readings::{Get, Views};
 use twin_transports::frames::session::StreamClass;
@@ -79,7 +79,7 @@ async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alon
     let whole = format!("{:?}", answer.results);
     assert!(!whole.contains("of the back office"), "tags are not shown to gateways");
     let commands = server.backend.commands.lock().clone();
-    let site = Audience::Site(SiteId::new("store-1").unwrap());
+    let site = ViewAudience::Site(SiteId::new("store-1").unwrap());
     assert!(commands.iter().all(|(_, command, _)| *command == TwinCommand::View { audience: site.clone() }));
     // A request of nothing is answered, too.
     stream.1.send(get(8, 0..0)).await.unwrap();

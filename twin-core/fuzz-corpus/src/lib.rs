@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use damage::InputMutator;
 
 /// Takes any bytes, and panics where they show a fault.
-pub type Body = fn(&[u8]);
+pub type FuzzTarget = fn(&[u8]);
 
 /// How many times each file is damaged.
 const DAMAGED: usize = 500;
@@ -27,7 +27,7 @@ impl Corpus {
 
     /// Every file goes through its target as it is, cut at each of its first bytes, and damaged in the same ways in every run. Panics
     /// where a target does, and for a target without a corpus.
-    pub fn pass(&self, targets: &[(&str, Body)]) {
+    pub fn pass(&self, targets: &[(&str, FuzzTarget)]) {
         for (target, body) in targets {
             let folder = self.0.join(target);
             let files = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));

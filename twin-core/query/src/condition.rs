@@ -12,14 +12,14 @@ use crate::truth::{ThreeValuedBool, all, any, compare, not};
 
 /// A condition. Its depth is bounded by the parser.
 #[derive(Clone, Debug)]
-pub(crate) enum Condition {
-    All(Vec<Condition>),
-    Any(Vec<Condition>),
-    Not(Box<Condition>),
+pub(crate) enum QueryCondition {
+    All(Vec<QueryCondition>),
+    Any(Vec<QueryCondition>),
+    Not(Box<QueryCondition>),
     Compare { left: Operand, comparison: Comparison, right: Operand },
     In { operand: Operand, list: ValueList },
     IsDefined(FieldIndex),
-    Text { operand: Operand, test: TextTest, text: String },
+    Text { operand: Operand, test: StringPredicate, text: String },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) enum Comparison {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TextTest {
+pub(crate) enum StringPredicate {
     StartsWith,
     EndsWith,
     Contains,
@@ -52,7 +52,7 @@ impl Comparison {
     }
 }
 
-impl TextTest {
+impl StringPredicate {
     fn holds(self, text: &str, part: &str) -> bool {
         match self {
             Self::StartsWith => text.starts_with(part),
@@ -62,7 +62,7 @@ impl TextTest {
     }
 }
 
-impl Condition {
+impl QueryCondition {
     pub(crate) fn holds<'a, R: FieldSource>(
         &'a self,
         reading: &mut FieldCache<'a, R>,

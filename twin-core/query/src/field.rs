@@ -7,7 +7,7 @@ use crate::token::FieldPathSegment;
 
 /// Collection that a question is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Collection {
+pub enum QueriedCollection {
     /// `devices`: the twins.
     Devices,
     /// `devices.modules`: none, as devices have no modules here.
@@ -49,7 +49,7 @@ pub enum TwinField {
     Section(SectionKind, SectionPart),
     /// How far the device has followed a property of `desired`: the state's name. Missing where none is desired.
     Convergence(Path),
-    /// The id of a job of [`Collection::Jobs`].
+    /// The id of a job of [`QueriedCollection::Jobs`].
     JobId,
     /// Azure has it, and no twin here does.
     Missing,
@@ -85,12 +85,15 @@ const MISSING: [&str; 12] = [
 ];
 
 /// The field, and the name that it has in an answer unless it is given another one. The error says what to write instead.
-pub(crate) fn field(collection: Collection, segments: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
+pub(crate) fn field(
+    collection: QueriedCollection,
+    segments: &[FieldPathSegment],
+) -> Result<(TwinField, String), String> {
     let segments = below_collection(collection, segments);
     let Some((FieldPathSegment::Key(first), below)) = segments.split_first() else {
         return Err("a field has a name, such as deviceId or tags.kind".to_owned());
     };
-    if collection == Collection::Jobs {
+    if collection == QueriedCollection::Jobs {
         return match (first.to_ascii_lowercase().as_str(), below) {
             ("jobid", []) => Ok((TwinField::JobId, "jobId".to_owned())),
             ("deviceid", []) => Ok((TwinField::DeviceId, "deviceId".to_owned())),
@@ -142,13 +145,13 @@ pub(crate) fn field(collection: Collection, segments: &[FieldPathSegment]) -> Re
 }
 
 /// Strips the collection's name from a path: `devices.deviceId` is `deviceId`.
-fn below_collection(collection: Collection, segments: &[FieldPathSegment]) -> &[FieldPathSegment] {
+fn below_collection(collection: QueriedCollection, segments: &[FieldPathSegment]) -> &[FieldPathSegment] {
     let strip = |segments: &[FieldPathSegment], name: &str| is_first(segments, name) && segments.len() > 1;
     let Some(below) = segments.get(1..).filter(|_| strip(segments, "devices")) else { return segments };
     let collection = match collection {
-        Collection::Devices => return below,
-        Collection::Modules => "modules",
-        Collection::Jobs => "jobs",
+        QueriedCollection::Devices => return below,
+        QueriedCollection::Modules => "modules",
+        QueriedCollection::Jobs => "jobs",
     };
     if strip(below, collection) { &below[1..] } else { below }
 }

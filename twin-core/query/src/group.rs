@@ -11,7 +11,7 @@ use twin_core::view::Scalar;
 use crate::error::QueryResultError;
 use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
 use crate::operand::FieldCache;
-use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectItem, Selection};
+use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
 use crate::rank::in_order;
 use crate::record::{FieldSource, of_value};
 
@@ -57,8 +57,8 @@ impl<'q> GroupAggregator<'q> {
     /// Creates the aggregator for a question whose result is [`ResultShape::Groups`](crate::ResultShape::Groups).
     pub fn new(question: &'q ParsedQuery) -> Self {
         let items = match &question.selection {
-            Selection::Whole => &[][..],
-            Selection::Items(items) => items,
+            SelectClause::Whole => &[][..],
+            SelectClause::Items(items) => items,
         };
         let mut groups = Self { question, items, by_key: HashMap::default(), bytes: 0, key: Vec::new() };
         if question.group_by.is_empty() {

@@ -33,7 +33,7 @@ mod token;
 pub mod truth;
 
 pub use error::{QueryParseError, QueryResultError};
-pub use field::{Collection, SectionPart, TwinField};
+pub use field::{QueriedCollection, SectionPart, TwinField};
 pub use group::GroupAggregator;
 pub use parts::{OptionalValue, PartialGroup};
 pub use question::{ParsedQuery, ResultShape};

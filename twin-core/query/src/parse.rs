@@ -4,10 +4,10 @@ mod conditions;
 mod items;
 
 use crate::error::QueryParseError;
-use crate::field::{Collection, TwinField, field};
+use crate::field::{QueriedCollection, TwinField, field};
 use crate::limits::{FIELDS_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
 use crate::operand::FieldIndex;
-use crate::question::{ColumnSource, OrderBy, ParsedQuery, Selection, SortOrder};
+use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::token::{FieldPathSegment, PositionedToken, QueryToken, tokens};
 use items::ItemPosition;
 use twin_core::value::Number;
@@ -16,7 +16,7 @@ use twin_core::value::Number;
 struct QueryParser {
     tokens: Vec<PositionedToken>,
     at: usize,
-    collection: Collection,
+    collection: QueriedCollection,
     fields: Vec<TwinField>,
     /// Brackets and `NOT`s that are open.
     depth: usize,
@@ -63,9 +63,9 @@ pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let condition = parser.condition()?;
     parser.end()?;
     Ok(ParsedQuery {
-        collection: Collection::Devices,
+        collection: QueriedCollection::Devices,
         top: None,
-        selection: Selection::Whole,
+        selection: SelectClause::Whole,
         condition: Some(condition),
         group_by: Vec::new(),
         order_by: Vec::new(),
@@ -77,7 +77,7 @@ pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
 fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
     use crate::question::ResultShape;
     let groups = question.wants() == ResultShape::Groups;
-    if let Selection::Items(items) = &question.selection {
+    if let SelectClause::Items(items) = &question.selection {
         for (item, named) in items.iter().zip(named) {
             let is_common = |slot| question.group_by.contains(&slot);
             if let ColumnSource::Field(slot) = item.source
@@ -101,7 +101,7 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
         let why = "ORDER BY needs GROUP BY or TOP: SELECT TOP 100 …";
         return Err(QueryParseError::new(order_position, why));
     }
-    if question.collection == Collection::Jobs && !matches!(question.selection, Selection::Whole) {
+    if question.collection == QueriedCollection::Jobs && !matches!(question.selection, SelectClause::Whole) {
         let why = "of devices.jobs only SELECT * is served";
         return Err(QueryParseError::new(named.first().map_or(1, |named| named.position), why));
     }
@@ -124,7 +124,7 @@ impl QueryParser {
             let why = format!("a question has at most {QUESTION_CHARACTERS_MAX} characters, this one has {length}");
             return Err(QueryParseError::new(QUESTION_CHARACTERS_MAX + 1, why).with_limit(QUESTION_CHARACTERS_MAX));
         }
-        Ok(Self { tokens: tokens(text)?, at: 0, collection: Collection::Devices, fields: Vec::new(), depth: 0 })
+        Ok(Self { tokens: tokens(text)?, at: 0, collection: QueriedCollection::Devices, fields: Vec::new(), depth: 0 })
     }
 
     fn peek(&self) -> &QueryToken {
@@ -205,7 +205,7 @@ impl QueryParser {
         Ok(())
     }
 
-    fn from(&mut self) -> Result<Collection, QueryParseError> {
+    fn from(&mut self) -> Result<QueriedCollection, QueryParseError> {
         self.at += 1;
         let position = self.position();
         let name = match self.next() {
@@ -220,9 +220,9 @@ impl QueryParser {
             _ => String::new(),
         };
         match name.as_str() {
-            "devices" => Ok(Collection::Devices),
-            "devices.modules" => Ok(Collection::Modules),
-            "devices.jobs" => Ok(Collection::Jobs),
+            "devices" => Ok(QueriedCollection::Devices),
+            "devices.modules" => Ok(QueriedCollection::Modules),
+            "devices.jobs" => Ok(QueriedCollection::Jobs),
             _ => Err(QueryParseError::new(position, "behind FROM stands devices, devices.modules or devices.jobs")),
         }
     }
@@ -236,7 +236,7 @@ impl QueryParser {
         Ok(fields)
     }
 
-    fn order_by(&mut self, selection: &Selection) -> Result<Vec<SortOrder>, QueryParseError> {
+    fn order_by(&mut self, selection: &SelectClause) -> Result<Vec<SortOrder>, QueryParseError> {
         self.expect("BY", "behind ORDER stands BY")?;
         let mut orders = Vec::new();
         loop {
@@ -257,8 +257,8 @@ impl QueryParser {
     }
 
     /// An item that is named as it is in the answer.
-    fn ordered_item(&mut self, selection: &Selection) -> Option<usize> {
-        let (Selection::Items(items), QueryToken::Name(segments)) = (selection, self.peek()) else { return None };
+    fn ordered_item(&mut self, selection: &SelectClause) -> Option<usize> {
+        let (SelectClause::Items(items), QueryToken::Name(segments)) = (selection, self.peek()) else { return None };
         let [FieldPathSegment::Key(name)] = &segments[..] else { return None };
         let item = items.iter().position(|item| item.name == *name)?;
         self.at += 1;

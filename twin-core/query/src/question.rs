@@ -2,9 +2,9 @@
 
 use twin_core::value::Members;
 
-use crate::condition::Condition;
+use crate::condition::QueryCondition;
 use crate::error::QueryParseError;
-use crate::field::{Collection, TwinField};
+use crate::field::{QueriedCollection, TwinField};
 use crate::operand::{FieldCache, FieldIndex};
 use crate::parse;
 use crate::reach::ScanScope;
@@ -14,10 +14,10 @@ use crate::truth::ThreeValuedBool;
 /// A question that was understood.
 #[derive(Clone, Debug)]
 pub struct ParsedQuery {
-    pub(crate) collection: Collection,
+    pub(crate) collection: QueriedCollection,
     pub(crate) top: Option<usize>,
-    pub(crate) selection: Selection,
-    pub(crate) condition: Option<Condition>,
+    pub(crate) selection: SelectClause,
+    pub(crate) condition: Option<QueryCondition>,
     pub(crate) group_by: Vec<FieldIndex>,
     pub(crate) order_by: Vec<SortOrder>,
     /// Every field that is named, once.
@@ -26,7 +26,7 @@ pub struct ParsedQuery {
 
 /// The part behind `SELECT`.
 #[derive(Clone, Debug)]
-pub(crate) enum Selection {
+pub(crate) enum SelectClause {
     /// `*`
     Whole,
     Items(Vec<SelectItem>),
@@ -97,15 +97,15 @@ impl ParsedQuery {
     }
 
     /// Collection that the question is about.
-    pub fn collection(&self) -> Collection {
+    pub fn collection(&self) -> QueriedCollection {
         self.collection
     }
 
     /// Form of the answer.
     pub fn wants(&self) -> ResultShape {
         match &self.selection {
-            Selection::Whole => ResultShape::Twins,
-            Selection::Items(items) => {
+            SelectClause::Whole => ResultShape::Twins,
+            SelectClause::Items(items) => {
                 let is_aggregate = |item: &SelectItem| !matches!(item.source, ColumnSource::Field(_));
                 if self.group_by.is_empty() && !items.iter().any(is_aggregate) {
                     ResultShape::Fields
@@ -129,8 +129,8 @@ impl ParsedQuery {
     /// Names of the answer's columns, in the order in which they were asked for; none for `SELECT *`.
     pub fn columns(&self) -> impl Iterator<Item = &str> {
         let items: &[SelectItem] = match &self.selection {
-            Selection::Whole => &[],
-            Selection::Items(items) => items,
+            SelectClause::Whole => &[],
+            SelectClause::Items(items) => items,
         };
         items.iter().map(|item| item.name.as_str())
     }
@@ -161,7 +161,7 @@ impl ParsedQuery {
     /// The selected fields of a twin, by their names. What is missing is left out.
     pub fn fields_of<R: FieldSource>(&self, record: &R) -> Result<Members, R::Error> {
         let mut members = Members::new();
-        let Selection::Items(items) = &self.selection else { return Ok(members) };
+        let SelectClause::Items(items) = &self.selection else { return Ok(members) };
         let mut reading = FieldCache::new(record, &self.fields);
         for item in items {
             if let ColumnSource::Field(slot) = item.source

@@ -10,7 +10,7 @@ use crate::error::QueryResultError;
 use crate::limits::ANSWER_BYTES_MAX;
 use crate::operand::FieldCache;
 use crate::parts::OptionalValue;
-use crate::question::{ColumnSource, OrderBy, ParsedQuery, Selection, SortOrder};
+use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::record::{FieldSource, of_value};
 use crate::truth::compare;
 
@@ -108,11 +108,11 @@ impl<T> TopRows<T> {
         for order in &self.orders {
             let slot = match (order.by, &question.selection) {
                 (OrderBy::Field(slot), _) => slot,
-                (OrderBy::Item(item), Selection::Items(items)) => match items[item].source {
+                (OrderBy::Item(item), SelectClause::Items(items)) => match items[item].source {
                     ColumnSource::Field(slot) => slot,
                     ColumnSource::Count | ColumnSource::Aggregate(..) => continue,
                 },
-                (OrderBy::Item(_), Selection::Whole) => continue,
+                (OrderBy::Item(_), SelectClause::Whole) => continue,
             };
             let value = reading.field(slot)?.and_then(crate::record::to_value);
             keys.push(SortKey { value, is_descending: order.is_descending });

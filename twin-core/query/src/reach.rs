@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::condition::{Comparison, Condition, TextTest};
+use crate::condition::{Comparison, QueryCondition, StringPredicate};
 use crate::field::TwinField;
 use crate::operand::Operand;
 use twin_core::value::Value;
@@ -21,25 +21,25 @@ pub enum ScanScope {
 }
 
 impl ScanScope {
-    pub(crate) fn of(condition: &Condition, fields: &[TwinField]) -> Self {
+    pub(crate) fn of(condition: &QueryCondition, fields: &[TwinField]) -> Self {
         match condition {
             // Each of them narrows it; the narrowest counts.
-            Condition::All(conditions) => conditions
+            QueryCondition::All(conditions) => conditions
                 .iter()
                 .map(|condition| Self::of(condition, fields))
                 .min_by_key(Self::width)
                 .unwrap_or(Self::All),
-            Condition::Compare { left, comparison: Comparison::Equal, right } => match (left, right) {
+            QueryCondition::Compare { left, comparison: Comparison::Equal, right } => match (left, right) {
                 (Operand::Field(slot), Operand::Literal(value)) | (Operand::Literal(value), Operand::Field(slot)) => {
                     Self::equal(&fields[*slot], value)
                 }
                 _ => Self::All,
             },
-            Condition::In { operand: Operand::Field(slot), list } if fields[*slot] == TwinField::DeviceId => {
+            QueryCondition::In { operand: Operand::Field(slot), list } if fields[*slot] == TwinField::DeviceId => {
                 // What is no text is no id.
                 list.only_texts().map_or(Self::All, |ids| Self::Twins(ids.map(str::to_owned).collect()))
             }
-            Condition::Text { operand: Operand::Field(slot), test: TextTest::StartsWith, text }
+            QueryCondition::Text { operand: Operand::Field(slot), test: StringPredicate::StartsWith, text }
                 if fields[*slot] == TwinField::DeviceId =>
             {
                 Self::Prefix(text.clone())

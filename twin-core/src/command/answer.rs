@@ -1,6 +1,6 @@
 //! A grain's answers to commands.
 
-use crate::alarm::TakenAlarm;
+use crate::alarm::RecordedAlarm;
 use crate::ids::GatewayId;
 use crate::numbers::{AttachmentNo, CallNo, Version, WallTime};
 use crate::once::{CallAnswer, IdempotentAnswer};
@@ -72,7 +72,7 @@ pub enum CommandAnswer {
     /// The delta asked for.
     Delta(DesiredDelta),
     /// The latest alarms, oldest first.
-    Alarms(Vec<TakenAlarm>),
+    Alarms(Vec<RecordedAlarm>),
     /// The call is committed under this number and goes down to this gateway.
     CallOpened {
         /// The call's number.

@@ -72,9 +72,9 @@ impl OwningCell for Held {
     }
 }
 
-struct Told(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
+struct AnswerChannel(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
-impl AnswerReceiver for Told {
+impl AnswerReceiver for AnswerChannel {
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.0.send((index, answer)).unwrap();
     }
@@ -84,7 +84,7 @@ type Answered = mpsc::UnboundedReceiver<(u32, Result<CommandAnswer, Refusal>)>;
 
 fn answers() -> (Arc<dyn AnswerReceiver>, Answered) {
     let (told, answered) = mpsc::unbounded_channel();
-    (Arc::new(Told(told)), answered)
+    (Arc::new(AnswerChannel(told)), answered)
 }
 
 fn put() -> TwinCommand {

@@ -1,6 +1,6 @@
 //! The marks of the gateways that do not serve the device right now.
 
-use super::Mark;
+use super::HighWaterMark;
 use crate::ids::GatewayId;
 use crate::limits::MARKS_MAX;
 use crate::recovery::CounterRaise;
@@ -8,32 +8,32 @@ use crate::recovery::CounterRaise;
 crate::record! {
     /// At most [`MARKS_MAX`] marks together with the current one, which the hot row holds.
     #[derive(Clone, Debug, Default, PartialEq)]
-    pub struct Marks {
+    pub struct HighWaterMarks {
         /// The marks, in no order.
-        others: Vec<Mark>,
+        others: Vec<HighWaterMark>,
         /// A mark was evicted in this life: an unknown gateway may be one that was known.
         evicted: bool = false,
     }
 }
 
-impl Marks {
+impl HighWaterMarks {
     /// The gateway's mark, if it is kept here.
-    pub fn get(&self, gateway: &GatewayId) -> Option<&Mark> {
+    pub fn get(&self, gateway: &GatewayId) -> Option<&HighWaterMark> {
         self.others.iter().find(|mark| mark.gateway == *gateway)
     }
 
-    pub(crate) fn get_mut(&mut self, gateway: &GatewayId) -> Option<&mut Mark> {
+    pub(crate) fn get_mut(&mut self, gateway: &GatewayId) -> Option<&mut HighWaterMark> {
         self.others.iter_mut().find(|mark| mark.gateway == *gateway)
     }
 
-    pub(crate) fn take(&mut self, gateway: &GatewayId) -> Option<Mark> {
+    pub(crate) fn take(&mut self, gateway: &GatewayId) -> Option<HighWaterMark> {
         let at = self.others.iter().position(|mark| mark.gateway == *gateway)?;
         Some(self.others.swap_remove(at))
     }
 
     /// Keeps a mark; where there would be too many, the one that attached longest ago goes (those that never attached
     /// first). Its gateway comes back only by a new stay.
-    pub(crate) fn put(&mut self, mark: Mark) {
+    pub(crate) fn put(&mut self, mark: HighWaterMark) {
         self.others.push(mark);
         // One more is in the hot row.
         while self.others.len() > MARKS_MAX - 1 {

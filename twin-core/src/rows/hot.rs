@@ -5,10 +5,10 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::Error as _;
 
-use super::hot_head::HotHead;
+use super::hot_head::HotRowHeader;
 use super::{FORMAT, RowError, RowKind};
-use crate::mark::Mark;
-use crate::msgpack::{Malformed, MsgpackReader};
+use crate::mark::HighWaterMark;
+use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::AttachmentNo;
 use crate::section::PackedReported;
 
@@ -21,7 +21,7 @@ pub struct HotRow {
     /// The gateway of that attachment still serves the device, as far as it said.
     pub attached: bool,
     /// The mark of that attachment's gateway.
-    pub mark: Option<Mark>,
+    pub mark: Option<HighWaterMark>,
     /// The `reported` section, packed.
     pub reported: PackedReported,
 }
@@ -29,7 +29,7 @@ pub struct HotRow {
 impl HotRow {
     /// Encodes the row for storage. `reported` shares the row's memory from then on.
     pub fn encode(&mut self) -> Bytes {
-        let head = HotHead::new(self.attachment, self.attached, self.mark.as_ref());
+        let head = HotRowHeader::new(self.attachment, self.attached, self.mark.as_ref());
         self.reported.row(&head)
     }
 
@@ -45,15 +45,16 @@ impl HotRow {
     }
 
     fn read(body: &Bytes) -> Result<Self, rmp_serde::decode::Error> {
-        let wrong = |error: Malformed| rmp_serde::decode::Error::custom(format_args!("HotRow: {error}"));
+        let wrong = |error: MalformedMsgpack| rmp_serde::decode::Error::custom(format_args!("HotRow: {error}"));
         let mut reader = MsgpackReader::new(body);
         if reader.array().map_err(wrong)? < 4 {
             return Err(rmp_serde::decode::Error::custom("HotRow lacks a field"));
         }
         let attachment = AttachmentNo::new(reader.unsigned().map_err(wrong)?);
         let attached = reader.bool().map_err(wrong)?;
-        let mark =
-            Option::<Mark>::deserialize(&mut rmp_serde::Deserializer::from_read_ref(reader.raw().map_err(wrong)?))?;
+        let mark = Option::<HighWaterMark>::deserialize(&mut rmp_serde::Deserializer::from_read_ref(
+            reader.raw().map_err(wrong)?,
+        ))?;
         let (reported, _) = PackedReported::read(&body.slice(reader.at()..))?;
         Ok(Self { attachment, attached, mark, reported })
     }

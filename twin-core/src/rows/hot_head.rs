@@ -6,16 +6,16 @@ use std::ops::Deref;
 use smallvec::SmallVec;
 
 use super::FORMAT;
-use crate::mark::Mark;
+use crate::mark::HighWaterMark;
 use crate::numbers::{AttachmentNo, OutboxId};
 
 /// The encoded fields fit into this many bytes, unless names are long.
 const USUAL_BYTES: usize = 128;
 
 /// The beginning of a row, up to `reported`.
-pub(super) struct HotHead(SmallVec<[u8; USUAL_BYTES]>);
+pub(super) struct HotRowHeader(SmallVec<[u8; USUAL_BYTES]>);
 
-impl Deref for HotHead {
+impl Deref for HotRowHeader {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -23,8 +23,8 @@ impl Deref for HotHead {
     }
 }
 
-impl HotHead {
-    pub(super) fn new(attachment: AttachmentNo, attached: bool, mark: Option<&Mark>) -> Self {
+impl HotRowHeader {
+    pub(super) fn new(attachment: AttachmentNo, attached: bool, mark: Option<&HighWaterMark>) -> Self {
         let mut head = Self(SmallVec::new());
         head.0.extend_from_slice(&[FORMAT, 0x94]);
         head.unsigned(attachment.get());
@@ -36,10 +36,20 @@ impl HotHead {
         head
     }
 
-    /// Writes a mark as [`Mark`] serializes.
-    fn mark(&mut self, mark: &Mark) {
-        let Mark { gateway, outbox, stay, attachment, state, alarm, event_outbox, event_boot, events, recovered } =
-            mark;
+    /// Writes a mark as [`HighWaterMark`] serializes.
+    fn mark(&mut self, mark: &HighWaterMark) {
+        let HighWaterMark {
+            gateway,
+            outbox,
+            stay,
+            attachment,
+            state,
+            alarm,
+            event_outbox,
+            event_boot,
+            events,
+            recovered,
+        } = mark;
         self.0.extend_from_slice(&[0x9a, 0x92]);
         self.text(gateway.site.as_str());
         self.text(gateway.name.as_str());
@@ -106,7 +116,7 @@ mod tests {
         (any::<u64>(), 0_u32..64).prop_map(|(number, shift)| number >> shift)
     }
 
-    fn mark() -> impl Strategy<Value = Mark> {
+    fn mark() -> impl Strategy<Value = HighWaterMark> {
         let names = ("[a-z0-9]{1,64}", "[a-z0-9]{1,64}");
         let outboxes = (any::<[u8; 16]>(), any::<[u8; 16]>());
         let numbers = prop::array::uniform6(number());
@@ -118,7 +128,7 @@ mod tests {
                 counter,
                 events,
                 recovered,
-            )| Mark {
+            )| HighWaterMark {
                 gateway: GatewayId { site: SiteId::new(&site).unwrap(), name: GatewayName::new(&name).unwrap() },
                 outbox: OutboxId(outbox),
                 stay: Stay { boot: Boot::new(boot), counter },
@@ -139,7 +149,7 @@ mod tests {
             let attachment = AttachmentNo::new(attachment);
             // The fourth element is `reported`, which follows.
             let whole = rmp_serde::to_vec(&(attachment, attached, &mark, ())).unwrap();
-            let head = HotHead::new(attachment, attached, mark.as_ref());
+            let head = HotRowHeader::new(attachment, attached, mark.as_ref());
             prop_assert_eq!(&head[1..], &whole[..whole.len() - 1]);
         }
     }

@@ -1,8 +1,8 @@
 //! Path operations on a section: all or none, exactly one version per effective list.
 
-use super::node::{Node, Object};
+use super::node::{SectionTreeNode, SectionTreeObject};
 use super::overlap::any_overlap;
-use super::stamp::Stamp;
+use super::stamp::PropertyMetadata;
 use super::{Section, node_count};
 use crate::json::{compact_len_at_most, hub_len, quoted_len};
 use crate::limits::{NODES_MAX, OPS_MAX};
@@ -13,7 +13,7 @@ use crate::path::Path;
 use crate::refusal::{Refusal, RuleViolation};
 use crate::value::{Members, Value};
 
-impl<S: Stamp> Section<S> {
+impl<S: PropertyMetadata> Section<S> {
     /// Applies operations that [`check_ops`](crate::rules::check_ops) has passed, and returns those that changed
     /// something; `None`: nothing did, and version and times stand as they were. A list counts by its outcome: what one
     /// operation does and a later one undoes is no change. Refused, whole, where the section would outgrow its bounds.
@@ -136,7 +136,7 @@ impl<S: Stamp> Section<S> {
             Some(&self.root)
         } else {
             match self.node(&path) {
-                Some(Node::Object(object)) => Some(object),
+                Some(SectionTreeNode::Object(object)) => Some(object),
                 _ => None,
             }
         };
@@ -166,7 +166,7 @@ impl<S: Stamp> Section<S> {
         match op {
             Op::Set { path, .. } if path.is_root() => false,
             Op::Set { path, value } | Op::Replace { path, value } => match (self.node(path), value) {
-                (Some(Node::Object(_)), Value::Object(members)) if members.is_empty() => false,
+                (Some(SectionTreeNode::Object(_)), Value::Object(members)) if members.is_empty() => false,
                 (Some(node), value) => !node.equals(value),
                 (None, _) => true,
             },
@@ -177,7 +177,7 @@ impl<S: Stamp> Section<S> {
     fn carry_out(&mut self, op: &Op, change: &mut VersionBuilder) {
         match op {
             Op::Set { path, value } | Op::Replace { path, value } => {
-                let node = Node::from_value(value.clone(), change.version, change.now);
+                let node = SectionTreeNode::from_value(value.clone(), change.version, change.now);
                 change.put(&mut self.root, path.keys(), node);
             }
             Op::Remove { path } => change.take(&mut self.root, path.keys()),
@@ -199,22 +199,32 @@ struct VersionBuilder {
 }
 
 impl VersionBuilder {
-    fn put<S: Stamp>(&mut self, object: &mut Object<S>, keys: &[Box<str>], node: Node<S>) {
+    fn put<S: PropertyMetadata>(
+        &mut self,
+        object: &mut SectionTreeObject<S>,
+        keys: &[Box<str>],
+        node: SectionTreeNode<S>,
+    ) {
         object.stamp = S::new(self.version, self.now);
         let Some((key, below)) = keys.split_first() else { return };
         if below.is_empty() {
             self.set_member(object, key, node);
             return;
         }
-        if !matches!(object.members.get(key), Some(Node::Object(_))) {
-            self.set_member(object, key, Node::Object(Object::new(self.version, self.now)));
+        if !matches!(object.members.get(key), Some(SectionTreeNode::Object(_))) {
+            self.set_member(object, key, SectionTreeNode::Object(SectionTreeObject::new(self.version, self.now)));
         }
-        if let Some(Node::Object(child)) = object.members.get_mut(key) {
+        if let Some(SectionTreeNode::Object(child)) = object.members.get_mut(key) {
             self.put(child, below, node);
         }
     }
 
-    fn set_member<S: Stamp>(&mut self, object: &mut Object<S>, key: &str, node: Node<S>) {
+    fn set_member<S: PropertyMetadata>(
+        &mut self,
+        object: &mut SectionTreeObject<S>,
+        key: &str,
+        node: SectionTreeNode<S>,
+    ) {
         self.size_bytes += node.compact_len();
         self.nodes += node.node_count();
         if let Some(standing) = object.members.get_mut(key) {
@@ -228,7 +238,7 @@ impl VersionBuilder {
         }
     }
 
-    fn take<S: Stamp>(&mut self, object: &mut Object<S>, keys: &[Box<str>]) {
+    fn take<S: PropertyMetadata>(&mut self, object: &mut SectionTreeObject<S>, keys: &[Box<str>]) {
         object.stamp = S::new(self.version, self.now);
         match keys {
             [] => {}
@@ -239,7 +249,7 @@ impl VersionBuilder {
                 }
             }
             [key, below @ ..] => {
-                if let Some(Node::Object(child)) = object.members.get_mut(key) {
+                if let Some(SectionTreeNode::Object(child)) = object.members.get_mut(key) {
                     self.take(child, below);
                 }
             }
@@ -253,7 +263,7 @@ fn member_overhead(key: &str, neighbours: usize) -> usize {
 }
 
 /// The operations that make `object` equal `members`; nulls count as absent.
-fn difference<S: Stamp>(object: &Object<S>, members: Members, path: &Path, ops: &mut Vec<Op>) {
+fn difference<S: PropertyMetadata>(object: &SectionTreeObject<S>, members: Members, path: &Path, ops: &mut Vec<Op>) {
     for key in object.members.keys() {
         if matches!(members.get(key), None | Some(Value::Null)) {
             ops.push(Op::Remove { path: path.child(key) });
@@ -262,7 +272,7 @@ fn difference<S: Stamp>(object: &Object<S>, members: Members, path: &Path, ops: 
     for (key, value) in members {
         match (object.members.get(&key), value) {
             (_, Value::Null) => {}
-            (Some(Node::Object(standing)), Value::Object(members)) => {
+            (Some(SectionTreeNode::Object(standing)), Value::Object(members)) => {
                 difference(standing, members, &path.child(&key), ops);
             }
             (Some(node), value) if node.equals(&value) => {}

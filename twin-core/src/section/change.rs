@@ -1,8 +1,8 @@
 //! REST's changes as path operations, checked against what stands.
 
 use super::Section;
-use super::node::{Node, Object};
-use super::stamp::Stamp;
+use super::node::{SectionTreeNode, SectionTreeObject};
+use super::stamp::PropertyMetadata;
 use crate::command::{ChangeKind, SectionChange};
 use crate::merge::{drop_nulls, ops_of_patch_at, strip_reserved};
 use crate::op::Op;
@@ -11,7 +11,7 @@ use crate::refusal::{Refusal, RuleViolation};
 use crate::rules::{check_ops_unbounded, check_path, type_name};
 use crate::value::Value;
 
-impl<S: Stamp> Section<S> {
+impl<S: PropertyMetadata> Section<S> {
     /// The path operations of a change, checked against the document rules. What is refused: a removal of what is not
     /// there (`PathNotFound`), and a path that leads through a scalar or an array (rule `path-through-leaf`), since
     /// arrays are replaced whole and a scalar is not silently turned into an object by a path.
@@ -62,11 +62,13 @@ impl<S: Stamp> Section<S> {
     /// The leaf that blocks the way to `at`, if one of its ancestors is not an object.
     fn leaf_on_way(&self, at: &Path) -> Option<(Path, &Value)> {
         let (_, way) = at.keys().split_last()?;
-        let mut object: &Object<S> = &self.root;
+        let mut object: &SectionTreeObject<S> = &self.root;
         for (depth, key) in way.iter().enumerate() {
             match object.members.get(key)? {
-                Node::Object(child) => object = child,
-                Node::Leaf { value, .. } => return Some((Path::from_keys(way[..=depth].iter().cloned()), value)),
+                SectionTreeNode::Object(child) => object = child,
+                SectionTreeNode::Leaf { value, .. } => {
+                    return Some((Path::from_keys(way[..=depth].iter().cloned()), value));
+                }
             }
         }
         None

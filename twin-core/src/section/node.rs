@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::stamp::Stamp;
+use super::stamp::PropertyMetadata;
 use crate::numbers::{Version, WallTime};
 use crate::value::{Members, Value};
 
 /// A node of the tree.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Node<S: Stamp> {
+pub enum SectionTreeNode<S: PropertyMetadata> {
     /// A scalar or an array, which is replaced whole.
     Leaf {
         /// The leaf's value.
@@ -17,18 +17,18 @@ pub enum Node<S: Stamp> {
         stamp: S,
     },
     /// An object, maybe empty.
-    Object(Object<S>),
+    Object(SectionTreeObject<S>),
 }
 
 /// An object of the tree.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Object<S: Stamp> {
-    pub(crate) members: BTreeMap<Box<str>, Node<S>>,
+pub struct SectionTreeObject<S: PropertyMetadata> {
+    pub(crate) members: BTreeMap<Box<str>, SectionTreeNode<S>>,
     pub(crate) stamp: S,
     pub(crate) born: S::Birth,
 }
 
-impl<S: Stamp> Object<S> {
+impl<S: PropertyMetadata> SectionTreeObject<S> {
     /// Empty, born and changed now.
     pub(crate) fn new(version: Version, now: WallTime) -> Self {
         Self { members: BTreeMap::new(), stamp: S::new(version, now), born: S::birth(version) }
@@ -41,13 +41,13 @@ impl<S: Stamp> Object<S> {
             members
                 .into_iter()
                 .filter(|(_, value)| *value != Value::Null)
-                .map(|(key, value)| (key, Node::from_value(value, version, now))),
+                .map(|(key, value)| (key, SectionTreeNode::from_value(value, version, now))),
         );
         object
     }
 
     /// The members, in key order.
-    pub fn members(&self) -> impl Iterator<Item = (&str, &Node<S>)> {
+    pub fn members(&self) -> impl Iterator<Item = (&str, &SectionTreeNode<S>)> {
         self.members.iter().map(|(key, node)| (&**key, node))
     }
 
@@ -61,13 +61,13 @@ impl<S: Stamp> Object<S> {
         self.born
     }
 
-    pub(crate) fn node(&self, keys: &[Box<str>]) -> Option<&Node<S>> {
+    pub(crate) fn node(&self, keys: &[Box<str>]) -> Option<&SectionTreeNode<S>> {
         let (first, rest) = keys.split_first()?;
         let child = self.members.get(first)?;
         match (child, rest) {
             (node, []) => Some(node),
-            (Node::Object(object), rest) => object.node(rest),
-            (Node::Leaf { .. }, _) => None,
+            (SectionTreeNode::Object(object), rest) => object.node(rest),
+            (SectionTreeNode::Leaf { .. }, _) => None,
         }
     }
 
@@ -77,10 +77,10 @@ impl<S: Stamp> Object<S> {
     }
 }
 
-impl<S: Stamp> Node<S> {
+impl<S: PropertyMetadata> SectionTreeNode<S> {
     pub(crate) fn from_value(value: Value, version: Version, now: WallTime) -> Self {
         match value {
-            Value::Object(members) => Self::Object(Object::from_members(members, version, now)),
+            Value::Object(members) => Self::Object(SectionTreeObject::from_members(members, version, now)),
             value => Self::Leaf { value, stamp: S::new(version, now) },
         }
     }

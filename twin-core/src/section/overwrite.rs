@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::encode::STAMP_KEY;
 use crate::limits::{DEPTH_MAX, INTEGER_MAX, STRING_BYTES_MAX};
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::report::{EffectiveOps, OpCursor, PackedReport, RawOp};
 use crate::value::Number;
 
@@ -20,23 +20,23 @@ pub(super) fn merge(
     report: &PackedReport,
     later_ms: i64,
     out: &mut Vec<u8>,
-) -> Result<EffectiveOps, NeedsTree> {
+) -> Result<EffectiveOps, InPlaceUpdateImpossible> {
     let mut merge = InPlaceMerge { ops: PendingOps::new(report.cursor())?, root, copied: 0, out: Some(out), later_ms };
     let mut stored = MsgpackReader::new(root);
     merge.object(&mut stored, 0, &[])?;
     merge.copy_upto(stored.at());
     if merge.ops.left > 0 {
-        return Err(NeedsTree);
+        return Err(InPlaceUpdateImpossible);
     }
     Ok(merge.ops.effective)
 }
 
 /// The report does something else than overwriting leaves.
 #[derive(Debug)]
-pub(super) struct NeedsTree;
+pub(super) struct InPlaceUpdateImpossible;
 
-impl From<Malformed> for NeedsTree {
-    fn from(_: Malformed) -> Self {
+impl From<MalformedMsgpack> for InPlaceUpdateImpossible {
+    fn from(_: MalformedMsgpack) -> Self {
         Self
     }
 }
@@ -47,7 +47,7 @@ struct CanonicalScalar<'a>(&'a [u8]);
 
 impl<'a> CanonicalScalar<'a> {
     /// `raw` is one value, checked as every report is. What is not encoded in its shortest form is for the tree.
-    fn read(raw: &'a [u8]) -> Result<Self, NeedsTree> {
+    fn read(raw: &'a [u8]) -> Result<Self, InPlaceUpdateImpossible> {
         let marker = raw.first().copied().unwrap_or(0xc1);
         let stands = match marker {
             // Small integers, truth values, short texts, floats.
@@ -64,12 +64,12 @@ impl<'a> CanonicalScalar<'a> {
             0xda => raw.len() > 3 + 255 && raw.len() <= 3 + STRING_BYTES_MAX,
             _ => false,
         };
-        if stands { Ok(Self(raw)) } else { Err(NeedsTree) }
+        if stands { Ok(Self(raw)) } else { Err(InPlaceUpdateImpossible) }
     }
 
     /// Equal to a stored value, numbers by value?
     #[inline]
-    fn equals(self, stored: &[u8]) -> Result<bool, NeedsTree> {
+    fn equals(self, stored: &[u8]) -> Result<bool, InPlaceUpdateImpossible> {
         if self.0 == stored {
             return Ok(true);
         }
@@ -86,7 +86,7 @@ impl<'a> CanonicalScalar<'a> {
     }
 
     /// Compares a float and another number by value.
-    fn equals_by_value(self, stored: &[u8]) -> Result<bool, NeedsTree> {
+    fn equals_by_value(self, stored: &[u8]) -> Result<bool, InPlaceUpdateImpossible> {
         let number = |item| match item {
             MsgpackToken::Integer(integer) => Some(Number::Integer(integer)),
             MsgpackToken::Float(float) => Some(Number::Float(float)),
@@ -142,14 +142,14 @@ struct OverwriteOp<'a> {
 }
 
 impl<'a> PendingOps<'a> {
-    fn new(mut cursor: OpCursor<'a>) -> Result<Self, NeedsTree> {
+    fn new(mut cursor: OpCursor<'a>) -> Result<Self, InPlaceUpdateImpossible> {
         let mut list = SmallVec::new();
         while let Some((path, op)) = cursor.next_op() {
             match op {
                 RawOp::Set(value) if path.keys().len() <= DEPTH_MAX && list.len() < OVERWRITES_MAX => {
                     list.push(OverwriteOp { keys: path.keys(), scalar: CanonicalScalar::read(value)?, done: false });
                 }
-                _ => return Err(NeedsTree),
+                _ => return Err(InPlaceUpdateImpossible),
             }
         }
         Ok(Self { left: list.len(), list, effective: EffectiveOps::default(), hint: 0 })
@@ -201,13 +201,18 @@ struct InPlaceMerge<'a, 'o> {
 
 impl<'a> InPlaceMerge<'a, '_> {
     /// Copies the object that comes next in `stored`, overwriting as the operations say; returns whether any had an effect.
-    fn object(&mut self, stored: &mut MsgpackReader<'a>, depth: usize, trail: &[&'a [u8]]) -> Result<bool, NeedsTree> {
+    fn object(
+        &mut self,
+        stored: &mut MsgpackReader<'a>,
+        depth: usize,
+        trail: &[&'a [u8]],
+    ) -> Result<bool, InPlaceUpdateImpossible> {
         if depth > DEPTH_MAX {
-            return Err(NeedsTree);
+            return Err(InPlaceUpdateImpossible);
         }
         let pairs = stored.map()?;
         if pairs == 0 || stored.text()? != STAMP_KEY.as_bytes() {
-            return Err(NeedsTree);
+            return Err(InPlaceUpdateImpossible);
         }
         let age_at = stored.at();
         let age_ms = stored.integer()?;
@@ -230,7 +235,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         key: &'a [u8],
         depth: usize,
         trail: &[&'a [u8]],
-    ) -> Result<bool, NeedsTree> {
+    ) -> Result<bool, InPlaceUpdateImpossible> {
         if !stored.pass(&[LEAF_HEAD]) {
             let mut below = trail.to_vec();
             below.push(key);
@@ -242,7 +247,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         let value = stored.raw()?;
         let change = match self.ops.take(trail, key) {
             MemberEffect::Nothing => None,
-            MemberEffect::Holds => return Err(NeedsTree),
+            MemberEffect::Holds => return Err(InPlaceUpdateImpossible),
             MemberEffect::Is(at, scalar) => (!scalar.equals(value)?).then_some((at, scalar)),
         };
         let Some((at, scalar)) = change else {
@@ -264,7 +269,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         members: usize,
         depth: usize,
         trail: &[&'a [u8]],
-    ) -> Result<bool, NeedsTree> {
+    ) -> Result<bool, InPlaceUpdateImpossible> {
         let mut ahead =
             InPlaceMerge { ops: self.ops.clone(), root: self.root, copied: 0, out: None, later_ms: self.later_ms };
         let mut changed = false;

@@ -6,10 +6,10 @@
 
 use bytes::Bytes;
 
-use super::overwrite::{NeedsTree, merge};
+use super::overwrite::{InPlaceUpdateImpossible, merge};
 use super::sound::is_sound;
 use super::{Reported, SectionKind};
-use crate::msgpack::{Malformed, MsgpackReader};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::{Version, WallTime};
 use crate::recovery::CounterRaise;
 use crate::report::{EffectiveOps, PackedReport};
@@ -77,7 +77,8 @@ impl PackedReported {
     /// be. Returns how many bytes it took, too.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         use serde::de::Error as _;
-        let wrong = |error: Malformed| rmp_serde::decode::Error::custom(format_args!("stored reported: {error}"));
+        let wrong =
+            |error: MalformedMsgpack| rmp_serde::decode::Error::custom(format_args!("stored reported: {error}"));
         let mut reader = MsgpackReader::new(bytes);
         let whole = reader.raw().map_err(wrong)?;
         if !is_sound(whole) {
@@ -178,7 +179,7 @@ impl PackedReported {
                 let changed = Self { version: self.version.next(), updated: now, root: PackedRoot::Fresh(buffer) };
                 OverwriteOutcome::Changed(changed, effective)
             }
-            Err(NeedsTree) => OverwriteOutcome::NeedsTree,
+            Err(InPlaceUpdateImpossible) => OverwriteOutcome::NeedsTree,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! A section as people read it: with `$version` and `$metadata`, as Azure IoT Hub's users know them.
 
 use super::Section;
-use super::node::{Node, Object};
-use super::stamp::Stamp;
+use super::node::{SectionTreeNode, SectionTreeObject};
+use super::stamp::PropertyMetadata;
 use crate::time_text::rfc3339;
 use crate::value::{Members, Value};
 
@@ -11,7 +11,7 @@ pub const VERSION_KEY: &str = "$version";
 /// The member that holds a section's metadata.
 pub const METADATA_KEY: &str = "$metadata";
 
-impl<S: Stamp> Section<S> {
+impl<S: PropertyMetadata> Section<S> {
     /// The section with `$version` and, where its nodes carry any, `$metadata`: `$lastUpdated` at every level, and
     /// `$lastUpdatedVersion` in `desired`.
     pub fn to_json(&self) -> Value {
@@ -28,7 +28,7 @@ fn number(raw: u64) -> Value {
     Value::from(i64::try_from(raw).unwrap_or(i64::MAX))
 }
 
-fn stamp_members<S: Stamp>(stamp: S) -> Members {
+fn stamp_members<S: PropertyMetadata>(stamp: S) -> Members {
     let mut members = Members::new();
     if let Some(at) = stamp.changed_at() {
         members.insert("$lastUpdated".into(), Value::String(rfc3339(at).into()));
@@ -39,12 +39,12 @@ fn stamp_members<S: Stamp>(stamp: S) -> Members {
     members
 }
 
-fn object_metadata<S: Stamp>(object: &Object<S>) -> Value {
+fn object_metadata<S: PropertyMetadata>(object: &SectionTreeObject<S>) -> Value {
     let mut members = stamp_members(object.stamp);
     members.extend(object.members.iter().map(|(key, node)| {
         let metadata = match node {
-            Node::Leaf { stamp, .. } => Value::Object(stamp_members(*stamp)),
-            Node::Object(object) => object_metadata(object),
+            SectionTreeNode::Leaf { stamp, .. } => Value::Object(stamp_members(*stamp)),
+            SectionTreeNode::Object(object) => object_metadata(object),
         };
         (key.clone(), metadata)
     }));

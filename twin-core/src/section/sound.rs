@@ -4,7 +4,7 @@ use std::str;
 
 use super::encode::STAMP_KEY;
 use crate::limits::DEPTH_MAX;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 
 /// Is `[version, updated, root]` certainly a `reported` that the tree reads? Where it says no, only the tree knows.
 pub(super) fn is_sound(stored: &[u8]) -> bool {
@@ -15,8 +15,8 @@ pub(super) fn is_sound(stored: &[u8]) -> bool {
 
 struct SoundnessUnknown;
 
-impl From<Malformed> for SoundnessUnknown {
-    fn from(_: Malformed) -> Self {
+impl From<MalformedMsgpack> for SoundnessUnknown {
+    fn from(_: MalformedMsgpack) -> Self {
         Self
     }
 }

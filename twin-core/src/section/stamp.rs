@@ -38,7 +38,7 @@ impl SectionKind {
 
 /// The metadata that a section keeps for each node. The three kinds of stamp are the three sections: a type says what is paid for, so that
 /// `reported` carries no versions and `tags` nothing at all.
-pub trait Stamp: Copy + Debug + PartialEq + Send + Sync + 'static {
+pub trait PropertyMetadata: Copy + Debug + PartialEq + Send + Sync + 'static {
     /// The section that carries this stamp.
     const KIND: SectionKind;
     /// The metadata that an object keeps of its creation.
@@ -56,25 +56,25 @@ pub trait Stamp: Copy + Debug + PartialEq + Send + Sync + 'static {
     /// Stored form of an object's stamp and birth.
     type ObjectWire: serde::Serialize + serde::de::DeserializeOwned;
     /// Encodes a leaf's stamp.
-    fn leaf_to_wire(self, base: Base) -> Self::LeafWire;
+    fn leaf_to_wire(self, base: MetadataBase) -> Self::LeafWire;
     /// Decodes a leaf's stamp.
-    fn leaf_from_wire(wire: Self::LeafWire, base: Base) -> Self;
+    fn leaf_from_wire(wire: Self::LeafWire, base: MetadataBase) -> Self;
     /// Encodes an object's stamp and birth.
-    fn object_to_wire(self, born: Self::Birth, base: Base) -> Self::ObjectWire;
+    fn object_to_wire(self, born: Self::Birth, base: MetadataBase) -> Self::ObjectWire;
     /// Decodes an object's stamp and birth.
-    fn object_from_wire(wire: Self::ObjectWire, base: Base) -> (Self, Self::Birth);
+    fn object_from_wire(wire: Self::ObjectWire, base: MetadataBase) -> (Self, Self::Birth);
 }
 
 /// The base that stored stamps are relative to: the section's own version and time. Wrapping, hence without loss whatever a wall clock does.
 #[derive(Clone, Copy, Debug)]
-pub struct Base {
+pub struct MetadataBase {
     /// The section's version.
     pub version: Version,
     /// The section's time.
     pub updated: WallTime,
 }
 
-impl Base {
+impl MetadataBase {
     fn age(self, version: Version) -> i64 {
         self.version.get().wrapping_sub(version.get()).cast_signed()
     }
@@ -94,9 +94,9 @@ impl Base {
 
 /// The stamp of `tags`, which keeps nothing per node.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Unstamped;
+pub struct NoMetadata;
 
-impl Stamp for Unstamped {
+impl PropertyMetadata for NoMetadata {
     const KIND: SectionKind = SectionKind::Tags;
     type Birth = ();
     fn new(_: Version, _: WallTime) -> Self {
@@ -111,24 +111,24 @@ impl Stamp for Unstamped {
     }
     type LeafWire = ();
     type ObjectWire = ();
-    fn leaf_to_wire(self, _: Base) {}
-    fn leaf_from_wire((): (), _: Base) -> Self {
+    fn leaf_to_wire(self, _: MetadataBase) {}
+    fn leaf_from_wire((): (), _: MetadataBase) -> Self {
         Self
     }
-    fn object_to_wire(self, (): (), _: Base) {}
-    fn object_from_wire((): (), _: Base) -> (Self, ()) {
+    fn object_to_wire(self, (): (), _: MetadataBase) {}
+    fn object_from_wire((): (), _: MetadataBase) -> (Self, ()) {
         (Self, ())
     }
 }
 
 /// A time per node: `reported`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Timed {
+pub struct TimestampMetadata {
     /// Time of the node's last change.
     pub at: WallTime,
 }
 
-impl Stamp for Timed {
+impl PropertyMetadata for TimestampMetadata {
     const KIND: SectionKind = SectionKind::Reported;
     type Birth = ();
     fn new(_: Version, at: WallTime) -> Self {
@@ -143,16 +143,16 @@ impl Stamp for Timed {
     }
     type LeafWire = i64;
     type ObjectWire = i64;
-    fn leaf_to_wire(self, base: Base) -> i64 {
+    fn leaf_to_wire(self, base: MetadataBase) -> i64 {
         base.age_ms(self.at)
     }
-    fn leaf_from_wire(age_ms: i64, base: Base) -> Self {
+    fn leaf_from_wire(age_ms: i64, base: MetadataBase) -> Self {
         Self { at: base.time(age_ms) }
     }
-    fn object_to_wire(self, (): (), base: Base) -> i64 {
+    fn object_to_wire(self, (): (), base: MetadataBase) -> i64 {
         base.age_ms(self.at)
     }
-    fn object_from_wire(age_ms: i64, base: Base) -> (Self, ()) {
+    fn object_from_wire(age_ms: i64, base: MetadataBase) -> (Self, ()) {
         (Self { at: base.time(age_ms) }, ())
     }
 }
@@ -166,7 +166,7 @@ pub struct Versioned {
     pub at: WallTime,
 }
 
-impl Stamp for Versioned {
+impl PropertyMetadata for Versioned {
     const KIND: SectionKind = SectionKind::Desired;
     type Birth = Version;
     fn new(version: Version, at: WallTime) -> Self {
@@ -183,16 +183,16 @@ impl Stamp for Versioned {
     }
     type LeafWire = (i64, i64);
     type ObjectWire = (i64, i64, i64);
-    fn leaf_to_wire(self, base: Base) -> (i64, i64) {
+    fn leaf_to_wire(self, base: MetadataBase) -> (i64, i64) {
         (base.age(self.version), base.age_ms(self.at))
     }
-    fn leaf_from_wire((age, age_ms): (i64, i64), base: Base) -> Self {
+    fn leaf_from_wire((age, age_ms): (i64, i64), base: MetadataBase) -> Self {
         Self { version: base.version(age), at: base.time(age_ms) }
     }
-    fn object_to_wire(self, born: Version, base: Base) -> (i64, i64, i64) {
+    fn object_to_wire(self, born: Version, base: MetadataBase) -> (i64, i64, i64) {
         (base.age(self.version), base.age_ms(self.at), base.age(born))
     }
-    fn object_from_wire((age, age_ms, born): (i64, i64, i64), base: Base) -> (Self, Version) {
+    fn object_from_wire((age, age_ms, born): (i64, i64, i64), base: MetadataBase) -> (Self, Version) {
         (Self { version: base.version(age), at: base.time(age_ms) }, base.version(born))
     }
 }

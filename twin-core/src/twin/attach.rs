@@ -11,7 +11,7 @@ use super::life::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
-use crate::mark::{Mark, StayRelation};
+use crate::mark::{HighWaterMark, StayRelation};
 use crate::numbers::{AttachmentNo, Seq};
 use crate::recovery::carried_over;
 use crate::refusal::Refusal;
@@ -147,7 +147,7 @@ impl ExistingTwin {
     }
 
     /// The gateway's mark, wherever it is kept.
-    pub(super) fn mark_of(&self, sender: &MessageSender) -> Option<&Mark> {
+    pub(super) fn mark_of(&self, sender: &MessageSender) -> Option<&HighWaterMark> {
         self.hot.mark.as_ref().filter(|mark| mark.gateway == sender.gateway).or_else(|| self.marks.get(&sender.gateway))
     }
 
@@ -163,9 +163,9 @@ impl ExistingTwin {
 
     /// A mark for a gateway that has none. Where marks were evicted, or an earlier life knew the gateway, events go on
     /// from wherever the gateway's numbers are; else they begin at 1.
-    pub(super) fn unknown_gateway(&self, sender: &MessageSender) -> Mark {
+    pub(super) fn unknown_gateway(&self, sender: &MessageSender) -> HighWaterMark {
         let events = if self.may_have_forgotten() { None } else { Some(Seq::default()) };
-        Mark::new(sender.gateway.clone(), sender.outbox, events)
+        HighWaterMark::new(sender.gateway.clone(), sender.outbox, events)
     }
 
     /// May an unknown gateway be one that this id has known?

@@ -7,7 +7,7 @@ use crate::limits::{CALL_BYTES_MAX, OPEN_CALLS_MAX};
 use crate::numbers::CallNo;
 use crate::payload::Payload;
 use crate::refusal::Refusal;
-use crate::rows::{OpenCall, RowKind};
+use crate::rows::{RowKind, UnansweredCall};
 use crate::rules::check_name;
 
 /// When a caller may hope for an open call to have ended.
@@ -29,7 +29,7 @@ impl ExistingTwin {
         }
         let call = self.head.last_call.next();
         self.head.last_call = call;
-        self.head.open_calls.push(OpenCall { call, method, gateway: gateway.clone() });
+        self.head.open_calls.push(UnansweredCall { call, method, gateway: gateway.clone() });
         Ok(CommandEffect { answer: CommandAnswer::CallOpened { call, gateway }, ..CommandEffect::done(RowKind::Head) })
     }
 

@@ -3,7 +3,7 @@
 use super::life::ExistingTwin;
 use super::{CommandEffect, StepContext};
 use crate::command::{CommandAnswer, DeviceNote, MessageSender, StateBody};
-use crate::convergence::{Rejection, concerns, keep};
+use crate::convergence::{DesiredRejection, concerns, keep};
 use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
 use crate::limits::{EVENT_BYTES_MAX, NOTE_BYTES_MAX, REASON_BYTES_MAX};
@@ -129,13 +129,13 @@ impl ExistingTwin {
             });
         }
         let version = version.min(self.desired.section().version());
-        let rejection = Rejection { path, version, reason };
+        let rejection = DesiredRejection { path, version, reason };
         if !concerns(self.desired.section(), &rejection) {
             // Superseded: another value, or none, is desired by now.
             return Ok(CommandEffect::done(ChangedRows::NONE));
         }
         self.head.delivered = self.head.delivered.max(version);
-        let Rejection { path, version, reason } = rejection.clone();
+        let DesiredRejection { path, version, reason } = rejection.clone();
         keep(&mut self.head.rejections, rejection);
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Rejected { path, version, reason }))
     }

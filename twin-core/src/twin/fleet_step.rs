@@ -3,8 +3,8 @@
 use super::{StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, SectionChange};
 use crate::fleet_change::{
-    FleetStep, FleetStepDone, FleetWork, PropertyAfterChange, Touched, before, is_left_in_desired, is_left_in_tags,
-    undoing,
+    FleetChangeAction, FleetChangeStep, FleetChangedProperty, FleetStepDone, PropertyAfterChange, before,
+    is_left_in_desired, is_left_in_tags, undoing,
 };
 use crate::op::Op;
 use crate::path::Path;
@@ -13,7 +13,7 @@ use crate::value::Value;
 
 impl Twin {
     /// Changes the twin, and gives the record that is to be committed with that, also where nothing had to be changed.
-    pub(super) fn fleet_step(&mut self, step: FleetStep, context: StepContext) -> StepResult {
+    pub(super) fn fleet_step(&mut self, step: FleetChangeStep, context: StepContext) -> StepResult {
         match self.carried_out(step, context) {
             Ok((effect, done)) => StepResult { fleet_step: Some(Box::new(done)), ..self.step_of(Ok(effect), context) },
             Err(refusal) => refused(refusal),
@@ -22,7 +22,7 @@ impl Twin {
 
     fn carried_out(
         &mut self,
-        FleetStep { change, site, work }: FleetStep,
+        FleetChangeStep { change, site, work }: FleetChangeStep,
         context: StepContext,
     ) -> Result<(super::CommandEffect, FleetStepDone), Refusal> {
         let life = self.life_mut()?;
@@ -30,8 +30,8 @@ impl Twin {
             return Err(Refusal::OtherSite { site: life.head.site.clone() });
         }
         let (tags, desired) = match work {
-            FleetWork::Merge { tags, desired } => (tags, desired),
-            FleetWork::Undo(touched) => (
+            FleetChangeAction::Merge { tags, desired } => (tags, desired),
+            FleetChangeAction::Undo(touched) => (
                 undoing(&life.head.tags, &touched, is_left_in_tags),
                 undoing(life.desired.section(), &touched, is_left_in_desired),
             ),
@@ -45,21 +45,21 @@ impl Twin {
         let tags_before: Vec<_> = tag_ops.iter().map(|op| before(&life.head.tags, op)).collect();
         let desired_before: Vec<_> = desired_ops.iter().map(|op| before(life.desired.section(), op)).collect();
         let effect = life.steer(tags, desired, context.now)?;
-        let tag = |(op, before): (&Op, crate::fleet_change::Before)| {
+        let tag = |(op, before): (&Op, crate::fleet_change::ValueBeforeChange)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = life.head.tags.get(&place) != before.value;
             let left = PropertyAfterChange::Tag(life.head.tags.get(op.path()));
-            Touched { path: op.path().clone(), left, before: is_new.then_some(before) }
+            FleetChangedProperty { path: op.path().clone(), left, before: is_new.then_some(before) }
         };
         let section = life.desired.section();
-        let property = |(op, before): (&Op, crate::fleet_change::Before)| {
+        let property = |(op, before): (&Op, crate::fleet_change::ValueBeforeChange)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = section.get(&place) != before.value;
             let left = match section.node(op.path()) {
                 Some(node) => PropertyAfterChange::Desired(node.stamp().version),
                 None => PropertyAfterChange::Undesired(section.version()),
             };
-            Touched { path: op.path().clone(), left, before: is_new.then_some(before) }
+            FleetChangedProperty { path: op.path().clone(), left, before: is_new.then_some(before) }
         };
         let touched = (tag_ops.iter().zip(tags_before).map(tag))
             .chain(desired_ops.iter().zip(desired_before).map(property))
@@ -91,15 +91,15 @@ mod tests {
         twin
     }
 
-    fn change(twin: &mut Twin, work: FleetWork) -> Vec<Touched> {
-        let step = FleetStep { change: 1, site: SiteId::new("s").unwrap(), work };
+    fn change(twin: &mut Twin, work: FleetChangeAction) -> Vec<FleetChangedProperty> {
+        let step = FleetChangeStep { change: 1, site: SiteId::new("s").unwrap(), work };
         let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         step.answer.unwrap();
         step.fleet_step.unwrap().touched
     }
 
-    fn merge(tags: &str, desired: &str) -> FleetWork {
-        FleetWork::Merge { tags: Some(json(tags)), desired: Some(json(desired)) }
+    fn merge(tags: &str, desired: &str) -> FleetChangeAction {
+        FleetChangeAction::Merge { tags: Some(json(tags)), desired: Some(json(desired)) }
     }
 
     fn sections(twin: &Twin) -> (String, String) {
@@ -120,7 +120,7 @@ mod tests {
             let before = sections(&twin);
             let touched = change(&mut twin, merge(new_tags, new_desired));
             assert_ne!(sections(&twin), before);
-            change(&mut twin, FleetWork::Undo(touched));
+            change(&mut twin, FleetChangeAction::Undo(touched));
             assert_eq!(sections(&twin), before, "{new_tags} {new_desired}");
         }
     }
@@ -130,7 +130,7 @@ mod tests {
         let mut twin = twin(r#"{"x":1,"y":1}"#, r#"{"price":1,"unit":"kg"}"#);
         let touched = change(&mut twin, merge(r#"{"x":2,"y":2}"#, r#"{"price":2,"unit":"g","new":{"a":1}}"#));
         change(&mut twin, merge(r#"{"y":3}"#, r#"{"price":3,"new":{"b":1}}"#));
-        change(&mut twin, FleetWork::Undo(touched));
+        change(&mut twin, FleetChangeAction::Undo(touched));
         assert_eq!(sections(&twin), (r#"{"x":1,"y":3}"#.into(), r#"{"new":{"b":1},"price":3,"unit":"kg"}"#.into()));
     }
 
@@ -139,14 +139,14 @@ mod tests {
         let mut twin = twin("{}", r#"{"price":2}"#);
         let touched = change(&mut twin, merge("{}", r#"{"price":2}"#));
         assert!(touched.len() == 1 && touched[0].before.is_none(), "{touched:?}");
-        assert_eq!(change(&mut twin, FleetWork::Undo(touched)), []);
+        assert_eq!(change(&mut twin, FleetChangeAction::Undo(touched)), []);
         assert_eq!(sections(&twin).1, r#"{"price":2}"#);
     }
 
     #[test]
     fn a_twin_that_went_to_another_site_is_not_changed() {
         let mut twin = twin("{}", "{}");
-        let step = FleetStep { change: 1, site: SiteId::new("t").unwrap(), work: merge("{}", r#"{"price":2}"#) };
+        let step = FleetChangeStep { change: 1, site: SiteId::new("t").unwrap(), work: merge("{}", r#"{"price":2}"#) };
         let step = twin.step(TwinCommand::FleetStep(Box::new(step)), CONTEXT);
         assert!(matches!(step.answer, Err(Refusal::OtherSite { .. })) && step.fleet_step.is_none());
     }

@@ -4,7 +4,7 @@ use crate::alarm::Alarms;
 use crate::delta::Desired;
 use crate::ids::{GatewayId, SiteId};
 use crate::limits::HEARD_EVERY;
-use crate::mark::Marks;
+use crate::mark::HighWaterMarks;
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version, WallTime};
 use crate::rows::{ChangedRows, HeadRow, HotRow, RowKind};
 use crate::section::{PackedReported, Section};
@@ -15,7 +15,7 @@ pub(super) struct ExistingTwin {
     pub(super) hot: HotRow,
     pub(super) head: HeadRow,
     pub(super) desired: Desired,
-    pub(super) marks: Marks,
+    pub(super) marks: HighWaterMarks,
     pub(super) alarms: Alarms,
 }
 
@@ -47,7 +47,7 @@ impl ExistingTwin {
                 status_reason: String::new(),
             },
             desired: Desired::new(version, now),
-            marks: Marks::default(),
+            marks: HighWaterMarks::default(),
             alarms: Alarms::default(),
         }
     }

@@ -7,7 +7,7 @@ use crate::ids::{IdempotencyKey, TwinId};
 use crate::limits::{CALL_ANSWER_KEPT_BYTES_MAX, IDEMPOTENCY_KEPT_MIN, IDEMPOTENCY_KEYS_MAX};
 use crate::numbers::CallNo;
 use crate::once::{
-    CallAnswer, IdempotentAnswer, IdempotentChange, IdempotentOutcome, KeyRecord, KnownCall, OwnerTime,
+    CallAnswer, IdempotentAnswer, IdempotentCall, IdempotentChange, IdempotentOutcome, KeyRecord, OwnerTime,
     RequestFingerprint,
 };
 use crate::refusal::Refusal;
@@ -41,7 +41,7 @@ impl Twin {
         if let Some(life) = self.life.as_deref() {
             // Before the condition: the first time may be what made it fail.
             if let Some(record) = life.remembered(&self.id, &key, fingerprint)? {
-                if let Some(KnownCall { call, answer }) = record.call.clone() {
+                if let Some(IdempotentCall { call, answer }) = record.call.clone() {
                     return Ok(CommandEffect::unchanged(CommandAnswer::CallKnown { call, answer }));
                 }
                 let document = if is_brief { None } else { Some(Box::new(self.document()?)) };
@@ -55,7 +55,7 @@ impl Twin {
         let effect = self.effect_of(change, context)?;
         if let CommandAnswer::CallOpened { call, .. } = effect.answer {
             let life = self.life_mut()?;
-            life.remember(key, fingerprint, false, Some(KnownCall { call, answer: None }), time);
+            life.remember(key, fingerprint, false, Some(IdempotentCall { call, answer: None }), time);
             return Ok(CommandEffect { changed: effect.changed.with(RowKind::Head), ..effect });
         }
         let (document, created) = match effect.answer {
@@ -81,7 +81,7 @@ impl ExistingTwin {
         match record {
             Some(record) if record.fingerprint != fingerprint => {
                 let used_for = match &record.call {
-                    Some(KnownCall { call, .. }) => format!("method call {call} of twin {twin}"),
+                    Some(IdempotentCall { call, .. }) => format!("method call {call} of twin {twin}"),
                     None => format!("the change that made version {} of twin {twin}", record.version),
                 };
                 Err(Refusal::KeyReused { key: key.to_string(), used_for })
@@ -113,7 +113,7 @@ impl ExistingTwin {
         key: IdempotencyKey,
         fingerprint: RequestFingerprint,
         created: bool,
-        call: Option<KnownCall>,
+        call: Option<IdempotentCall>,
         time: OwnerTime,
     ) -> IdempotentOutcome {
         let record = KeyRecord {

@@ -7,8 +7,8 @@ use crate::convergence::ConvergenceInputs;
 use crate::document::TwinDocument;
 use crate::ids::GatewayId;
 use crate::refusal::Refusal;
-use crate::rows::OpenCall;
-use crate::view::{Audience, TwinView, ViewFields, pack};
+use crate::rows::UnansweredCall;
+use crate::view::{TwinView, ViewAudience, ViewFields, pack};
 
 impl Twin {
     /// The gateway that attached the device last, whether it still serves it or not.
@@ -51,15 +51,15 @@ impl Twin {
     }
 
     /// The whole document, packed for its audience.
-    pub fn view(&self, audience: &Audience) -> Result<TwinView, Refusal> {
+    pub fn view(&self, audience: &ViewAudience) -> Result<TwinView, Refusal> {
         let life = self.life()?;
         let office = match audience {
             // A gateway does not learn whether twins of other sites exist.
-            Audience::Site(site) if *site != life.head.site => {
+            ViewAudience::Site(site) if *site != life.head.site => {
                 return Err(Refusal::NotFound { twin: self.id.to_string() });
             }
-            Audience::Site(_) => None,
-            Audience::BackOffice => Some((&life.head.site, life.gateway(), &life.head.tags, life.head.listens)),
+            ViewAudience::Site(_) => None,
+            ViewAudience::BackOffice => Some((&life.head.site, life.gateway(), &life.head.tags, life.head.listens)),
         };
         Ok(pack(&ViewFields {
             incarnation: life.head.incarnation,
@@ -74,7 +74,7 @@ impl Twin {
         }))
     }
 
-    pub(super) fn view_answer(&self, audience: &Audience) -> Result<CommandAnswer, Refusal> {
+    pub(super) fn view_answer(&self, audience: &ViewAudience) -> Result<CommandAnswer, Refusal> {
         let last_activity = self.life()?.heard_at();
         Ok(CommandAnswer::View { view: self.view(audience)?, last_activity })
     }
@@ -98,7 +98,7 @@ impl Twin {
 
     /// Method calls that are open. Right after a load nobody waits for them any more: they went down before a crash or a
     /// move, and are closed, not sent again.
-    pub fn stale_calls(&self) -> &[OpenCall] {
+    pub fn stale_calls(&self) -> &[UnansweredCall] {
         self.life.as_deref().map_or(&[], |life| &life.head.open_calls)
     }
 }

@@ -13,7 +13,7 @@ use crate::numbers::{Floor, Version, WallTime};
 use crate::path::Path;
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
-use crate::section::{Section, Stamp};
+use crate::section::{PropertyMetadata, Section};
 use crate::value::Value;
 use crate::will::StoredWillUpdate;
 
@@ -190,7 +190,7 @@ impl ExistingTwin {
 
 /// A section whose first version already holds `value`: it is filled one version early, in a version that nobody ever
 /// sees. `None`: there is nothing to fill in.
-fn first_version<S: Stamp>(value: Value, context: StepContext) -> Result<Option<Section<S>>, Refusal> {
+fn first_version<S: PropertyMetadata>(value: Value, context: StepContext) -> Result<Option<Section<S>>, Refusal> {
     let mut section = Section::new(Version::new(context.floor.get()), context.now);
     let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) })?;
     Ok(section.apply(ops, context.now)?.map(|_| section))

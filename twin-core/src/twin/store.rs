@@ -4,7 +4,7 @@ use super::Twin;
 use super::life::ExistingTwin;
 use crate::alarm::Alarms;
 use crate::ids::TwinId;
-use crate::mark::Marks;
+use crate::mark::HighWaterMarks;
 use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, TwinRows, decode, encode};
 use bytes::Bytes;
 
@@ -26,7 +26,7 @@ impl Twin {
             desired: decode(RowKind::Desired, row(RowKind::Desired)?)?,
             marks: match rows.get(RowKind::Marks) {
                 Some(marks) => decode(RowKind::Marks, marks)?,
-                None => Marks::default(),
+                None => HighWaterMarks::default(),
             },
             alarms: match rows.get(RowKind::Alarms) {
                 Some(alarms) => decode(RowKind::Alarms, alarms)?,

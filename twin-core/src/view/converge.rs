@@ -4,9 +4,9 @@
 use super::plain::value;
 use super::stored::{EnteredNode, StoredSection, key, skip};
 use super::{ViewError, ViewParts};
-use crate::convergence::{Convergence, Rejection, derive};
+use crate::convergence::{Convergence, DesiredRejection, derive};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, MsgpackReader};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::{Version, WallTime};
 use crate::path::Path;
 use crate::value::{Members, Value};
@@ -24,14 +24,14 @@ pub(super) struct PropertyConvergence {
 
 /// Desired properties that the device lacks, in sum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unapplied {
+pub struct UnappliedDesired {
     /// When the oldest property was set that the device neither has nor refused; `None`: there is none.
     pub since: Option<WallTime>,
     /// The device refused a property.
     pub is_rejected: bool,
 }
 
-impl Unapplied {
+impl UnappliedDesired {
     pub(super) fn of(properties: &[PropertyConvergence]) -> Self {
         let waits = |one: &&PropertyConvergence| matches!(one.state, Convergence::Pending | Convergence::Delivered);
         Self {
@@ -50,7 +50,7 @@ struct MemberCursor<'a> {
 
 struct ConvergenceWalk<'a, 'p> {
     parts: &'p ViewParts<'a>,
-    rejections: Vec<Rejection>,
+    rejections: Vec<DesiredRejection>,
     keys: Vec<&'a str>,
     found: Vec<PropertyConvergence>,
 }
@@ -85,8 +85,8 @@ pub(super) fn state_at(parts: &PackedConvergenceInputs<'_>, at: &Path) -> Result
         }
         EnteredNode::Object { .. } => return Ok(None),
     };
-    let version = changed.version.ok_or(Malformed::Expected("a version"))?;
-    let rejections: Vec<Rejection> = if same { Vec::new() } else { super::record(parts.rejections)? };
+    let version = changed.version.ok_or(MalformedMsgpack::Expected("a version"))?;
+    let rejections: Vec<DesiredRejection> = if same { Vec::new() } else { super::record(parts.rejections)? };
     Ok(Some(derive(&rejections, Some(at), version, same, parts.acked, parts.delivered)))
 }
 
@@ -158,8 +158,8 @@ impl<'a> ConvergenceWalk<'a, '_> {
                 return Ok(());
             }
         };
-        let version = changed.version.ok_or(Malformed::Expected("a version"))?;
-        let set_at = changed.at.ok_or(Malformed::Expected("a time"))?;
+        let version = changed.version.ok_or(MalformedMsgpack::Expected("a version"))?;
+        let set_at = changed.at.ok_or(MalformedMsgpack::Expected("a time"))?;
         let rejections = &self.rejections;
         let covered = (!rejections.is_empty()).then(|| Path::from_keys(self.keys.iter().copied()));
         let state = derive(rejections, covered.as_ref(), version, same, self.parts.acked(), self.parts.delivered());
@@ -250,7 +250,7 @@ mod tests {
     use crate::json::parse;
     use crate::numbers::Floor;
     use crate::twin::{StepContext, Twin};
-    use crate::view::Audience;
+    use crate::view::ViewAudience;
 
     #[test]
     fn what_a_device_lacks_counts_from_its_oldest_property() {
@@ -263,9 +263,9 @@ mod tests {
             let context =
                 StepContext { now: WallTime::new(at), floor: Floor::default(), observed: false, gateway_away: false };
             twin.step(put, context).answer.unwrap();
-            twin.view(&Audience::BackOffice).unwrap().unapplied().unwrap()
+            twin.view(&ViewAudience::BackOffice).unwrap().unapplied().unwrap()
         };
-        assert_eq!(put("{}", 1000), Unapplied::default());
+        assert_eq!(put("{}", 1000), UnappliedDesired::default());
         assert_eq!(put(r#"{"price": 1}"#, 2000).since, Some(WallTime::new(2000)));
         assert_eq!(put(r#"{"price": 1, "unit": {"per": "kg"}}"#, 3000).since, Some(WallTime::new(2000)));
         assert_eq!(put(r#"{"unit": {"per": "kg"}}"#, 4000).since, Some(WallTime::new(3000)));

@@ -6,7 +6,7 @@ use super::converge::{PackedConvergenceInputs, state_at};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, text};
 use super::{TwinView, ViewError};
 use crate::convergence::{Convergence, derive};
-use crate::fleet_change::{PropertyAfterChange, Touched};
+use crate::fleet_change::{FleetChangedProperty, PropertyAfterChange};
 use crate::msgpack::{MsgpackReader, MsgpackToken};
 use crate::numbers::{Incarnation, Version, WallTime};
 use crate::path::Path;
@@ -147,7 +147,7 @@ impl<'a> StoredTwin<'a> {
     }
 
     /// How far the device has followed a change of many twins at a property.
-    pub fn follows(&self, touched: &Touched) -> Result<Convergence, ViewError> {
+    pub fn follows(&self, touched: &FleetChangedProperty) -> Result<Convergence, ViewError> {
         let path = &touched.path;
         let applied_if = |is_left| if is_left { Convergence::Applied } else { Convergence::Superseded };
         match &touched.left {

@@ -6,7 +6,7 @@ use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, k
 use super::{OpenView, TwinView, ViewError};
 use crate::convergence::Convergence;
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::numbers::WallTime;
 use crate::section::METADATA_KEY;
 use crate::time_text::rfc3339_bytes;
@@ -48,7 +48,7 @@ impl TwinView {
 impl OpenView<'_> {
     /// Appends `tags`, plain. An error in a view that a gateway was sent.
     pub fn write_tags_json(&self, out: &mut Vec<u8>) -> Result<(), ViewError> {
-        let (_, tags) = self.0.office()?.ok_or(Malformed::Expected("a view for the back office"))?;
+        let (_, tags) = self.0.office()?.ok_or(MalformedMsgpack::Expected("a view for the back office"))?;
         SectionJsonWriter::new(&tags, out).node(&mut tags.root.clone(), NESTING_MAX)
     }
 
@@ -231,7 +231,7 @@ fn value(out: &mut Vec<u8>, reader: &mut MsgpackReader<'_>, levels: usize) -> Re
         MsgpackToken::Float(value) if value.is_finite() => json(out, &value),
         MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
         MsgpackToken::Text(bytes) => string(out, text(bytes)?),
-        MsgpackToken::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Binary(_) => return Err(MalformedMsgpack::Expected("a JSON value").into()),
         MsgpackToken::Array(elements) => {
             let levels = below()?;
             out.push(b'[');

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::TwinView;
-use crate::convergence::Rejection;
+use crate::convergence::DesiredRejection;
 use crate::ids::{GatewayId, SiteId};
 use crate::numbers::{AttachmentNo, Incarnation, Version};
 use crate::section::{PackedReported, Section, Tags, Versioned};
@@ -19,7 +19,7 @@ pub(crate) struct ViewFields<'a> {
     pub(crate) tags_version: Version,
     pub(crate) delivered: Version,
     pub(crate) acked: Version,
-    pub(crate) rejections: &'a [Rejection],
+    pub(crate) rejections: &'a [DesiredRejection],
     pub(crate) desired: &'a Section<Versioned>,
     pub(crate) reported: &'a PackedReported,
     pub(crate) office: Option<(&'a SiteId, Option<&'a GatewayId>, &'a Tags, u32)>,

@@ -3,7 +3,7 @@
 use super::ViewError;
 use super::stored::{EnteredNode, StoredSection, key, skip, text};
 use crate::limits::NESTING_MAX;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::path::Path;
 use crate::value::{Members, Value};
 
@@ -43,7 +43,7 @@ pub(super) fn value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<Val
         MsgpackToken::Float(value) if value.is_finite() => value.into(),
         MsgpackToken::Float(_) => return Err(ViewError::NotFinite),
         MsgpackToken::Text(bytes) => text(bytes)?.into(),
-        MsgpackToken::Binary(_) => return Err(Malformed::Expected("a JSON value").into()),
+        MsgpackToken::Binary(_) => return Err(MalformedMsgpack::Expected("a JSON value").into()),
         MsgpackToken::Array(elements) => {
             let levels = below()?;
             // No capacity from the claim, which may be any.

@@ -3,9 +3,9 @@
 use std::cmp::Ordering;
 
 use super::ViewError;
-use crate::msgpack::{Malformed, MsgpackReader, MsgpackToken};
+use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::numbers::{Version, WallTime};
-use crate::section::{Base, STAMP_KEY};
+use crate::section::{MetadataBase, STAMP_KEY};
 
 /// The kind of section, which determines the layout of its stamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +44,17 @@ pub(super) enum EnteredNode {
 }
 
 impl<'a> StoredSection<'a> {
-    pub(super) fn read(whole: &'a [u8], kind: StoredSectionKind) -> Result<Self, Malformed> {
+    pub(super) fn read(whole: &'a [u8], kind: StoredSectionKind) -> Result<Self, MalformedMsgpack> {
         let mut reader = MsgpackReader::new(whole);
         if reader.array()? < 3 {
-            return Err(Malformed::Expected("a section [version, updated, root]"));
+            return Err(MalformedMsgpack::Expected("a section [version, updated, root]"));
         }
         let version = Version::new(reader.unsigned()?);
         Ok(Self { kind, version, updated: WallTime::new(reader.integer()?), root: reader, whole })
     }
 
-    fn base(&self) -> Base {
-        Base { version: self.version, updated: self.updated }
+    fn base(&self) -> MetadataBase {
+        MetadataBase { version: self.version, updated: self.updated }
     }
 
     /// Enters the node that comes next.
@@ -66,11 +66,11 @@ impl<'a> StoredSection<'a> {
             MsgpackToken::Map(pairs @ 1..) => {
                 // Written first, always.
                 if reader.text()? != STAMP_KEY.as_bytes() {
-                    return Err(Malformed::Expected("an object's stamp").into());
+                    return Err(MalformedMsgpack::Expected("an object's stamp").into());
                 }
                 Ok(EnteredNode::Object { changed: self.stamp(reader, 3)?, members: pairs - 1 })
             }
-            _ => Err(Malformed::Expected("a stored node").into()),
+            _ => Err(MalformedMsgpack::Expected("a stored node").into()),
         }
     }
 
@@ -79,7 +79,7 @@ impl<'a> StoredSection<'a> {
         let mut reader = self.root;
         match self.enter(&mut reader)? {
             EnteredNode::Object { changed, members } => Ok((reader, changed, members)),
-            EnteredNode::Leaf { .. } => Err(Malformed::Expected("an object at a section's root").into()),
+            EnteredNode::Leaf { .. } => Err(MalformedMsgpack::Expected("an object at a section's root").into()),
         }
     }
 
@@ -105,7 +105,7 @@ impl<'a> StoredSection<'a> {
             StoredSectionKind::Reported => LastChange { at: Some(self.base().time(reader.integer()?)), version: None },
             StoredSectionKind::Desired => {
                 if reader.array()? != parts {
-                    return Err(Malformed::Expected("a stamp of desired").into());
+                    return Err(MalformedMsgpack::Expected("a stamp of desired").into());
                 }
                 let version = self.base().version(reader.integer()?);
                 let at = self.base().time(reader.integer()?);

@@ -1,7 +1,7 @@
 //! The fuzzer's corpus goes through the fuzzer's functions, without the fuzzer.
 
 use twin_core::rows::RowKind;
-use twin_core::view::Audience;
+use twin_core::view::ViewAudience;
 use twin_fuzz_corpus::Corpus;
 
 use crate::story::{Stored, json, sender, set};
@@ -54,7 +54,7 @@ fn the_corpus_is_written() {
             bytes.extend_from_slice(row);
         }
         write("rows", name, &bytes);
-        write("view", name, stored.twin.view(&Audience::BackOffice).unwrap().packed());
+        write("view", name, stored.twin.view(&ViewAudience::BackOffice).unwrap().packed());
     };
     keep("made", &stored);
     stored.attach(&who, 0).unwrap();

@@ -7,12 +7,12 @@ use twin_core::numbers::{Version, WallTime};
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::section::{Reported, Section, Stamp, Tags, Versioned, node_count};
+use twin_core::section::{PropertyMetadata, Reported, Section, Tags, Versioned, node_count};
 use twin_core::value::Value;
 
 use crate::arbitrary::{object, ops, path};
 
-fn section<S: Stamp>() -> Section<S> {
+fn section<S: PropertyMetadata>() -> Section<S> {
     Section::new(Version::new(1), WallTime::new(0))
 }
 

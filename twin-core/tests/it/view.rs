@@ -13,7 +13,7 @@ use twin_core::section::SectionKind;
 use twin_core::time_text::rfc3339;
 use twin_core::twin::Twin;
 use twin_core::value::{Number, Value};
-use twin_core::view::{Audience, Scalar, StoredTwin, TwinView, ViewError};
+use twin_core::view::{Scalar, StoredTwin, TwinView, ViewAudience, ViewError};
 
 use crate::story::{Stored, json, path, sender, set};
 
@@ -32,13 +32,13 @@ fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), ViewError>) -> String 
 /// Every view of the twin shows what its document shows.
 pub(crate) fn check(twin: &Twin) {
     let Ok(document) = twin.document() else {
-        assert!(matches!(twin.view(&Audience::BackOffice), Err(Refusal::NotFound { .. })));
+        assert!(matches!(twin.view(&ViewAudience::BackOffice), Err(Refusal::NotFound { .. })));
         return;
     };
     check_fields(twin);
-    let gateways = twin.view(&Audience::Site(document.site.clone())).unwrap();
-    let office = twin.view(&Audience::BackOffice).unwrap();
-    let other = Audience::Site(SiteId::new("elsewhere").unwrap());
+    let gateways = twin.view(&ViewAudience::Site(document.site.clone())).unwrap();
+    let office = twin.view(&ViewAudience::BackOffice).unwrap();
+    let other = ViewAudience::Site(SiteId::new("elsewhere").unwrap());
     assert_eq!(twin.view(&other), Err(Refusal::NotFound { twin: twin.id().to_string() }));
     let text = |value: &Value| serde_json::to_string(value).unwrap();
     for view in [&gateways, &office] {
@@ -83,7 +83,7 @@ fn check_fields(twin: &Twin) {
     let images = twin.clone().encode(ChangedRows::ALL);
     let row = |kind| images.iter().find(|(of, _)| *of == kind).and_then(|(_, row)| row.as_deref());
     let stored = StoredTwin { head: row(RowKind::Head), hot: row(RowKind::Hot), desired: row(RowKind::Desired) };
-    assert_eq!(stored.view().as_ref(), Ok(&twin.view(&Audience::BackOffice).unwrap()));
+    assert_eq!(stored.view().as_ref(), Ok(&twin.view(&ViewAudience::BackOffice).unwrap()));
     assert_eq!(stored.site(), Ok(document.site.as_str()));
     assert_eq!(stored.incarnation(), Ok(document.incarnation));
     let gateway = document.gateway.as_ref().map(|gateway| (gateway.site.as_str(), gateway.name.as_str()));
@@ -176,12 +176,12 @@ fn a_view_shows_what_the_document_shows_whatever_the_keys_are() {
 #[test]
 fn asking_for_a_view_is_a_read() {
     let mut stored = Stored::registered();
-    let step = stored.step(TwinCommand::View { audience: Audience::BackOffice });
+    let step = stored.step(TwinCommand::View { audience: ViewAudience::BackOffice });
     assert!(step.changed.is_empty() && step.events.is_empty());
     let Ok(CommandAnswer::View { view, last_activity }) = step.answer else { panic!("no view: {:?}", step.answer) };
-    assert_eq!(view, stored.twin.view(&Audience::BackOffice).unwrap());
+    assert_eq!(view, stored.twin.view(&ViewAudience::BackOffice).unwrap());
     assert_eq!(last_activity, stored.document().last_activity);
-    assert!(TwinCommand::View { audience: Audience::BackOffice }.is_read());
+    assert!(TwinCommand::View { audience: ViewAudience::BackOffice }.is_read());
 }
 
 fn read_all(view: &TwinView) {
@@ -200,7 +200,7 @@ fn a_damaged_view_is_an_error_and_never_a_panic() {
     stored.put(r#"{"a": [1]}"#, r#"{"a": {"b": "text"}, "c": [1, {"d": 2.5}]}"#).answer.unwrap();
     stored.attach(&who, 0).unwrap();
     stored.report(&who, 1, vec![set("/a/b", "other"), set("/c", 1.5)]).unwrap();
-    let whole = stored.twin.view(&Audience::BackOffice).unwrap().packed().to_vec();
+    let whole = stored.twin.view(&ViewAudience::BackOffice).unwrap().packed().to_vec();
     for length in 0..whole.len() {
         let cut = TwinView::new(Bytes::copy_from_slice(&whole[..length]));
         assert!(cut.reported().is_err() || cut.write_tags_json(&mut Vec::new()).is_err(), "{length}");
@@ -218,10 +218,11 @@ fn a_damaged_view_is_an_error_and_never_a_panic() {
 #[test]
 fn what_nests_too_deep_is_refused_before_the_stack_is_used_up() {
     let stored = Stored::registered();
-    let whole = stored.twin.view(&Audience::Site(SiteId::new("store-1").unwrap())).unwrap().packed().to_vec();
+    let whole = stored.twin.view(&ViewAudience::Site(SiteId::new("store-1").unwrap())).unwrap().packed().to_vec();
     // `reported` goes last but for the nil, behind its length; its version and time stay.
     let section = [&[0x93, 1, 1][..], &[0x82, 0xa1, b'$', 0, 0xa1, b'a'].repeat(100_000), &[0x92, 0, 1]].concat();
-    let old = rmp_serde::to_vec(&stored.twin.view(&Audience::BackOffice).unwrap().reported_section().unwrap()).unwrap();
+    let old =
+        rmp_serde::to_vec(&stored.twin.view(&ViewAudience::BackOffice).unwrap().reported_section().unwrap()).unwrap();
     let mut bytes = whole[..whole.len() - 1 - old.len() - 4].to_vec();
     bytes.extend_from_slice(&(section.len() as u32).to_be_bytes());
     bytes.extend_from_slice(&section);

@@ -11,7 +11,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::{RowChange, StorageBudgets};
 
 use super::reads::ReadConfirmer;
-use super::stall::StallWatermark;
+use super::stall::UnknownOutcomeWatermark;
 use crate::refusals::{disk_full, out_of, owner_changed};
 
 /// A resource that a change holds until it is answered, such as its share of a budget.
@@ -30,7 +30,7 @@ pub(crate) struct Proposal {
     pub(crate) ticket: CommitTicket,
     pub(crate) rows: Vec<RowChange>,
     pub(crate) events: Vec<TwinEvent>,
-    /// `None`: it was answered already, see [`StallWatermark`].
+    /// `None`: it was answered already, see [`UnknownOutcomeWatermark`].
     pub(crate) done: Option<CommitCallback>,
 }
 
@@ -182,7 +182,7 @@ pub(crate) struct CommitterHandle {
     pub(crate) work: Arc<Mutex<(mpsc::UnboundedSender<CommitterRequest>, CommitTicket)>>,
     /// Highest ticket that is applied.
     pub(crate) applied: Arc<AtomicU64>,
-    pub(crate) stall: Arc<StallWatermark>,
+    pub(crate) stall: Arc<UnknownOutcomeWatermark>,
     pub(crate) reads: ReadConfirmer,
     pub(crate) budgets: Arc<StorageBudgets>,
 }

@@ -8,9 +8,9 @@ use twin_core::grain::CommitTicket;
 ///
 /// **Invariant:** it is on before any caller is answered, and until the last of those commits is applied or its epoch has ended.
 #[derive(Debug, Default)]
-pub(crate) struct StallWatermark(AtomicU64);
+pub(crate) struct UnknownOutcomeWatermark(AtomicU64);
 
-impl StallWatermark {
+impl UnknownOutcomeWatermark {
     /// Begins a stall: all commits up to this one are answered. `true`: the watermark rose.
     pub(crate) fn begin(&self, newest: CommitTicket) -> bool {
         self.0.fetch_max(newest.0, Ordering::AcqRel) < newest.0
@@ -33,7 +33,7 @@ mod tests {
 
     #[test]
     fn it_is_on_until_the_last_that_was_answered_is_applied() {
-        let stall = StallWatermark::default();
+        let stall = UnknownOutcomeWatermark::default();
         assert!(!stall.is_on(CommitTicket(0)));
         assert!(stall.begin(CommitTicket(7)));
         assert!(!stall.begin(CommitTicket(7)), "once a stall");

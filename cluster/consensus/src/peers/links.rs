@@ -24,7 +24,7 @@ use super::group_peers::ReplicationState;
 use super::member::MemberLookup;
 use super::questions::OnPeerRequest;
 use super::threads::PeerRuntime;
-use super::wire::{self, Condition, PeerRequest, PeerStreamHeader};
+use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};
 
 /// A connection's bytes, in both directions.
@@ -60,7 +60,7 @@ pub(super) struct PeerLinksInner {
     /// When each other node was last heard.
     heard_at: Mutex<BTreeMap<ReplicaId, Instant>>,
     /// Latest condition that each other node told, and when.
-    conditions: Mutex<BTreeMap<ReplicaId, (Condition, Instant)>>,
+    conditions: Mutex<BTreeMap<ReplicaId, (DiskCondition, Instant)>>,
     pub(super) on_forwarded: OnceLock<OnForwarded>,
     pub(super) on_device: OnceLock<OnForwardedDevice>,
     pub(super) on_join: OnceLock<OnJoin>,
@@ -181,12 +181,12 @@ impl PeerLinks {
     }
 
     /// Sends another node this one's condition. A node that does not know what that is ends the stream.
-    pub async fn tell_condition(&self, to: ReplicaId, condition: Condition) -> io::Result<()> {
+    pub async fn tell_condition(&self, to: ReplicaId, condition: DiskCondition) -> io::Result<()> {
         self.open_to_node(TrafficKind::Nodes, to, PeerRequest::Condition(condition)).await.map(drop)
     }
 
     /// Conditions that other nodes told lately. Those of earlier releases say nothing, or only while this one is active.
-    pub fn conditions(&self) -> BTreeMap<ReplicaId, Condition> {
+    pub fn conditions(&self) -> BTreeMap<ReplicaId, DiskCondition> {
         let mut conditions = self.inner.conditions.lock();
         conditions.retain(|_, (_, heard_at)| heard_at.elapsed() < CONDITION_LIFE);
         conditions.iter().map(|(replica, (condition, _))| (*replica, *condition)).collect()
@@ -208,7 +208,7 @@ impl PeerLinks {
         self.inner.heard_at.lock().insert(replica, Instant::now());
     }
 
-    pub(super) fn heard_of_condition(&self, replica: ReplicaId, condition: Condition) {
+    pub(super) fn heard_of_condition(&self, replica: ReplicaId, condition: DiskCondition) {
         self.inner.conditions.lock().insert(replica, (condition, Instant::now()));
     }
 

@@ -52,7 +52,7 @@ pub enum PeerRequest {
         is_drained: bool,
     },
     /// Condition of the sender, told to each other node once a second. There is no answer.
-    Condition(Condition),
+    Condition(DiskCondition),
     /// A connection to the REST, on behalf of a client at this address.
     Rest {
         /// `None`: unknown.
@@ -74,7 +74,7 @@ pub enum PeerRequest {
 record! {
     /// How a node's disk is, as the active node needs to know it before it gives the lead away or relies on a voter.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    pub struct Condition {
+    pub struct DiskCondition {
         /// The node's disk has room for writes, and has had for a while.
         pub has_room: bool,
         /// The usual duration of a round of the node's log, in microseconds, at its slowest recently. `None` if the node has written too
@@ -87,7 +87,7 @@ record! {
     }
 }
 
-impl Condition {
+impl DiskCondition {
     /// Does the node's disk take writes at this moment?
     pub fn takes_writes(&self) -> bool {
         self.has_room_now.unwrap_or(self.has_room) && !self.hangs
@@ -183,11 +183,11 @@ mod tests {
 
     #[test]
     fn what_a_node_says_of_its_disk_is_understood_by_the_release_before_and_the_other_way_round() {
-        let now = Condition { has_room: true, log_round_us: Some(300), has_room_now: Some(false), hangs: true };
+        let now = DiskCondition { has_room: true, log_round_us: Some(300), has_room_now: Some(false), hangs: true };
         let read: Before = rmp_serde::from_slice(&rmp_serde::to_vec(&now).unwrap()).unwrap();
         assert_eq!(read, Before { has_room: true });
-        let read: Condition = rmp_serde::from_slice(&rmp_serde::to_vec(&read).unwrap()).unwrap();
-        let expected = Condition { has_room: true, log_round_us: None, has_room_now: None, hangs: false };
+        let read: DiskCondition = rmp_serde::from_slice(&rmp_serde::to_vec(&read).unwrap()).unwrap();
+        let expected = DiskCondition { has_room: true, log_round_us: None, has_room_now: None, hangs: false };
         assert!(read == expected && read.takes_writes());
     }
 }

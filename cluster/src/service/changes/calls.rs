@@ -20,7 +20,7 @@ use twin_storage::families::{Family, cluster as cluster_family, twin_head};
 use super::super::call::MethodCall;
 use super::super::cluster::Cluster;
 use super::call_slots::CallSlot;
-use super::carry_out::SiteStep;
+use super::carry_out::SiteChangeOrder;
 use super::stored::{commit_in_parts, twin_row};
 use crate::changes::{ChangeMethod, ChangeTwinRow};
 use crate::limits::RETRY_BUSY_MS;
@@ -28,7 +28,7 @@ use crate::refusals::unreadable;
 use crate::rows::encode;
 
 /// The way to a device that is to be called.
-enum Reachability {
+enum DeviceCallRoute {
     /// The twin was deleted, or is at another site.
     Gone,
     /// No gateway serves the device.
@@ -44,7 +44,7 @@ impl Cluster {
     pub(super) async fn call_devices(
         &self,
         lead: &LeaderHandle,
-        step: &SiteStep,
+        step: &SiteChangeOrder,
         method: &ChangeMethod,
         twins: Vec<TwinId>,
     ) -> Result<(), Refusal> {
@@ -53,10 +53,10 @@ impl Cluster {
         let (mut rows, mut slots) = (Vec::new(), Vec::new());
         for (twin, reachability) in reachable {
             let row = match reachability {
-                Reachability::Gone => ChangeTwinRow::Gone,
-                Reachability::Unattached => ChangeTwinRow::Failed("no gateway serves the device".to_owned()),
-                Reachability::Expected => continue,
-                Reachability::Through(gateway) => {
+                DeviceCallRoute::Gone => ChangeTwinRow::Gone,
+                DeviceCallRoute::Unattached => ChangeTwinRow::Failed("no gateway serves the device".to_owned()),
+                DeviceCallRoute::Expected => continue,
+                DeviceCallRoute::Through(gateway) => {
                     let Some(slot) = self.inner.changes.calls.take(number, &twin, gateway, step.calls_max) else {
                         continue;
                     };
@@ -81,7 +81,7 @@ impl Cluster {
     }
 
     /// Finds the way to each device. Blocks.
-    fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, Reachability)>, Refusal> {
+    fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
         let time = self.inner.cell.time()?;
         let has_just_begun = time.now.saturating_sub(time.begun) < TAKEOVER_AFTER;
         let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
@@ -91,7 +91,7 @@ impl Cluster {
         for (twin, rows) in twins.into_iter().zip(&rows) {
             let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: None };
             if stored.head.is_none() || stored.site().map_err(|error| unreadable(&twin, error))? != site.as_str() {
-                found.push((twin, Reachability::Gone));
+                found.push((twin, DeviceCallRoute::Gone));
                 continue;
             }
             let gateway = stored.gateway().map_err(|error| unreadable(&twin, error))?.and_then(|(site, name)| {
@@ -102,9 +102,9 @@ impl Cluster {
                     && (has_just_begun || !self.inner.observers.is_away(gateway, &twin, time.begun))
             };
             let reachability = match gateway {
-                None => Reachability::Unattached,
-                Some(gateway) if is_expected(&gateway) => Reachability::Expected,
-                Some(gateway) => Reachability::Through(gateway),
+                None => DeviceCallRoute::Unattached,
+                Some(gateway) if is_expected(&gateway) => DeviceCallRoute::Expected,
+                Some(gateway) => DeviceCallRoute::Through(gateway),
             };
             found.push((twin, reachability));
         }

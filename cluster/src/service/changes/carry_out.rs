@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use twin_consensus::LeaderHandle;
 use twin_core::command::{CommandAnswer, TwinCommand};
-use twin_core::fleet_change::{FleetStep, FleetWork};
+use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::history::Author;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, site_twin};
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::super::cluster::Cluster;
 use super::stored::{about, commit_in_parts, twin_row};
@@ -25,7 +25,7 @@ use crate::rows::encode;
 
 /// An order to change the next twins of a site that wait.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::service) struct SiteStep {
+pub(in crate::service) struct SiteChangeOrder {
     pub(super) id: ChangeId,
     pub(super) change: ChangeRow,
     pub(super) site: SiteId,
@@ -36,11 +36,11 @@ pub(in crate::service) struct SiteStep {
 }
 
 /// Twins that wait, each with its own work; `None`: as the plan says.
-type WaitingTwins = Vec<(TwinId, Option<FleetWork>)>;
+type WaitingTwins = Vec<(TwinId, Option<FleetChangeAction>)>;
 
 impl Cluster {
     /// Changes some twins of a site. Gives the key behind which others may wait; `None`: none does.
-    pub(super) async fn step_site(&self, lead: &LeaderHandle, step: SiteStep) -> Result<Option<Bytes>, Refusal> {
+    pub(super) async fn step_site(&self, lead: &LeaderHandle, step: SiteChangeOrder) -> Result<Option<Bytes>, Refusal> {
         let _writing = self.write_twin_rows(lead).await?;
         self.check_site_rows(&step.site)?;
         let prefix = cluster_family::change_twins_of(step.change.number, &step.site);
@@ -83,17 +83,23 @@ impl Cluster {
 
     /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency. Refused where some still
     /// wait afterwards.
-    async fn change_twins(&self, lead: &LeaderHandle, step: &SiteStep, waiting: WaitingTwins) -> Result<(), Refusal> {
-        let SiteStep { id, change, site, .. } = step;
+    async fn change_twins(
+        &self,
+        lead: &LeaderHandle,
+        step: &SiteChangeOrder,
+        waiting: WaitingTwins,
+    ) -> Result<(), Refusal> {
+        let SiteChangeOrder { id, change, site, .. } = step;
         let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.author(&change.by) });
         let (sender, mut answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
-        let of_plan = || FleetWork::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
+        let of_plan =
+            || FleetChangeAction::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
         let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
             let work = own.clone().unwrap_or_else(of_plan);
             let bytes = work.size_bytes();
-            let step = FleetStep { change: change.number, site: site.clone(), work };
-            Submission {
+            let step = FleetChangeStep { change: change.number, site: site.clone(), work };
+            SubmittedMessage {
                 twin: twin.clone(),
                 bytes,
                 command: TwinCommand::FleetStep(Box::new(step)).by(Arc::clone(&author)),

@@ -9,7 +9,7 @@ use twin_core::numbers::{Version, WallTime};
 use twin_core::path::Path;
 use twin_core::payload::Payload;
 use twin_core::refusal::Refusal;
-use twin_core::section::{Section, Stamp, Unstamped, Versioned};
+use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
 use twin_core::value::Value;
 use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{FORMAT_READ, RowChange};
@@ -19,7 +19,7 @@ use super::find::question;
 use super::stored::next_number;
 use super::view::{ChangeError, ChangeView};
 use crate::FIRST_CELL;
-use crate::changes::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutWave, Rule};
+use crate::changes::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutWave, WaveAdvanceRule};
 use crate::limits::CHANGES_OPEN_MAX;
 use crate::rows::encode;
 
@@ -37,7 +37,7 @@ impl Cluster {
     ) -> Result<(ChangeView, bool), ChangeError> {
         self.may_change_many()?;
         let now = self.inner.node.clock.wall();
-        check::<Unstamped>(plan.tags.as_ref(), now)?;
+        check::<NoMetadata>(plan.tags.as_ref(), now)?;
         check::<Versioned>(plan.desired.as_ref(), now)?;
         if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
             Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
@@ -216,7 +216,7 @@ impl Cluster {
             job: None,
             start_at: None,
             waves: Vec::new(),
-            rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },
+            rule: WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },
         };
         self.begin_change(&reverting, plan, by).await
     }
@@ -267,7 +267,7 @@ fn cancel(row: &mut ChangeRow, now: WallTime) {
 }
 
 /// Refuses a patch that no twin could take.
-pub(super) fn check<S: Stamp>(patch: Option<&Value>, now: WallTime) -> Result<(), Refusal> {
+pub(super) fn check<S: PropertyMetadata>(patch: Option<&Value>, now: WallTime) -> Result<(), Refusal> {
     let Some(patch) = patch else { return Ok(()) };
     let mut section = Section::<S>::new(Version::new(1), now);
     let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) })?;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
 use twin_core::convergence::Convergence;
-use twin_core::fleet_change::Touched;
+use twin_core::fleet_change::FleetChangedProperty;
 use twin_core::ids::{ChangeId, GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::refusal::Refusal;
@@ -20,7 +20,7 @@ use super::super::cluster::Cluster;
 use super::stored::{CachedChangeCounts, about};
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use super::view::{ChangeCounts, ChangeError, LateTwin};
-use crate::changes::{ChangeRow, ChangeSample, ChangeTwinRow, Share, Tally, TwinRolloutState};
+use crate::changes::{ChangeRow, ChangeSample, ChangeTwinCounts, ChangeTwinRow, SiteChangeShare, TwinRolloutState};
 use crate::limits::{
     CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
     QUESTION_PAGE_TWINS, QUESTION_WAIT, RETRY_BUSY_MS, SCANS_MAX,
@@ -30,7 +30,7 @@ use crate::refusals::unreadable;
 /// A twin whose rows are still to be read.
 struct ChangedTwin {
     twin: TwinId,
-    touched: Vec<Touched>,
+    touched: Vec<FleetChangedProperty>,
 }
 
 impl Cluster {
@@ -67,7 +67,7 @@ impl Cluster {
     ) -> Result<ChangeCounts, Refusal> {
         let number = row.number;
         let read = move |cluster: &Self| {
-            let (mut counted, mut by_cell) = (Vec::new(), BTreeMap::<CellId, Vec<(SiteId, Share)>>::new());
+            let (mut counted, mut by_cell) = (Vec::new(), BTreeMap::<CellId, Vec<(SiteId, SiteChangeShare)>>::new());
             for (site, share) in cluster.change_shares(number)? {
                 match share.last {
                     _ if wave.is_some_and(|wave| wave != share.wave) => {}
@@ -122,7 +122,8 @@ impl Cluster {
         }
         // A wave may have no sites.
         let counted = wave.map_or(0..=row.wave, |wave| wave..=wave);
-        let mut waves: BTreeMap<u32, Tally> = counted.map(|wave| (wave, Tally::default())).collect();
+        let mut waves: BTreeMap<u32, ChangeTwinCounts> =
+            counted.map(|wave| (wave, ChangeTwinCounts::default())).collect();
         for (_, share, tally) in &counts.sites {
             waves.entry(share.wave).or_default().add_all(tally);
         }
@@ -163,8 +164,8 @@ impl Cluster {
     }
 
     /// Blocks.
-    fn count_site(&self, number: u64, site: &SiteId, late: &mut Vec<LateTwin>) -> Result<Tally, Refusal> {
-        let (mut tally, mut after): (Tally, Option<Bytes>) = Default::default();
+    fn count_site(&self, number: u64, site: &SiteId, late: &mut Vec<LateTwin>) -> Result<ChangeTwinCounts, Refusal> {
+        let (mut tally, mut after): (ChangeTwinCounts, Option<Bytes>) = Default::default();
         let prefix = cluster_family::change_twins_of(number, site);
         loop {
             let scan = self.scan_change_rows(&prefix, after.as_deref(), QUESTION_PAGE_TWINS)?;
@@ -208,7 +209,7 @@ impl Cluster {
         &self,
         site: &SiteId,
         changed: Vec<ChangedTwin>,
-        tally: &mut Tally,
+        tally: &mut ChangeTwinCounts,
         late: &mut Vec<LateTwin>,
     ) -> Result<(), Refusal> {
         let keys: Vec<Bytes> = changed.iter().map(|changed| twin_head::key(&changed.twin)).collect();

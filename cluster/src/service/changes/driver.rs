@@ -13,7 +13,7 @@ use crate::changes::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WaveP
 use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_SETTLED_KEPT};
 
 /// Next step of a driver.
-pub(super) enum DriverStep {
+pub(super) enum ChangeDriverStep {
     /// The next stage, at once.
     Next,
     /// Another look after a while.
@@ -33,9 +33,9 @@ impl Cluster {
         let mut refused_before = false;
         loop {
             let pause = match self.go_on_with(&lead, &id).await {
-                Ok(DriverStep::Over) => return,
-                Ok(DriverStep::Next) => continue,
-                Ok(DriverStep::After(pause)) => pause,
+                Ok(ChangeDriverStep::Over) => return,
+                Ok(ChangeDriverStep::Next) => continue,
+                Ok(ChangeDriverStep::After(pause)) => pause,
                 Err(refusal) => {
                     if !std::mem::replace(&mut refused_before, true) {
                         tracing::warn!(change = %id, %refusal, "a change waits; trying again");
@@ -49,15 +49,15 @@ impl Cluster {
         }
     }
 
-    async fn go_on_with(&self, lead: &LeaderHandle, id: &ChangeId) -> Result<DriverStep, Refusal> {
+    async fn go_on_with(&self, lead: &LeaderHandle, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
         // What was under way is applied, or never will be: the rows say which twins are changed.
         lead.confirmed().await?;
-        let Some(row) = self.change_row(id)? else { return Ok(DriverStep::Over) };
+        let Some(row) = self.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
         if row.is_over() {
             return self.put_away(lead, id, &row).await;
         }
         if row.hold.is_some() {
-            return Ok(DriverStep::Over);
+            return Ok(ChangeDriverStep::Over);
         }
         match &row.stage {
             ChangeStage::Gathering(cursor) => {
@@ -70,12 +70,17 @@ impl Cluster {
             }
             ChangeStage::Changing => self.change_wave(lead, id, &row).await,
             ChangeStage::Settling => self.settle_wave(lead, id, &row).await,
-            ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(DriverStep::Over),
+            ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(ChangeDriverStep::Over),
         }
     }
 
     /// Waits for the devices of the present wave, and decides whether the next one begins. Their time runs on while counts are refused.
-    async fn settle_wave(&self, lead: &LeaderHandle, id: &ChangeId, row: &ChangeRow) -> Result<DriverStep, Refusal> {
+    async fn settle_wave(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+    ) -> Result<ChangeDriverStep, Refusal> {
         let clock = &self.inner.node.clock;
         let begun = clock.monotonic();
         let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
@@ -113,7 +118,7 @@ impl Cluster {
                         goes
                     };
                     self.update_change(lead, id, Vec::new(), next).await?;
-                    return Ok(DriverStep::Next);
+                    return Ok(ChangeDriverStep::Next);
                 }
                 RolloutDecision::Pause(why) => return self.stop_by_rule(lead, id, why, is_same).await,
                 RolloutDecision::Wait => {}
@@ -121,10 +126,10 @@ impl Cluster {
             let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(waited()));
             if !self.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
-                return Ok(DriverStep::Over);
+                return Ok(ChangeDriverStep::Over);
             }
             if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {
-                return Ok(DriverStep::Next);
+                return Ok(ChangeDriverStep::Next);
             }
             // A later leader goes on from there.
             if clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
@@ -133,7 +138,7 @@ impl Cluster {
                     is_same(row)
                 };
                 self.update_change(lead, id, Vec::new(), kept).await?;
-                return Ok(DriverStep::Next);
+                return Ok(ChangeDriverStep::Next);
             }
         }
     }
@@ -185,7 +190,7 @@ impl Cluster {
         id: &ChangeId,
         why: String,
         is_same: impl Fn(&ChangeRow) -> bool,
-    ) -> Result<DriverStep, Refusal> {
+    ) -> Result<ChangeDriverStep, Refusal> {
         tracing::warn!(change = %id, %why, "a change stops by its rule");
         let stopped = |row: &mut ChangeRow| {
             let stops = is_same(row);
@@ -195,6 +200,6 @@ impl Cluster {
             stops
         };
         self.update_change(lead, id, Vec::new(), stopped).await?;
-        Ok(DriverStep::Next)
+        Ok(ChangeDriverStep::Next)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use twin_consensus::{LeaderHandle, WriteGuard};
-use twin_core::fleet_change::FleetWork;
+use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -85,7 +85,7 @@ impl Cluster {
                     ChangeTwinRow::Changed(mut touched) => {
                         touched.retain(|touched| touched.before.is_some());
                         if !touched.is_empty() {
-                            found.push((site, twin, ChangeTwinRow::Waiting(Some(FleetWork::Undo(touched)))));
+                            found.push((site, twin, ChangeTwinRow::Waiting(Some(FleetChangeAction::Undo(touched)))));
                         }
                     }
                     ChangeTwinRow::Waiting(_) => withdrawn.push((site, twin, ChangeTwinRow::Withdrawn)),

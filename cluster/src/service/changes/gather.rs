@@ -13,10 +13,10 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
-use super::driver::DriverStep;
+use super::driver::ChangeDriverStep;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
-use crate::changes::{ChangeRow, ChangeStage, ChangeTargets, GatherCursor, Share, assign};
+use crate::changes::{ChangeRow, ChangeStage, ChangeTargets, SiteChangeShare, TargetSearchCursor, assign};
 use crate::limits::{CHANGE_TWINS_MAX, MOVE_RETRY_PAUSE};
 use crate::rows::encode;
 
@@ -27,9 +27,9 @@ impl Cluster {
         lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
-        cursor: Option<GatherCursor>,
-    ) -> Result<DriverStep, Refusal> {
-        let Some(placement) = self.placement()? else { return Ok(DriverStep::After(MOVE_RETRY_PAUSE)) };
+        cursor: Option<TargetSearchCursor>,
+    ) -> Result<ChangeDriverStep, Refusal> {
+        let Some(placement) = self.placement()? else { return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE)) };
         let cells = self.cell_ids()?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
         let (cell, after) = cursor.map_or((FIRST_CELL, None), |cursor| (cursor.cell, cursor.after));
@@ -49,12 +49,12 @@ impl Cluster {
         let Some(cell) = next_cell else { return self.begin_waves(lead, id, row, placement).await };
         let further = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage;
-            now.stage = ChangeStage::Gathering(Some(GatherCursor { placement, cell, after: next }));
+            now.stage = ChangeStage::Gathering(Some(TargetSearchCursor { placement, cell, after: next }));
             now.twins += added;
             goes
         };
         self.update_change(lead, id, Vec::new(), further).await?;
-        Ok(DriverStep::Next)
+        Ok(ChangeDriverStep::Next)
     }
 
     /// The task that finds more twins of a change; `None`: there is nothing to look for.
@@ -78,7 +78,7 @@ impl Cluster {
         id: &ChangeId,
         row: &ChangeRow,
         placement: u64,
-    ) -> Result<DriverStep, Refusal> {
+    ) -> Result<ChangeDriverStep, Refusal> {
         let (number, mut sites) = (row.number, BTreeMap::new());
         for cell in self.cell_ids()? {
             let ChangeTaskDone::Sites(of_cell) = self.order_task(cell, ChangeTask::Sites { number }).await? else {
@@ -87,11 +87,11 @@ impl Cluster {
             sites.extend(of_cell);
         }
         if self.placement_here().await? != Some(placement) {
-            return Ok(DriverStep::Next);
+            return Ok(ChangeDriverStep::Next);
         }
         let twins: u64 = sites.values().sum();
         let shares = assign(&row.plan.waves, &sites).into_iter().map(|(site, wave)| {
-            let share = Share { wave, twins: sites.get(&site).copied().unwrap_or_default(), last: None };
+            let share = SiteChangeShare { wave, twins: sites.get(&site).copied().unwrap_or_default(), last: None };
             RowChange::put(Family::Cluster, cluster_family::change_site(number, &site), encode(&share))
         });
         let begun_at = self.inner.node.clock.wall();
@@ -105,6 +105,6 @@ impl Cluster {
         if let Some(row) = self.update_change(lead, id, shares.collect(), begun).await? {
             self.tell_of_change(id, &row, "begun");
         }
-        Ok(DriverStep::Next)
+        Ok(ChangeDriverStep::Next)
     }
 }

@@ -29,7 +29,12 @@ impl Cluster {
                 () = self.keep_changes(&lead) => {}
             }
             self.inner.changes.driven.lock().clear();
-            self.inner.changes.timelines.lock().values_mut().for_each(crate::changes::Timeline::forget_waves);
+            self.inner
+                .changes
+                .timelines
+                .lock()
+                .values_mut()
+                .for_each(crate::changes::ChangeProgressTimeline::forget_waves);
         }
     }
 

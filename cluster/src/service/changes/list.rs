@@ -11,13 +11,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use twin_consensus::LeaderHandle;
 use twin_consensus::refusals::owner_changed;
-use twin_core::fleet_change::FleetWork;
+use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::json::compact_len;
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-use twin_core::section::{SectionKind, Unstamped, Versioned};
+use twin_core::section::{NoMetadata, SectionKind, Versioned};
 use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin};
 use twin_storage::RowChange;
@@ -240,7 +240,7 @@ impl Cluster {
                 continue;
             }
             if let Err(refusal) =
-                check::<Unstamped>(tags.as_ref(), now).and_then(|()| check::<Versioned>(desired.as_ref(), now))
+                check::<NoMetadata>(tags.as_ref(), now).and_then(|()| check::<Versioned>(desired.as_ref(), now))
             {
                 faults.push(Some(Err(ListFault::Refused(refusal))));
                 continue;
@@ -253,7 +253,7 @@ impl Cluster {
                 faults.push(Some(Err(ListFault::TextForNumber(path.to_string()))));
                 continue;
             }
-            let row = ChangeTwinRow::Waiting(Some(FleetWork::Merge { tags, desired }));
+            let row = ChangeTwinRow::Waiting(Some(FleetChangeAction::Merge { tags, desired }));
             rows.push(RowChange::put(Family::Cluster, key, encode(&row)));
             faults.push(Some(Ok(())));
         }

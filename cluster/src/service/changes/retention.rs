@@ -13,11 +13,11 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::super::cluster::Cluster;
-use super::driver::DriverStep;
+use super::driver::ChangeDriverStep;
 use super::site_rows::next_change_number;
 use super::stored::{commit_in_parts, next_number};
 use super::tasks::ChangeTask;
-use crate::changes::{ChangeRow, ChangeTargets, Share};
+use crate::changes::{ChangeRow, ChangeTargets, SiteChangeShare};
 use crate::limits::{
     CHANGE_WHOLE_FOR, CHANGES_ENDED_MAX, CHANGES_RECENT_MAX, CHANGES_WHOLE_MAX, CHANGES_WHOLE_TWINS_MAX,
 };
@@ -61,18 +61,18 @@ impl Cluster {
         lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
-    ) -> Result<DriverStep, Refusal> {
+    ) -> Result<ChangeDriverStep, Refusal> {
         let (cluster, number) = (self.clone(), row.number);
         let rows = tokio::task::spawn_blocking(move || cluster.change_rows()).await;
         let rows = rows.unwrap_or_else(|_| Err(owner_changed()))?;
         let now = self.inner.node.clock.wall();
         if !due(&rows, now).contains(id) {
-            return Ok(DriverStep::Over);
+            return Ok(ChangeDriverStep::Over);
         }
         if !row.is_put_away {
             let counts = self.count_change(id, row, None).await?;
             let shares = counts.sites.into_iter().map(|(site, share, tally)| {
-                let share = Share { last: Some(tally), ..share };
+                let share = SiteChangeShare { last: Some(tally), ..share };
                 RowChange::put(Family::Cluster, cluster_family::change_site(number, &site), encode(&share))
             });
             let put_away = |row: &mut ChangeRow| {
@@ -89,7 +89,7 @@ impl Cluster {
             lead.commit_rows(vec![RowChange::delete(Family::Cluster, cluster_family::change(id))]).await?;
             self.inner.changes.counted.lock().remove(id);
         }
-        Ok(DriverStep::Over)
+        Ok(ChangeDriverStep::Over)
     }
 
     /// Has all cells delete the twins' rows of changes that were put away, and of lists that were replaced.

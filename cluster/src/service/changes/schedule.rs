@@ -11,7 +11,7 @@ use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
 use super::super::questions::MemberRequest;
-use super::driver::DriverStep;
+use super::driver::ChangeDriverStep;
 use crate::changes::{ChangeRow, ChangeStage};
 use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT, CHANGE_CLOCK_OFFSET_MS_MAX, CHANGE_LOOK_INTERVAL};
 
@@ -22,7 +22,7 @@ impl Cluster {
         lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
-    ) -> Result<Option<DriverStep>, Refusal> {
+    ) -> Result<Option<ChangeDriverStep>, Refusal> {
         let Some(start) = row.plan.start_at else { return Ok(None) };
         let clock = &self.inner.node.clock;
         let asked = clock.wall();
@@ -49,7 +49,7 @@ impl Cluster {
             self.update_change(lead, id, Vec::new(), watched).await?;
         }
         let left = Duration::from_millis(start.get().abs_diff(now.get()));
-        Ok(Some(DriverStep::After(left.min(CHANGE_LOOK_INTERVAL))))
+        Ok(Some(ChangeDriverStep::After(left.min(CHANGE_LOOK_INTERVAL))))
     }
 
     /// Asks the other nodes for their time. One that is away or slow gives none.

@@ -17,7 +17,7 @@ use twin_storage::{RowChange, ScanPage};
 use super::super::cluster::Cluster;
 use super::call_slots::CallSlots;
 use super::view::ChangeCounts;
-use crate::changes::{ChangeRow, ChangeTwinRow, Share, Timeline};
+use crate::changes::{ChangeProgressTimeline, ChangeRow, ChangeTwinRow, SiteChangeShare};
 use crate::events::security::SecurityEvent;
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
@@ -40,7 +40,7 @@ pub(crate) struct FleetChanges {
     /// Latest counts of each change.
     pub(super) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
     /// Earlier counts, by the number of the change.
-    pub(super) timelines: Mutex<BTreeMap<u64, Timeline>>,
+    pub(super) timelines: Mutex<BTreeMap<u64, ChangeProgressTimeline>>,
 }
 
 /// Counts, and what they cost.
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// The sites of a change, in the order of their names. Blocks.
-    pub(super) fn change_shares(&self, number: u64) -> Result<Vec<(SiteId, Share)>, Refusal> {
+    pub(super) fn change_shares(&self, number: u64) -> Result<Vec<(SiteId, SiteChangeShare)>, Refusal> {
         let mut shares = Vec::new();
         self.each_change_row(&cluster_family::change_sites(number), |about, value| {
             if let cluster_family::ClusterRowKind::ChangeSite(_, site) = about {

@@ -14,12 +14,12 @@ use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
 use super::super::questions::MemberRequest;
-use super::carry_out::SiteStep;
+use super::carry_out::SiteChangeOrder;
 use super::list::{ListedTwin, ListedTwinOutcome};
 use super::outcomes::{DeviceOutcome, OutcomesRequest};
 use super::view::LateTwin;
 use crate::FIRST_CELL;
-use crate::changes::Tally;
+use crate::changes::ChangeTwinCounts;
 use crate::limits::{CHANGE_LOOK_INTERVAL, CHANGE_TASK_TIMEOUT};
 use crate::routing::NodeRole;
 
@@ -35,7 +35,7 @@ pub(in crate::service) enum ChangeTask {
     /// Say how many twins of each site have a row.
     Sites { number: u64 },
     /// Change some twins of a site.
-    Step(Box<SiteStep>),
+    Step(Box<SiteChangeOrder>),
     /// Count the twins of these sites.
     Count { number: u64, sites: Vec<SiteId> },
     /// Say what became of some twins of a site.
@@ -58,7 +58,7 @@ pub(in crate::service) enum ChangeTaskDone {
     /// Key behind which twins of the site may still wait; `None`: none does.
     Stepped(Option<Bytes>),
     /// Tally of each site that was asked for, and the first late twins.
-    Counted(Vec<Tally>, Vec<LateTwin>),
+    Counted(Vec<ChangeTwinCounts>, Vec<LateTwin>),
     /// Outcomes of some twins, and the twin behind which more come.
     Outcomes(Vec<(TwinId, DeviceOutcome)>, Option<TwinId>),
     /// The rows are deleted.

@@ -5,7 +5,9 @@ use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::changes::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, Share, Tally};
+use crate::changes::{
+    ChangePlan, ChangeRow, ChangeStage, ChangeTargets, ChangeTwinCounts, PauseReason, SiteChangeShare,
+};
 use crate::limits::CHANGES_OPEN_MAX;
 
 /// A change of many twins.
@@ -106,9 +108,9 @@ impl ChangeView {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChangeCounts {
     /// All of them.
-    pub total: Tally,
+    pub total: ChangeTwinCounts,
     /// Twins of each site.
-    pub sites: Vec<(SiteId, Share, Tally)>,
+    pub sites: Vec<(SiteId, SiteChangeShare, ChangeTwinCounts)>,
     /// The first that wait for their device, or were refused.
     pub late: Vec<LateTwin>,
 }

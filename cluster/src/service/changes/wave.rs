@@ -14,8 +14,8 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
 use super::super::cluster::Cluster;
-use super::carry_out::SiteStep;
-use super::driver::DriverStep;
+use super::carry_out::SiteChangeOrder;
+use super::driver::ChangeDriverStep;
 use super::tasks::{ChangeTask, ChangeTaskDone};
 use crate::FIRST_CELL;
 use crate::changes::{ChangeRow, ChangeStage, PauseReason};
@@ -40,7 +40,7 @@ impl Cluster {
         lead: &LeaderHandle,
         id: &ChangeId,
         row: &ChangeRow,
-    ) -> Result<DriverStep, Refusal> {
+    ) -> Result<ChangeDriverStep, Refusal> {
         let clock = &self.inner.node.clock;
         let is_same =
             |now: &ChangeRow| now.hold.is_none() && now.stage == ChangeStage::Changing && now.wave == row.wave;
@@ -61,7 +61,7 @@ impl Cluster {
                 looks_at = clock.monotonic() + (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
             }
             if !self.change_row(id)?.is_some_and(|now| is_same(&now)) {
-                return Ok(DriverStep::Next);
+                return Ok(ChangeDriverStep::Next);
             }
             steps.extend(idle.drain(..).filter(|queue| !queue.sites.is_empty()).map(advance));
             if !steps.is_empty() && ends_at.is_some_and(|ends_at| clock.monotonic() >= ends_at) {
@@ -76,7 +76,7 @@ impl Cluster {
             goes
         };
         self.update_change(lead, id, Vec::new(), settles).await?;
-        Ok(DriverStep::Next)
+        Ok(ChangeDriverStep::Next)
     }
 
     /// Ends a job whose time is over before all of its twins had their turn.
@@ -85,7 +85,7 @@ impl Cluster {
         lead: &LeaderHandle,
         id: &ChangeId,
         is_same: impl Fn(&ChangeRow) -> bool,
-    ) -> Result<DriverStep, Refusal> {
+    ) -> Result<ChangeDriverStep, Refusal> {
         let why =
             PauseReason::Rule("its maxExecutionTimeInSeconds was over before all devices had their turn".to_owned());
         let ended = |row: &mut ChangeRow| {
@@ -94,7 +94,7 @@ impl Cluster {
             ends
         };
         self.update_change(lead, id, Vec::new(), ended).await?;
-        Ok(DriverStep::Next)
+        Ok(ChangeDriverStep::Next)
     }
 
     /// The sites of the present wave, by their cells.
@@ -123,7 +123,7 @@ impl Cluster {
                 // Another leader may have paused the change.
                 lead.proven().await?;
             }
-            let step = SiteStep {
+            let step = SiteChangeOrder {
                 id: id.clone(),
                 change: row.clone(),
                 site: site.clone(),

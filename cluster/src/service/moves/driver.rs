@@ -24,14 +24,14 @@ use crate::service::questions::MemberRequest;
 pub(in crate::service) struct SiteMoves {
     driven: Mutex<HashMap<SiteId, LeaderEpoch>>,
     /// See [`Cluster::hold_moves`].
-    hold: watch::Sender<Option<MovePoint>>,
-    held: watch::Sender<Option<MovePoint>>,
+    hold: watch::Sender<Option<MoveBreakpoint>>,
+    held: watch::Sender<Option<MoveBreakpoint>>,
 }
 
 /// Point at which a move is held, for tests.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MovePoint {
+pub enum MoveBreakpoint {
     Begun,
     Sealed,
     Copied,
@@ -153,7 +153,7 @@ impl Cluster {
                 && directory.step_move(lead, site, &row, cancelled).await.is_ok()
             {
                 tracing::warn!(%site, number = row.number, %refusal, "the move of a site is cancelled");
-                self.at(MovePoint::Cancelled, &mut drive).await;
+                self.at(MoveBreakpoint::Cancelled, &mut drive).await;
             }
             if !self.pause(MOVE_RETRY_PAUSE).await {
                 return;
@@ -169,12 +169,12 @@ impl Cluster {
         row: &MoveRow,
         drive: &mut MoveDriverState,
     ) -> Result<(), Refusal> {
-        self.at(MovePoint::Begun, drive).await;
+        self.at(MoveBreakpoint::Begun, drive).await;
         let sealed = timeout(MOVE_PATIENCE, self.have_done(row.from, site, row.number, MoveTask::Seal)).await;
         let MoveTaskOutcome::Sealed(epoch) = sealed.unwrap_or_else(|_| Err(owner_changed()))? else {
             return Err(owner_changed());
         };
-        self.at(MovePoint::Sealed, drive).await;
+        self.at(MoveBreakpoint::Sealed, drive).await;
         if row.from == FIRST_CELL && drive.claimed != row.number {
             self.claim_twins(lead, site).await?;
             drive.claimed = row.number;
@@ -184,9 +184,9 @@ impl Cluster {
             MoveTaskOutcome::Copied(false) => return Ok(()),
             _ => return Err(owner_changed()),
         }
-        self.at(MovePoint::Copied, drive).await;
+        self.at(MoveBreakpoint::Copied, drive).await;
         self.inner.directory.commit_move(lead, site, row, epoch).await?;
-        self.at(MovePoint::Committed, drive).await;
+        self.at(MoveBreakpoint::Committed, drive).await;
         Ok(())
     }
 
@@ -224,11 +224,11 @@ impl Cluster {
         drive: &mut MoveDriverState,
     ) -> Result<(), Refusal> {
         self.have_done(row.to, site, row.number, MoveTask::Open(row.epoch)).await?;
-        self.at(MovePoint::Opened, drive).await;
+        self.at(MoveBreakpoint::Opened, drive).await;
         self.have_done(row.from, site, row.number, MoveTask::SendOn(row.to)).await?;
         self.have_done(row.to, site, row.number, MoveTask::Spread).await?;
         self.have_done(row.from, site, row.number, MoveTask::Leave(row.epoch, row.to)).await?;
-        self.at(MovePoint::Left, drive).await;
+        self.at(MoveBreakpoint::Left, drive).await;
         self.inner.directory.step_move(lead, site, row, row.over()).await?;
         tracing::info!(%site, from = %row.from, to = %row.to, epoch = row.epoch, "a site has moved");
         Ok(())
@@ -251,7 +251,7 @@ impl Cluster {
 
     /// Has moves that this node drives stop at a point, as if it were slow there, until it is told otherwise. For tests that kill nodes at it.
     #[doc(hidden)]
-    pub fn hold_moves(&self, at: Option<MovePoint>) {
+    pub fn hold_moves(&self, at: Option<MoveBreakpoint>) {
         self.inner.node.moves.held.send_replace(None);
         self.inner.node.moves.hold.send_replace(at);
     }
@@ -262,7 +262,7 @@ impl Cluster {
         self.inner.node.moves.held.borrow().is_some()
     }
 
-    async fn at(&self, point: MovePoint, drive: &mut MoveDriverState) {
+    async fn at(&self, point: MoveBreakpoint, drive: &mut MoveDriverState) {
         tracing::debug!(?point, "a move goes on");
         let mut hold = self.inner.node.moves.hold.subscribe();
         if *hold.borrow_and_update() != Some(point) {

@@ -33,7 +33,7 @@ use crate::cell::HomeSlotRow;
 use crate::directory::moves::StaleMoveRequest;
 use crate::limits::MOVE_CATCH_UP_PATIENCE;
 
-pub use driver::MovePoint;
+pub use driver::MoveBreakpoint;
 pub(in crate::service) use driver::SiteMoves;
 
 /// Work of a cell's leader for a move.
@@ -69,7 +69,7 @@ pub(super) enum MoveTaskOutcome {
     /// Parts were copied. `true`: these were the last.
     Copied(bool),
     /// The part that was asked for.
-    Part(Part),
+    Part(SiteRowsPart),
 }
 
 /// The start of a site's next part: after this key among the rows of this kind.
@@ -94,7 +94,7 @@ pub(super) enum SiteRowKind {
 record! {
     /// Part of a site's rows. Those of a twin are in one part.
     #[derive(Clone, Debug)]
-    pub struct Part {
+    pub struct SiteRowsPart {
         /// Rows as they are in the old cell.
         pub rows: Vec<RowChange>,
         /// The start of the next part; `None` for the last part.

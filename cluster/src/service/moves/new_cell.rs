@@ -16,7 +16,7 @@ use twin_storage::families::{Family, cluster as cluster_family};
 
 use super::mqtt_rows::devices_of;
 use super::old_cell::twin_of;
-use super::{MoveTask, MoveTaskOutcome, Part, SiteCopyCursor, outdated};
+use super::{MoveTask, MoveTaskOutcome, SiteCopyCursor, SiteRowsPart, outdated};
 use crate::cell::HomeSlotRow;
 use crate::directory::Directory;
 use crate::directory::moves::{MarkRow, MoveStep, SiteMoveMark};
@@ -40,8 +40,8 @@ impl Cluster {
         }
         let (mut count, after) = match self.latest_part(site)? {
             None => (0, None),
-            Some((_, Part { next: None, .. })) => return Ok(true),
-            Some((count, Part { next, .. })) => (count, next),
+            Some((_, SiteRowsPart { next: None, .. })) => return Ok(true),
+            Some((count, SiteRowsPart { next, .. })) => (count, next),
         };
         let begun = Instant::now();
         let mut part = self.fetch(site, number, from, after).await?;
@@ -96,7 +96,7 @@ impl Cluster {
         number: u64,
         from: CellId,
         after: Option<SiteCopyCursor>,
-    ) -> Result<Part, Refusal> {
+    ) -> Result<SiteRowsPart, Refusal> {
         if let Some(old) = self.part_of(from).filter(|old| old.role().is_active()) {
             return old.read_part(site, number, after).await;
         }
@@ -112,7 +112,7 @@ impl Cluster {
         lead: &LeaderHandle,
         of: (&SiteId, u64),
         count: u64,
-        mut part: Part,
+        mut part: SiteRowsPart,
     ) -> Result<(), Refusal> {
         let (site, number) = of;
         let slots = std::mem::take(&mut part.slots).into_iter();
@@ -133,7 +133,7 @@ impl Cluster {
     }
 
     /// The latest part that was copied, and how many there are.
-    fn latest_part(&self, site: &SiteId) -> Result<Option<(u64, Part)>, Refusal> {
+    fn latest_part(&self, site: &SiteId) -> Result<Option<(u64, SiteRowsPart)>, Refusal> {
         let broken = |error: &dyn std::fmt::Display| unreadable("a copy of a site", error);
         let scan = self.inner.cell.reader().scan(Family::Cluster, &cluster_family::site_parts(site), None, 1);
         let Some((key, value)) = scan.map_err(|error| broken(&error))?.rows.into_iter().next() else {
@@ -152,7 +152,7 @@ impl Cluster {
         let broken = |error: &dyn std::fmt::Display| unreadable("a copy of a site", error);
         let first = self.inner.cell.reader().get(Family::Cluster, &cluster_family::site_part(site, u64::MAX - 1));
         let Some(first) = first.map_err(|error| broken(&error))? else { return Ok(None) };
-        let first: Part = decode("part of a site", &first).map_err(|error| broken(&error))?;
+        let first: SiteRowsPart = decode("part of a site", &first).map_err(|error| broken(&error))?;
         Ok(first.events_end.and_then(|(cell, id)| Some((cell, id.parse().ok()?))))
     }
 

@@ -12,7 +12,7 @@ use twin_storage::families::{
 };
 use twin_storage::{GroupReader, RowChange};
 
-use super::{Part, SiteCopyCursor, SiteRowKind, mqtt_rows, outdated};
+use super::{SiteCopyCursor, SiteRowKind, SiteRowsPart, mqtt_rows, outdated};
 use crate::cell::left_by_other_cell;
 use crate::directory::moves::{MarkRow, SiteMoveMark};
 use crate::directory::{Directory, gateway_address};
@@ -94,7 +94,7 @@ impl Cluster {
         site: &SiteId,
         number: u64,
         after: Option<SiteCopyCursor>,
-    ) -> Result<Part, Refusal> {
+    ) -> Result<SiteRowsPart, Refusal> {
         self.inner.directory.lead()?;
         let sealed = |mark: MarkRow| mark.number == number && mark.mark == SiteMoveMark::Sealed;
         if !self.inner.directory.mark(site)?.is_some_and(sealed) {
@@ -106,7 +106,7 @@ impl Cluster {
         };
         let events_end = after.is_none().then(|| (self.inner.id, self.inner.cell.newest_event().to_string()));
         let (directory, reader, site) = (self.inner.directory.clone(), self.inner.cell.reader().clone(), site.clone());
-        let read = move || Ok(Part { slots, events_end, ..read_part(&directory, &reader, &site, after)? });
+        let read = move || Ok(SiteRowsPart { slots, events_end, ..read_part(&directory, &reader, &site, after)? });
         tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
@@ -227,14 +227,14 @@ fn read_part(
     reader: &GroupReader,
     site: &SiteId,
     after: Option<SiteCopyCursor>,
-) -> Result<Part, Refusal> {
+) -> Result<SiteRowsPart, Refusal> {
     let broken = |error: twin_storage::ReadError| unreadable("a site that moves", error);
     let Some((mut kind, mut after)) = after.map(|(kind, after)| (kind, Some(after).filter(|key| !key.is_empty())))
     else {
         let key = site_family::key(site);
         let row = reader.get(Family::Site, &key).map_err(broken)?;
         let rows = row.map(|row| RowChange::put(Family::Site, key, row)).into_iter().collect();
-        return Ok(Part {
+        return Ok(SiteRowsPart {
             rows,
             next: Some((SiteRowKind::Gateways, Bytes::new())),
             slots: Vec::new(),
@@ -281,7 +281,7 @@ fn read_part(
             seen += 1;
             if bytes >= MOVE_PART_BYTES || rows.len() + KEYS_OF_TWIN > MOVE_PART_ROWS || seen >= MOVE_PART_ROWS_SEEN_MAX
             {
-                return Ok(Part { rows, next: Some((kind, key)), slots: Vec::new(), events_end: None });
+                return Ok(SiteRowsPart { rows, next: Some((kind, key)), slots: Vec::new(), events_end: None });
             }
             after = Some(key);
         }
@@ -295,7 +295,7 @@ fn read_part(
             SiteRowKind::AwsCertificates => (SiteRowKind::Credentials, None),
             SiteRowKind::Credentials => (SiteRowKind::Twins, None),
             SiteRowKind::Twins => (SiteRowKind::Changes, None),
-            SiteRowKind::Changes => return Ok(Part { rows, next: None, slots: Vec::new(), events_end: None }),
+            SiteRowKind::Changes => return Ok(SiteRowsPart { rows, next: None, slots: Vec::new(), events_end: None }),
         };
     }
 }

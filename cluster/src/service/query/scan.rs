@@ -11,7 +11,7 @@ use twin_core::section::SectionKind;
 use twin_core::view::StoredTwin;
 use twin_query::{ParsedQuery, ResultShape, ScanScope, TwinField};
 use twin_storage::families::{Family, site_twin};
-use twin_storage::{GroupReader, JoinedRows};
+use twin_storage::{GroupReader, SameKeyRows};
 
 use crate::limits::QUESTION_PAGE_TWINS;
 use crate::refusals::unreadable;
@@ -57,7 +57,7 @@ impl NeededRows {
     }
 
     /// Picks a twin's stored rows out of the joined ones.
-    pub(super) fn stored(self, rows: &JoinedRows) -> StoredTwin<'_> {
+    pub(super) fn stored(self, rows: &SameKeyRows) -> StoredTwin<'_> {
         let hot = if self.hot { rows.value(1) } else { None };
         let desired = if self.desired { rows.value(1 + usize::from(self.hot)) } else { None };
         StoredTwin { head: rows.value(0), hot, desired }
@@ -127,7 +127,7 @@ impl<'a> TwinScan<'a> {
     }
 
     /// The next twins' rows, those of one twin from one moment. Maybe none, though more come. Blocks.
-    pub(super) fn next_page(&mut self) -> Result<Vec<JoinedRows>, Refusal> {
+    pub(super) fn next_page(&mut self) -> Result<Vec<SameKeyRows>, Refusal> {
         let failed = |error| unreadable("twins on the disk", error);
         let (keys, next) = match &self.way {
             ScanStrategy::Ids(prefix) => {

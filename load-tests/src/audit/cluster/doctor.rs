@@ -8,9 +8,9 @@ use anyhow::Context as _;
 use serde::Deserialize;
 use twin_wires::PartitionKind;
 
-use crate::cluster::{Fault, name};
+use crate::cluster::{NodeFault, name};
 use crate::output::say;
-use crate::planted_disk::DiskIs;
+use crate::planted_disk::DiskCondition;
 
 /// The doctor may be asked in the midst of an election, or before a node has been silent for long enough.
 /// A debug build on a busy machine needs the longer time.
@@ -19,7 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(if cfg!(debug_assertions) { 180 }
 const FINDINGS_MAX: usize = 10;
 
 #[derive(Debug, Deserialize)]
-struct Finding {
+struct DoctorFinding {
     level: String,
     check: String,
     found: String,
@@ -28,7 +28,7 @@ struct Finding {
 
 /// Asks the doctor, and counts how often it was right.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Doctor {
+pub(crate) struct DoctorChecker {
     /// `None`: it was not built, and nobody is asked.
     program: Option<PathBuf>,
     urls: String,
@@ -38,7 +38,7 @@ pub(crate) struct Doctor {
     pub(crate) findings: Vec<String>,
 }
 
-impl Doctor {
+impl DoctorChecker {
     /// Of nodes at these addresses. The program is the one beside this.
     pub(super) fn new(urls: String, token_file: PathBuf) -> anyhow::Result<Self> {
         let program = Some(std::env::current_exe()?.with_file_name("twinctl")).filter(|program| program.exists());
@@ -49,7 +49,7 @@ impl Doctor {
     }
 
     /// Asks until it says what is so: this of a node, or that all is well.
-    pub(super) fn ask(&mut self, struck: Option<(Fault, usize)>) -> anyhow::Result<()> {
+    pub(super) fn ask(&mut self, struck: Option<(NodeFault, usize)>) -> anyhow::Result<()> {
         let Some(program) = self.program.clone() else { return Ok(()) };
         self.asked += 1;
         let begun = Instant::now();
@@ -71,7 +71,7 @@ impl Doctor {
         }
     }
 
-    fn findings_now(&self, program: &Path) -> anyhow::Result<Vec<Finding>> {
+    fn findings_now(&self, program: &Path) -> anyhow::Result<Vec<DoctorFinding>> {
         let mut command = Command::new(program);
         command.args(["doctor", "--json", "--url", &self.urls, "--token-file"]).arg(&self.token_file);
         let said = command.output().context("cannot run twinctl")?;
@@ -80,17 +80,17 @@ impl Doctor {
     }
 }
 
-fn advises_recovery(finding: &Finding) -> bool {
+fn advises_recovery(finding: &DoctorFinding) -> bool {
     finding.remedy.contains("twind recover")
 }
 
 /// Mistake in what the doctor found.
-fn judge(struck: Option<(Fault, usize)>, findings: &[Finding]) -> Result<(), String> {
+fn judge(struck: Option<(NodeFault, usize)>, findings: &[DoctorFinding]) -> Result<(), String> {
     if let Some(finding) = findings.iter().find(|finding| advises_recovery(finding)) {
         return Err(format!("it advises to recover a cluster that works: {}", finding.found));
     }
     let of_cluster = || findings.iter().filter(|finding| finding.check == "cluster" && finding.level != "ok");
-    let Some((fault, at)) = struck.filter(|(fault, _)| *fault != Fault::Unread) else {
+    let Some((fault, at)) = struck.filter(|(fault, _)| *fault != NodeFault::Unread) else {
         return of_cluster()
             .next()
             .map_or(Ok(()), |finding| Err(format!("nothing is wrong with it, and it says {:?}", finding.found)));
@@ -98,9 +98,9 @@ fn judge(struck: Option<(Fault, usize)>, findings: &[Finding]) -> Result<(), Str
     let node = name(at);
     let says = |text: &str| of_cluster().any(|finding| finding.found.contains(text));
     let is_named = match fault {
-        Fault::Disk(DiskIs::Full) => says(&format!("node {node} has no room on its disk")),
-        Fault::Disk(_) => says(&format!("a write to the disk of node {node} does not end")),
-        Fault::Pause | Fault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
+        NodeFault::Disk(DiskCondition::Full) => says(&format!("node {node} has no room on its disk")),
+        NodeFault::Disk(_) => says(&format!("a write to the disk of node {node} does not end")),
+        NodeFault::Pause | NodeFault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
             says(&format!("node {node} "))
         }
         _ => true,
@@ -122,16 +122,16 @@ pub(super) fn token_file(dir: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    fn finding(found: &str, remedy: &str) -> Finding {
-        Finding { level: "warn".into(), check: "cluster".into(), found: found.into(), remedy: remedy.into() }
+    fn finding(found: &str, remedy: &str) -> DoctorFinding {
+        DoctorFinding { level: "warn".into(), check: "cluster".into(), found: found.into(), remedy: remedy.into() }
     }
 
     #[test]
     fn the_doctor_is_right_if_it_names_the_node_and_the_trouble_and_no_other_node() {
-        let full = Some((Fault::Disk(DiskIs::Full), 1));
+        let full = Some((NodeFault::Disk(DiskCondition::Full), 1));
         let says = [finding("node n2 has no room on its disk", "make room"), finding("writes stop with one more", "")];
         assert_eq!(judge(full, &says), Ok(()));
-        assert!(judge(Some((Fault::Disk(DiskIs::Full), 2)), &says).is_err() && judge(None, &says).is_err());
+        assert!(judge(Some((NodeFault::Disk(DiskCondition::Full), 2)), &says).is_err() && judge(None, &says).is_err());
         assert!(judge(full, &[]).is_err() && judge(None, &[]).is_ok());
         let recovers = [finding("node n2 has no room on its disk", "make a cluster of one by `twind recover`")];
         assert!(judge(full, &recovers).unwrap_err().contains("a cluster that works"));

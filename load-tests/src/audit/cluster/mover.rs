@@ -16,7 +16,7 @@ use crate::audit::SITE;
 use crate::audit::cluster::register::NUMBER_SITE;
 use crate::audit::ways::ELSEWHERE;
 use crate::cluster::name;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// Longest rest of a site between two moves, in milliseconds.
 const REST_MS_MAX: u64 = 1000;
@@ -32,7 +32,7 @@ const FAR: Duration = Duration::from_millis(20);
 
 /// The moves of an audit.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Moves {
+pub(crate) struct SiteMoveCounts {
     /// Moves of the store that an operator asked for, and that came about.
     pub(crate) asked: u32,
     /// Moves of the store that the rule of nearness made.
@@ -42,14 +42,14 @@ pub(crate) struct Moves {
 }
 
 /// The threads that move sites.
-pub(super) struct Mover {
-    shared: Arc<Shared>,
+pub(super) struct SiteMover {
+    shared: Arc<SiteMoverState>,
     threads: [JoinHandle<u32>; 2],
     is_automatic: bool,
 }
 
-struct Shared {
-    nodes: Vec<Rest>,
+struct SiteMoverState {
+    nodes: Vec<NodeRestClient>,
     stop: AtomicBool,
     /// Times that the store was seen on its way.
     sightings: AtomicU32,
@@ -65,11 +65,11 @@ pub(super) fn lines(nodes: &[SocketAddr]) -> std::io::Result<Vec<TestNetwork>> {
     nodes.iter().map(line).collect()
 }
 
-impl Mover {
+impl SiteMover {
     /// Starts the moves. With `lines` the store is left to the rule of nearness, and another line is the shortest after each move.
-    pub(super) fn start(nodes: &[Rest], seed: u64, lines: Option<Vec<TestNetwork>>) -> Self {
-        let nodes = nodes.iter().map(Rest::anew).collect();
-        let shared = Arc::new(Shared { nodes, stop: AtomicBool::default(), sightings: AtomicU32::default() });
+    pub(super) fn start(nodes: &[NodeRestClient], seed: u64, lines: Option<Vec<TestNetwork>>) -> Self {
+        let nodes = nodes.iter().map(NodeRestClient::anew).collect();
+        let shared = Arc::new(SiteMoverState { nodes, stop: AtomicBool::default(), sightings: AtomicU32::default() });
         let is_automatic = lines.is_some();
         let threads = [(SITE, seed, lines), (NUMBER_SITE, !seed, None)].map(|(site, seed, lines)| {
             let shared = Arc::clone(&shared);
@@ -98,16 +98,16 @@ impl Mover {
     }
 
     /// Ends the moves.
-    pub(super) fn stop(self) -> Moves {
+    pub(super) fn stop(self) -> SiteMoveCounts {
         self.shared.stop.store(true, Ordering::Relaxed);
         // A panic in a thread is shown by its lack of moves.
         let [of_store, of_number] = self.threads.map(|thread| thread.join().unwrap_or_default());
         let (asked, automatic) = if self.is_automatic { (0, of_store) } else { (of_store, 0) };
-        Moves { asked, automatic, of_number }
+        SiteMoveCounts { asked, automatic, of_number }
     }
 }
 
-impl Shared {
+impl SiteMoverState {
     /// The first answer 200 of any node.
     fn ask(&self, method: &Method, path: &str, body: Option<&Value>) -> Option<Value> {
         self.nodes.iter().find_map(|rest| match rest.ask(method.clone(), &format!("/api/v1/{path}"), body, None) {

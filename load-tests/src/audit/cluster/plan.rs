@@ -6,9 +6,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use twin_wires::PartitionKind;
 
-use crate::cli::Plant;
-use crate::cluster::{Fault, name};
-use crate::planted_disk::DiskIs;
+use crate::cli::PlantedBugArg;
+use crate::cluster::{NodeFault, name};
+use crate::planted_disk::DiskCondition;
 
 /// Share of node faults that strike the active one.
 const ACTIVE: f64 = 0.6;
@@ -34,8 +34,8 @@ const HANGS_FOR: Duration = Duration::from_secs(12);
 /// A fault as it is to happen.
 #[derive(Clone, Copy, Debug)]
 #[allow(clippy::struct_excessive_bools, reason = "each is a choice of its own")]
-pub(super) struct Plan {
-    pub(super) fault: Fault,
+pub(super) struct NodeFaultPlan {
+    pub(super) fault: NodeFault,
     /// The node's index.
     pub(super) at: usize,
     /// How long it is away at least.
@@ -50,34 +50,34 @@ pub(super) struct Plan {
     pub(super) asks: bool,
 }
 
-/// Draws faults that the harness plants in its nodes. Their numbers are others than those of [`Plan::draw`], which draws what it did without them.
-pub(super) struct Planted {
+/// Draws faults that the harness plants in its nodes. Their numbers are others than those of [`NodeFaultPlan::draw`], which draws what it did without them.
+pub(super) struct PlantedFaultPicker {
     random: SmallRng,
     /// Only these; empty: any, now and then.
-    only: Vec<Fault>,
+    only: Vec<NodeFault>,
 }
 
-impl Planted {
-    pub(super) fn new(seed: u64, only: &[Fault]) -> Self {
+impl PlantedFaultPicker {
+    pub(super) fn new(seed: u64, only: &[NodeFault]) -> Self {
         Self { random: SmallRng::seed_from_u64(!seed), only: only.to_vec() }
     }
 
     /// The plan as it is, or with a planted fault in its place.
-    pub(super) fn instead_of(&mut self, plan: Plan, active: usize) -> Plan {
+    pub(super) fn instead_of(&mut self, plan: NodeFaultPlan, active: usize) -> NodeFaultPlan {
         let is_planted = self.random.random_bool(PLANTED) || !self.only.is_empty();
-        let faults = if self.only.is_empty() { &Fault::PLANTED[..] } else { &self.only };
+        let faults = if self.only.is_empty() { &NodeFault::PLANTED[..] } else { &self.only };
         let fault = faults[self.random.random_range(0..faults.len())];
         let asks = self.random.random_bool(ASKED);
         if !is_planted {
-            return Plan { asks: asks && matches!(plan.fault, Fault::Pause | Fault::Cut(_)), ..plan };
+            return NodeFaultPlan { asks: asks && matches!(plan.fault, NodeFault::Pause | NodeFault::Cut(_)), ..plan };
         }
         let lasts = match fault {
-            Fault::Disk(DiskIs::Hanging) => HANGS_FOR,
-            Fault::SetBack | Fault::Moved => Duration::ZERO,
+            NodeFault::Disk(DiskCondition::Hanging) => HANGS_FOR,
+            NodeFault::SetBack | NodeFault::Moved => Duration::ZERO,
             _ => PLANTED_FOR,
         };
-        let stops_writes = matches!(fault, Fault::Disk(_) | Fault::Unread);
-        Plan {
+        let stops_writes = matches!(fault, NodeFault::Disk(_) | NodeFault::Unread);
+        NodeFaultPlan {
             fault,
             lasts,
             until_taken_over: stops_writes,
@@ -89,9 +89,9 @@ impl Planted {
     }
 }
 
-impl Plan {
+impl NodeFaultPlan {
     /// Draws the next one, for the active one of so many nodes. The same numbers are drawn whichever node is active.
-    pub(super) fn draw(random: &mut SmallRng, (active, nodes): (usize, usize), plant: Option<Plant>) -> Self {
+    pub(super) fn draw(random: &mut SmallRng, (active, nodes): (usize, usize), plant: Option<PlantedBugArg>) -> Self {
         let strikes_active = random.random_bool(ACTIVE) || plant.is_some();
         let standby = (active + random.random_range(1..nodes)) % nodes;
         let hasty = random.random_bool(HASTY);
@@ -99,11 +99,11 @@ impl Plan {
         let away = Duration::from_millis(random.random_range(AWAY_MS));
         let dead_ms = random.random_range(0..=DEAD_MS_MAX) * if strikes_active { 1 } else { STANDBY_DEAD_TIMES };
         let fault = match plant {
-            Some(Plant::ReadWithoutProof) => Fault::Pause,
-            Some(Plant::AckBeforeCommit) => Fault::Kill,
+            Some(PlantedBugArg::ReadWithoutProof) => NodeFault::Pause,
+            Some(PlantedBugArg::AckBeforeCommit) => NodeFault::Kill,
             None => fault,
         };
-        let killed = fault == Fault::Kill;
+        let killed = fault == NodeFault::Kill;
         let until_taken_over = strikes_active && if killed { !hasty } else { plant.is_some() };
         Self {
             fault,
@@ -118,44 +118,44 @@ impl Plan {
 }
 
 /// As many kills as pauses and as cuts.
-fn draw_fault(random: &mut SmallRng) -> Fault {
+fn draw_fault(random: &mut SmallRng) -> NodeFault {
     let faults = [
-        Fault::Kill,
-        Fault::Pause,
-        Fault::Cut(PartitionKind::BothWays),
-        Fault::Cut(PartitionKind::Deaf),
-        Fault::Cut(PartitionKind::Mute),
+        NodeFault::Kill,
+        NodeFault::Pause,
+        NodeFault::Cut(PartitionKind::BothWays),
+        NodeFault::Cut(PartitionKind::Deaf),
+        NodeFault::Cut(PartitionKind::Mute),
     ];
     faults[[0, 0, 0, 1, 1, 1, 2, 3, 4][random.random_range(0..9)]]
 }
 
 /// A fault of a gateway as it is to happen.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct GatewayPlan {
-    pub(super) fault: Fault,
+pub(super) struct GatewayFaultPlan {
+    pub(super) fault: NodeFault,
     /// The gateway's index.
     pub(super) at: usize,
     /// How long it is away.
     pub(super) lasts: Duration,
 }
 
-impl GatewayPlan {
+impl GatewayFaultPlan {
     /// Draws the next one, of so many gateways.
     pub(super) fn draw(random: &mut SmallRng, gateways: usize) -> Self {
         let (at, fault) = (random.random_range(0..gateways), draw_fault(random));
         let away = Duration::from_millis(random.random_range(AWAY_MS));
         // One that was killed starts again at once.
-        Self { fault, at, lasts: if fault == Fault::Kill { Duration::ZERO } else { away } }
+        Self { fault, at, lasts: if fault == NodeFault::Kill { Duration::ZERO } else { away } }
     }
 }
 
-impl std::fmt::Display for GatewayPlan {
+impl std::fmt::Display for GatewayFaultPlan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "gateway-{} {} for {} ms", self.at, self.fault, self.lasts.as_millis())
     }
 }
 
-impl std::fmt::Display for Plan {
+impl std::fmt::Display for NodeFaultPlan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {} for {} ms", name(self.at), self.fault, self.lasts.as_millis())?;
         if self.until_taken_over { f.write_str(", and until another node has taken over") } else { Ok(()) }
@@ -170,22 +170,22 @@ mod tests {
     fn every_fault_comes_and_the_seed_decides() {
         let draw = |seed| {
             let mut random = SmallRng::seed_from_u64(seed);
-            (0..200).map(|_| Plan::draw(&mut random, (1, 3), None)).collect::<Vec<_>>()
+            (0..200).map(|_| NodeFaultPlan::draw(&mut random, (1, 3), None)).collect::<Vec<_>>()
         };
         let plans = draw(7);
         assert_eq!(format!("{plans:?}"), format!("{:?}", draw(7)));
         for fault in [
-            Fault::Kill,
-            Fault::Pause,
-            Fault::Cut(PartitionKind::BothWays),
-            Fault::Cut(PartitionKind::Deaf),
-            Fault::Cut(PartitionKind::Mute),
+            NodeFault::Kill,
+            NodeFault::Pause,
+            NodeFault::Cut(PartitionKind::BothWays),
+            NodeFault::Cut(PartitionKind::Deaf),
+            NodeFault::Cut(PartitionKind::Mute),
         ] {
             for active in [true, false] {
                 assert!(plans.iter().any(|plan| plan.fault == fault && (plan.at == 1) == active), "{fault:?}");
             }
             let mut random = SmallRng::seed_from_u64(7);
-            assert!((0..200).any(|_| GatewayPlan::draw(&mut random, 3).fault == fault), "{fault:?}");
+            assert!((0..200).any(|_| GatewayFaultPlan::draw(&mut random, 3).fault == fault), "{fault:?}");
         }
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::cluster::name;
-use crate::rest::Rest;
+use crate::rest::NodeRestClient;
 
 /// The site of the twin. Not `default`, which never moves.
 pub(super) const NUMBER_SITE: &str = "number";
@@ -28,7 +28,7 @@ const FINDINGS_MAX: usize = 10;
 
 /// The results of the reads.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reads {
+pub(crate) struct StaleReadCounts {
     /// Answers with a number, by node.
     pub(crate) answered: Vec<u64>,
     /// Of them, those with an old one.
@@ -37,27 +37,27 @@ pub(crate) struct Reads {
 }
 
 /// The clients.
-pub(super) struct Register {
-    shared: Arc<Shared>,
-    nodes: Vec<Rest>,
+pub(super) struct StaleReadChecker {
+    shared: Arc<ReadCheckerState>,
+    nodes: Vec<NodeRestClient>,
     clients: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct ReadCheckerState {
     begun: Instant,
     stop: AtomicBool,
     /// The highest number that was acknowledged or read.
     known: AtomicU64,
-    reads: Mutex<Reads>,
+    reads: Mutex<StaleReadCounts>,
 }
 
-impl Register {
+impl StaleReadChecker {
     /// Makes the twin, and starts a client for each node. `begun`: where the audit's time is 0.
-    pub(super) fn start(nodes: &[Rest], begun: Instant) -> anyhow::Result<Self> {
+    pub(super) fn start(nodes: &[NodeRestClient], begun: Instant) -> anyhow::Result<Self> {
         nodes[0].open_site(NUMBER_SITE)?;
         nodes[0].insist(&Method::PUT, TWIN, |_| Some(json!({"site": NUMBER_SITE, "desired": {"number": 0}})))?;
-        let reads = Reads { answered: vec![0; nodes.len()], ..Reads::default() };
-        let shared = Arc::new(Shared {
+        let reads = StaleReadCounts { answered: vec![0; nodes.len()], ..StaleReadCounts::default() };
+        let shared = Arc::new(ReadCheckerState {
             begun,
             stop: AtomicBool::default(),
             known: AtomicU64::default(),
@@ -94,7 +94,7 @@ impl Register {
     }
 
     /// Ends the clients.
-    pub(super) fn stop(self) -> Reads {
+    pub(super) fn stop(self) -> StaleReadCounts {
         self.shared.stop.store(true, Ordering::Relaxed);
         for client in self.clients {
             // A panic in it is shown by its lack of reads.
@@ -104,9 +104,9 @@ impl Register {
     }
 }
 
-impl Shared {
+impl ReadCheckerState {
     /// Number and etag, if the node answers with them.
-    fn read(&self, rest: &Rest, at: usize) -> Option<(u64, String)> {
+    fn read(&self, rest: &NodeRestClient, at: usize) -> Option<(u64, String)> {
         let known = self.known.load(Ordering::SeqCst);
         let asked = self.begun.elapsed();
         let (status, twin) = rest.ask(Method::GET, TWIN, None, None).ok()?;
@@ -119,7 +119,7 @@ impl Shared {
         Some((number, twin["etag"].as_str()?.to_owned()))
     }
 
-    fn write(&self, rest: &Rest, number: u64, etag: &str) {
+    fn write(&self, rest: &NodeRestClient, number: u64, etag: &str) {
         let body = json!({ "desired": { "number": number } });
         if let Ok((200, _)) = rest.ask(Method::PATCH, TWIN, Some(&body), Some(etag)) {
             self.known.fetch_max(number, Ordering::SeqCst);
@@ -127,7 +127,7 @@ impl Shared {
     }
 }
 
-impl Reads {
+impl StaleReadCounts {
     fn answered(&mut self, at: usize, number: u64, known: u64, asked: Duration, answered: Duration) {
         self.answered[at] += 1;
         if number < known {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn only_a_number_below_what_was_known_before_is_stale() {
-        let mut reads = Reads { answered: vec![0; 2], ..Reads::default() };
+        let mut reads = StaleReadCounts { answered: vec![0; 2], ..StaleReadCounts::default() };
         for (at, number) in [(0, 7), (1, 8), (1, 6)] {
             reads.answered(at, number, 7, Duration::ZERO, Duration::ZERO);
         }

@@ -12,24 +12,24 @@ use rand::{RngExt as _, SeedableRng as _};
 use twin_wires::TestNetwork;
 
 use crate::audit::SITE;
-use crate::audit::cluster::doctor::{Doctor, token_file};
-use crate::audit::cluster::mover::{Mover, lines};
-use crate::audit::cluster::plan::{GatewayPlan, Plan, Planted};
-use crate::audit::cluster::register::Register;
-use crate::audit::cluster::takeover::Takeover;
+use crate::audit::cluster::doctor::{DoctorChecker, token_file};
+use crate::audit::cluster::mover::{SiteMover, lines};
+use crate::audit::cluster::plan::{GatewayFaultPlan, NodeFaultPlan, PlantedFaultPicker};
+use crate::audit::cluster::register::StaleReadChecker;
+use crate::audit::cluster::takeover::ObservedTakeover;
 use crate::audit::cluster::verdict::ClusterVerdict;
-use crate::audit::gateways::Gateways;
+use crate::audit::gateways::GatewayProcesses;
 use crate::audit::progress::progress_bar;
 use crate::audit::run::{LOOK_INTERVAL, PAUSE_MS_MAX};
-use crate::audit::verdict::Verdict;
-use crate::audit::watch::Watch;
-use crate::audit::ways::{ELSEWHERE, Elsewhere};
-use crate::cli::{AuditArgs, Plant, Who};
+use crate::audit::verdict::AuditVerdict;
+use crate::audit::watch::TwinObservers;
+use crate::audit::ways::{BlackholePorts, ELSEWHERE};
+use crate::cli::{AuditArgs, KillTarget, PlantedBugArg};
 use crate::cluster::cells::operator::add_cells_up_to;
-use crate::cluster::{AGREE_TIMEOUT, Fault, Members};
-use crate::measure::Ticker;
+use crate::cluster::{AGREE_TIMEOUT, ClusterNodes, NodeFault};
+use crate::measure::MachineStallDetector;
 use crate::node_process::NodeSpec;
-use crate::planted_disk::DiskIs;
+use crate::planted_disk::DiskCondition;
 
 /// Before a paused node wakes, reads are sent to it: this long, so that they are there.
 const KNOCK: Duration = Duration::from_millis(200);
@@ -40,57 +40,57 @@ const IN_AUTOMATIC_MOVE: f64 = 0.25;
 /// The timeline of events, in the run's directory.
 const EVENTS_FILE: &str = "events.log";
 
-struct Audit<'a> {
+struct ClusterAudit<'a> {
     args: &'a AuditArgs,
     random: SmallRng,
     begun: Instant,
     events: File,
-    members: Members,
-    gateways: Gateways,
-    register: Register,
+    members: ClusterNodes,
+    gateways: GatewayProcesses,
+    register: StaleReadChecker,
     /// `None` with one cell.
-    mover: Option<Mover>,
-    watch: Watch,
-    ticker: Ticker,
+    mover: Option<SiteMover>,
+    watch: TwinObservers,
+    ticker: MachineStallDetector,
     bar: ProgressBar,
     verdict: ClusterVerdict,
     /// Nothing is left of the last fault.
     recovered: bool,
-    planted: Planted,
+    planted: PlantedFaultPicker,
     /// The fault of a gateway that is not back yet, and the time when it will be.
-    away: Option<(GatewayPlan, Instant)>,
+    away: Option<(GatewayFaultPlan, Instant)>,
 }
 
 /// Audits a cluster with its files in `dir`.
-pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Verdict> {
+pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<AuditVerdict> {
     let mut founder = NodeSpec::new(None, dir.join("n1"));
     founder.plant = args.plant;
     founder.member.advertise = Some(ELSEWHERE);
-    let mut members = Members::start(founder, Some(TestNetwork::new()?))?;
+    let mut members = ClusterNodes::start(founder, Some(TestNetwork::new()?))?;
     members.grow_to(args.nodes as usize)?;
     add_cells_up_to(&members, args.cells as usize)?;
     let rests = members.rests();
     rests[0].open_site(SITE)?;
     let nodes = members.quic_addrs();
     let lines = args.auto.then(|| lines(&nodes)).transpose()?;
-    let _elsewhere = Elsewhere::keep(if args.auto { &[] } else { &nodes })?;
-    let gateways = Gateways::start_apart(&rests[0], dir, &nodes, args.gateways, args.kind())?;
-    let doctor = Doctor::new(members.urls(), token_file(dir))?;
+    let _elsewhere = BlackholePorts::keep(if args.auto { &[] } else { &nodes })?;
+    let gateways = GatewayProcesses::start_apart(&rests[0], dir, &nodes, args.gateways, args.kind())?;
+    let doctor = DoctorChecker::new(members.urls(), token_file(dir))?;
     let begun = Instant::now();
-    let mut audit = Audit {
+    let mut audit = ClusterAudit {
         args,
         random: SmallRng::seed_from_u64(seed),
         begun,
         events: File::create(dir.join(EVENTS_FILE))?,
         gateways,
-        register: Register::start(rests, begun)?,
-        mover: (args.cells > 1).then(|| Mover::start(rests, seed, lines)),
-        watch: Watch::start(rests),
-        ticker: Ticker::begin(),
+        register: StaleReadChecker::start(rests, begun)?,
+        mover: (args.cells > 1).then(|| SiteMover::start(rests, seed, lines)),
+        watch: TwinObservers::start(rests),
+        ticker: MachineStallDetector::begin(),
         members,
         bar: progress_bar(args.kills),
         verdict: ClusterVerdict { doctor, ..ClusterVerdict::default() },
-        planted: Planted::new(seed, &args.fault),
+        planted: PlantedFaultPicker::new(seed, &args.fault),
         recovered: true,
         away: None,
     };
@@ -104,7 +104,7 @@ pub(crate) fn run(args: &AuditArgs, seed: u64, dir: &Path) -> anyhow::Result<Ver
     audit.finish()
 }
 
-impl Audit<'_> {
+impl ClusterAudit<'_> {
     /// After a while, lets something happen to a node, a gateway, or both.
     fn disturb(&mut self) -> anyhow::Result<()> {
         let pause_ms = match self.args.seconds {
@@ -118,13 +118,15 @@ impl Audit<'_> {
             self.until_store_moves()?;
         }
         let (node, gateway) = match self.args.who {
-            Who::Node => (true, false),
-            Who::Gateway => (false, true),
-            Who::Both => [(true, false), (true, false), (false, true), (true, true)][self.random.random_range(0..4)],
+            KillTarget::Node => (true, false),
+            KillTarget::Gateway => (false, true),
+            KillTarget::Both => {
+                [(true, false), (true, false), (false, true), (true, true)][self.random.random_range(0..4)]
+            }
         };
         if gateway {
             self.gateway_is_back()?;
-            let plan = GatewayPlan::draw(&mut self.random, self.gateways.count());
+            let plan = GatewayFaultPlan::draw(&mut self.random, self.gateways.count());
             self.log(&plan.to_string())?;
             self.gateways.strike(plan.at, plan.fault)?;
             self.verdict.count(plan.fault);
@@ -140,7 +142,7 @@ impl Audit<'_> {
     /// Waits until the store is on its way, or for a while.
     fn until_store_moves(&mut self) -> anyhow::Result<()> {
         self.recover()?;
-        let sightings = |audit: &Self| audit.mover.as_ref().map(Mover::sightings);
+        let sightings = |audit: &Self| audit.mover.as_ref().map(SiteMover::sightings);
         let (before, begun) = (sightings(self), Instant::now());
         while sightings(self) == before && begun.elapsed() < AUTOMATIC_MOVE_WAIT {
             std::thread::sleep(LOOK_INTERVAL);
@@ -150,7 +152,7 @@ impl Audit<'_> {
 
     /// The node that most faults strike: the active one, and with several cells as often the leader of the store's cell.
     fn victim(&mut self) -> anyhow::Result<usize> {
-        let of_store = self.mover.as_ref().filter(|_| self.random.random_bool(0.5)).and_then(Mover::leader);
+        let of_store = self.mover.as_ref().filter(|_| self.random.random_bool(0.5)).and_then(SiteMover::leader);
         of_store.map_or_else(|| self.members.active(), Ok)
     }
 
@@ -173,7 +175,7 @@ impl Audit<'_> {
 
     fn strike(&mut self, gateway_too: bool) -> anyhow::Result<()> {
         let active = self.victim()?;
-        let plan = Plan::draw(&mut self.random, (active, self.args.nodes as usize), self.args.plant);
+        let plan = NodeFaultPlan::draw(&mut self.random, (active, self.args.nodes as usize), self.args.plant);
         let plan = if self.args.plant.is_none() && self.mover.is_none() {
             self.planted.instead_of(plan, active)
         } else {
@@ -183,15 +185,15 @@ impl Audit<'_> {
         if plan.asks && !self.recovered {
             self.recover()?;
         }
-        let Plan { fault, at, .. } = plan;
+        let NodeFaultPlan { fault, at, .. } = plan;
         self.log(&plan.to_string())?;
         self.members.strike(at, fault)?;
-        let mut takeover = Takeover::begin();
+        let mut takeover = ObservedTakeover::begin();
         let ends = Instant::now() + plan.lasts;
         // Where reads lack their proof, an old answer shows only once there is a new one.
-        let waits_for_number = self.args.plant == Some(Plant::ReadWithoutProof);
+        let waits_for_number = self.args.plant == Some(PlantedBugArg::ReadWithoutProof);
         let mut old_number = None;
-        let is_due = |register: &Register, acks: &[u64]| {
+        let is_due = |register: &StaleReadChecker, acks: &[u64]| {
             takeover.look(acks);
             let is_taken_over = takeover.is_over()
                 && (!waits_for_number || register.known() > *old_number.get_or_insert_with(|| register.known()));
@@ -201,25 +203,25 @@ impl Audit<'_> {
         if plan.asks && (at != active || takeover.is_over()) {
             self.verdict.doctor.ask(Some((fault, at)))?;
         }
-        if fault == Fault::Pause {
+        if fault == NodeFault::Pause {
             self.register.knock(at);
             std::thread::sleep(KNOCK);
         }
         self.log("  it is back")?;
         self.members.restore(at, fault)?;
         if plan.measured && self.recovered && !gateway_too {
-            let is_over = |_: &Register, acks: &[u64]| {
+            let is_over = |_: &StaleReadChecker, acks: &[u64]| {
                 takeover.look(acks);
                 takeover.is_over()
             };
             self.wait("every gateway is acknowledged again", is_over, AGREE_TIMEOUT)?;
             let of_its_kind = match fault {
-                Fault::Kill => &mut self.verdict.killed,
-                Fault::Pause => &mut self.verdict.paused,
-                Fault::Disk(DiskIs::Full) => &mut self.verdict.full,
-                Fault::Disk(_) => &mut self.verdict.hanging,
-                Fault::Unread => &mut self.verdict.unread,
-                Fault::Cut(_) | Fault::SetBack | Fault::Moved => &mut self.verdict.cut_off,
+                NodeFault::Kill => &mut self.verdict.killed,
+                NodeFault::Pause => &mut self.verdict.paused,
+                NodeFault::Disk(DiskCondition::Full) => &mut self.verdict.full,
+                NodeFault::Disk(_) => &mut self.verdict.hanging,
+                NodeFault::Unread => &mut self.verdict.unread,
+                NodeFault::Cut(_) | NodeFault::SetBack | NodeFault::Moved => &mut self.verdict.cut_off,
             };
             of_its_kind.add(&takeover, |from, to| self.ticker.stood_still(from, to));
         }
@@ -228,7 +230,7 @@ impl Audit<'_> {
             return Ok(());
         }
         self.recover()?;
-        if Fault::PLANTED.contains(&fault) { self.verdict.doctor.ask(None) } else { Ok(()) }
+        if NodeFault::PLANTED.contains(&fault) { self.verdict.doctor.ask(None) } else { Ok(()) }
     }
 
     /// Waits until nothing is left of the last fault.
@@ -243,7 +245,7 @@ impl Audit<'_> {
     /// Waits until each gateway was acknowledged something new.
     fn acks_flow(&mut self) -> anyhow::Result<()> {
         let before = self.gateways.acks()?;
-        let flow = |_: &Register, acks: &[u64]| acks.iter().zip(&before).all(|(now, before)| now > before);
+        let flow = |_: &StaleReadChecker, acks: &[u64]| acks.iter().zip(&before).all(|(now, before)| now > before);
         self.wait("every gateway is acknowledged something new", flow, AGREE_TIMEOUT)
     }
 
@@ -251,7 +253,7 @@ impl Audit<'_> {
     fn wait(
         &mut self,
         what: &str,
-        mut is_so: impl FnMut(&Register, &[u64]) -> bool,
+        mut is_so: impl FnMut(&StaleReadChecker, &[u64]) -> bool,
         timeout: Duration,
     ) -> anyhow::Result<()> {
         let deadline = Instant::now() + timeout;
@@ -274,9 +276,9 @@ impl Audit<'_> {
     }
 
     /// Lets everything drain and counts.
-    fn finish(mut self) -> anyhow::Result<Verdict> {
-        let mut verdict = Verdict { kills: self.args.kills, ..Verdict::default() };
-        self.verdict.moves = self.mover.map(Mover::stop);
+    fn finish(mut self) -> anyhow::Result<AuditVerdict> {
+        let mut verdict = AuditVerdict { kills: self.args.kills, ..AuditVerdict::default() };
+        self.verdict.moves = self.mover.map(SiteMover::stop);
         self.gateways.drain(&mut verdict)?;
         self.verdict.reads = self.register.stop();
         // What was only in memory does not count.

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::measure::Spread;
+use crate::measure::MedianWithRange;
 
 /// After this time the old active node's answers are in the journals, and no other node leads yet: followers wait 600 ms for a leader.
 const SETTLED_AFTER: Duration = Duration::from_millis(300);
 
 /// A takeover, as the gateways saw it.
-pub(super) struct Takeover {
+pub(super) struct ObservedTakeover {
     ended_at: Instant,
     /// Acknowledgements of each gateway from before.
     before: Vec<u64>,
@@ -16,7 +16,7 @@ pub(super) struct Takeover {
     last: Option<Duration>,
 }
 
-impl Takeover {
+impl ObservedTakeover {
     /// The active node ended now.
     pub(super) fn begin() -> Self {
         Self { ended_at: Instant::now(), before: Vec::new(), first: None, last: None }
@@ -49,16 +49,16 @@ impl Takeover {
 
 /// Takeovers of one kind: seconds until the first write was acknowledged, and from there until the last gateway's was.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Takeovers {
+pub(crate) struct TakeoverDurations {
     first_s: Vec<f64>,
     last_s: Vec<f64>,
     /// Longest time within each that the machine itself stood still.
     still: Vec<Duration>,
 }
 
-impl Takeovers {
+impl TakeoverDurations {
     /// `stood_still` says how long the machine did so within a stretch.
-    pub(super) fn add(&mut self, takeover: &Takeover, stood_still: impl FnOnce(Instant, Instant) -> Duration) {
+    pub(super) fn add(&mut self, takeover: &ObservedTakeover, stood_still: impl FnOnce(Instant, Instant) -> Duration) {
         if let (Some(first), Some(last)) = (takeover.first, takeover.last) {
             self.first_s.push(first.as_secs_f64());
             self.last_s.push(last.saturating_sub(first).as_secs_f64());
@@ -70,12 +70,12 @@ impl Takeovers {
         self.first_s.len()
     }
 
-    pub(crate) fn first_s(&self) -> Spread {
-        Spread::of(self.first_s.iter().copied())
+    pub(crate) fn first_s(&self) -> MedianWithRange {
+        MedianWithRange::of(self.first_s.iter().copied())
     }
 
-    pub(crate) fn last_s(&self) -> Spread {
-        Spread::of(self.last_s.iter().copied())
+    pub(crate) fn last_s(&self) -> MedianWithRange {
+        MedianWithRange::of(self.last_s.iter().copied())
     }
 
     /// A remark on the times at which the machine itself stalled; empty if it never did.
@@ -96,13 +96,13 @@ mod tests {
 
     #[test]
     fn a_takeover_ends_with_the_last_gateway_and_late_notes_of_the_old_node_do_not_count() {
-        let mut takeover = Takeover::begin();
+        let mut takeover = ObservedTakeover::begin();
         for (ms, acks) in [(0, [5, 5]), (200, [6, 5]), (1500, [6, 5]), (1600, [6, 9]), (1900, [7, 9]), (2500, [8, 10])]
         {
             assert_eq!(takeover.is_over(), ms > 1900);
             takeover.look_after(Duration::from_millis(ms), &acks);
         }
-        let mut takeovers = Takeovers::default();
+        let mut takeovers = TakeoverDurations::default();
         takeovers.add(&takeover, |from, to| (to - from).saturating_sub(Duration::from_millis(1900)));
         assert_eq!((takeovers.first_s().median, takeovers.last_s().median), (1.6, 0.3));
         assert_eq!(takeovers.disturbed(), "");

@@ -2,37 +2,37 @@
 
 use std::fmt;
 
-use crate::audit::cluster::doctor::Doctor;
-use crate::audit::cluster::mover::Moves;
-use crate::audit::cluster::register::Reads;
-use crate::audit::cluster::takeover::Takeovers;
-use crate::cluster::Fault;
+use crate::audit::cluster::doctor::DoctorChecker;
+use crate::audit::cluster::mover::SiteMoveCounts;
+use crate::audit::cluster::register::StaleReadCounts;
+use crate::audit::cluster::takeover::TakeoverDurations;
+use crate::cluster::NodeFault;
 
 /// Reads, and takeovers by what had happened to the active node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterVerdict {
-    pub(crate) reads: Reads,
-    pub(crate) killed: Takeovers,
-    pub(crate) paused: Takeovers,
-    pub(crate) cut_off: Takeovers,
+    pub(crate) reads: StaleReadCounts,
+    pub(crate) killed: TakeoverDurations,
+    pub(crate) paused: TakeoverDurations,
+    pub(crate) cut_off: TakeoverDurations,
     /// By how its disk or its log was.
-    pub(crate) full: Takeovers,
-    pub(crate) hanging: Takeovers,
-    pub(crate) unread: Takeovers,
+    pub(crate) full: TakeoverDurations,
+    pub(crate) hanging: TakeoverDurations,
+    pub(crate) unread: TakeoverDurations,
     /// Advice that operators got meanwhile.
-    pub(crate) doctor: Doctor,
+    pub(crate) doctor: DoctorChecker,
     /// Number of times that gateways were killed, paused and cut off.
     pub(crate) gateways: [u32; 3],
     /// Moves of sites; `None` with one cell.
-    pub(crate) moves: Option<Moves>,
+    pub(crate) moves: Option<SiteMoveCounts>,
 }
 
 impl ClusterVerdict {
     /// Counts what happened to a gateway.
-    pub(super) fn count(&mut self, fault: Fault) {
+    pub(super) fn count(&mut self, fault: NodeFault) {
         let at = match fault {
-            Fault::Kill => 0,
-            Fault::Pause => 1,
+            NodeFault::Kill => 0,
+            NodeFault::Pause => 1,
             // Gateways know no other fault.
             _ => 2,
         };
@@ -64,13 +64,13 @@ impl fmt::Display for ClusterVerdict {
         }
         let [killed, paused, cut_off] = self.gateways;
         writeln!(f, "gateways were killed {killed}, paused {paused} and cut off {cut_off} times")?;
-        if let Some(Moves { asked, automatic, of_number }) = self.moves {
+        if let Some(SiteMoveCounts { asked, automatic, of_number }) = self.moves {
             writeln!(
                 f,
                 "the store moved {asked} times as asked and {automatic} times by itself, the number {of_number} times"
             )?;
         }
-        let Doctor { asked, wrong, findings, .. } = &self.doctor;
+        let DoctorChecker { asked, wrong, findings, .. } = &self.doctor;
         let mark = if *wrong == 0 { "" } else { "  <-- VIOLATED" };
         writeln!(f, "the doctor was asked {asked} times, and was wrong {wrong} times{mark}")?;
         for finding in self.reads.findings.iter().chain(findings) {

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::cluster::args::StoreArgs;
 
 #[derive(Debug, Args)]
-pub(crate) struct RepeatedArgs {
+pub(crate) struct RepeatedRunArgs {
     /// How often it happens
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) times: u32,
@@ -26,7 +26,7 @@ pub(crate) struct CellLoadArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NearestArgs {
+pub(crate) struct NearestCellArgs {
     /// Stores, which come one after the other
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) stores: u32,

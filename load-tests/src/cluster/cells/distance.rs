@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde_json::json;
 use twin_wires::TestNetwork;
 
-use super::lines::{FRONT, StoreLines, round_trip};
+use super::lines::{DelayedStoreLinks, FRONT, round_trip};
 use super::operator::{add_cells, place, settled};
-use crate::cluster::Members;
+use crate::cluster::ClusterNodes;
 use crate::cluster::args::StoreArgs;
 use crate::cluster::store::begin;
-use crate::output::{Figure, Target, print_table};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 use crate::stage::SITE;
 
 const COMMAND: &str = "cell-distance";
@@ -25,11 +25,11 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<bool> {
     bench.doing("starting three nodes with three cells");
     let (mut founder, between_nodes) = (bench.node()?, TestNetwork::new()?);
     founder.member.advertise = Some(FRONT);
-    let members = Members::start(founder, Some(between_nodes.clone()))?;
+    let members = ClusterNodes::start(founder, Some(between_nodes.clone()))?;
     let cells = add_cells(&members)?;
     let (near, far) = (&cells[0], &cells[1]);
     place(&members, SITE, json!({ "cell": far }))?;
-    let lines = StoreLines::to(&members)?;
+    let lines = DelayedStoreLinks::to(&members)?;
     lines.set(&[FAR_MS, 0, FAR_MS]);
     between_nodes.set_weather(round_trip(FAR_MS));
     let mut store = lines.open_store(&mut bench, &members, SITE)?;
@@ -47,12 +47,15 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<bool> {
 
     let calls = store.close(&mut bench, COMMAND, &members.rests()[0])?;
     let median_ms = |(from, to)| calls.latencies(from, to).ms(0.5);
-    let figure = |how: &str, stretch| Figure::once(COMMAND, format!("median ack, {how}"), "ms", median_ms(stretch));
+    let figure =
+        |how: &str, stretch| MeasuredFigure::once(COMMAND, format!("median ack, {how}"), "ms", median_ms(stretch));
     let afar = [median_ms(from_afar)];
     bench.figures.extend([
         figure("led from afar", from_afar),
-        figure("led from beside the store", from_beside).target(Target::AtMost(45.0)).share_of("from afar", &afar),
-        figure("with two voters beside it", with_voter).target(Target::AtMost(5.0)).share_of("from afar", &afar),
+        figure("led from beside the store", from_beside)
+            .target(FigureTarget::AtMost(45.0))
+            .share_of("from afar", &afar),
+        figure("with two voters beside it", with_voter).target(FigureTarget::AtMost(5.0)).share_of("from afar", &afar),
     ]);
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.json.as_deref())

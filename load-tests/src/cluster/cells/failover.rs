@@ -5,20 +5,20 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use serde_json::json;
 
-use super::args::RepeatedArgs;
+use super::args::RepeatedRunArgs;
 use super::operator::{add_cells, leader, place, start};
-use crate::cluster::runs::Runs;
-use crate::cluster::store::{CALM, Store, begin, gateways};
-use crate::cluster::{AGREE_TIMEOUT, Fault, Members, NODES};
+use crate::cluster::runs::RepeatedRunFigures;
+use crate::cluster::store::{CALM, ReportingStore, begin, gateways};
+use crate::cluster::{AGREE_TIMEOUT, ClusterNodes, NODES, NodeFault};
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target, print_table};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 const COMMAND: &str = "cell-failover";
 /// Stretch that is looked at before each kill: about as long as a failover.
 const BEFORE: Duration = Duration::from_secs(2);
 
 /// Measures, prints and writes; `false`: a target is missed.
-pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &RepeatedRunArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting three nodes with three cells");
     let mut members = start(bench.node()?, NODES)?;
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
     let mut open = |site: &str, cell: &str| {
         place(&members, site, json!({ "cell": cell }))?;
         let fleet = gateways(&mut bench, &members, site)?;
-        Store::of_fleet(&bench, site, fleet, f64::from(args.rate))
+        ReportingStore::of_fleet(&bench, site, fleet, f64::from(args.rate))
     };
     let (mut own, other) = (open("own", &cells[0])?, open("other", &cells[1])?);
     let (mut kills, mut still_ms) = (Vec::new(), Vec::new());
@@ -36,35 +36,35 @@ pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
         std::thread::sleep(CALM);
         let before = Instant::now();
         std::thread::sleep(BEFORE);
-        members.strike(killed, Fault::Kill)?;
+        members.strike(killed, NodeFault::Kill)?;
         let from = Instant::now();
         let (first, to) = own.load.acked_since(from)?;
         still_ms.push(own.ticker.stood_still(from, to).as_secs_f64() * 1e3);
         kills.push((before, from, first, to));
-        members.restore(killed, Fault::Kill)?;
+        members.restore(killed, NodeFault::Kill)?;
         members.wait_until_whole()?;
     }
     own.close(&mut bench, COMMAND, &members.rests()[0])?;
     let calls = other.close(&mut bench, COMMAND, &members.rests()[0])?;
-    let runs = Runs { command: COMMAND, still_ms };
+    let runs = RepeatedRunFigures { command: COMMAND, still_ms };
     let waits = kills.iter().map(|(_, from, first, _)| (*first - *from).as_secs_f64()).collect();
     bench.figures.extend(runs.figures(
         "from the kill to the first acked write of the cell's store",
         "s",
         waits,
-        Target::AtMost(2.0),
+        FigureTarget::AtMost(2.0),
     ));
     let before: Vec<f64> = kills.iter().map(|(before, from, ..)| calls.latencies(*before, *from).ms(1.0)).collect();
     let meanwhile: Vec<f64> = kills.iter().map(|(_, from, _, to)| calls.longest_ms(*from, *to)).collect();
-    let slower = Figure::new(
+    let slower = MeasuredFigure::new(
         COMMAND,
         "longest write of another cell's store meanwhile / before",
         "x",
         ratios(&meanwhile, &before),
     );
-    bench.figures.push(slower.varying().target(Target::AtMost(2.0)));
+    bench.figures.push(slower.varying().target(FigureTarget::AtMost(2.0)));
     bench.figures.extend([
-        Figure::new(COMMAND, "longest write of that store meanwhile", "ms", meanwhile).varying(),
+        MeasuredFigure::new(COMMAND, "longest write of that store meanwhile", "ms", meanwhile).varying(),
         runs.still(),
     ]);
     bench.show(|bench| print_table(&bench.figures));
@@ -72,7 +72,7 @@ pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
 }
 
 /// The leader of the first of the cells, once another node leads the second.
-fn leader_of_one_alone(members: &mut Members, cells: &[String]) -> anyhow::Result<usize> {
+fn leader_of_one_alone(members: &mut ClusterNodes, cells: &[String]) -> anyhow::Result<usize> {
     let begun = Instant::now();
     loop {
         let at = leader(members, &cells[0])?;
@@ -81,9 +81,9 @@ fn leader_of_one_alone(members: &mut Members, cells: &[String]) -> anyhow::Resul
         }
         ensure!(begun.elapsed() < AGREE_TIMEOUT, "one node keeps leading both cells");
         // A drain would give both leads to the same successor; elections part them sooner or later.
-        members.strike(at, Fault::Kill)?;
+        members.strike(at, NodeFault::Kill)?;
         std::thread::sleep(CALM);
-        members.restore(at, Fault::Kill)?;
+        members.restore(at, NodeFault::Kill)?;
         members.wait_until_whole()?;
     }
 }

@@ -6,9 +6,9 @@ use super::operator::{add_cells, start};
 use crate::cluster::NODES;
 use crate::cluster::args::StoreArgs;
 use crate::cluster::store::begin;
-use crate::measure::CpuWatch;
+use crate::measure::CpuTimeMeter;
 use crate::measure::procfs::resident_bytes;
-use crate::output::{Figure, Target, print_table};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 const COMMAND: &str = "cell-idle";
 /// Quiet before the nodes are looked at.
@@ -25,7 +25,7 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<bool> {
     bench.doing("nothing");
     std::thread::sleep(SETTLE);
     let pids = [one.pids(0), several.pids(0)].concat();
-    let watch = CpuWatch::begin(&pids)?;
+    let watch = CpuTimeMeter::begin(&pids)?;
     std::thread::sleep(LOOK);
     let used = watch.end()?;
     let percents: Vec<f64> = used.pids_s.iter().map(|seconds| seconds / used.lasted_s * 100.0).collect();
@@ -35,8 +35,14 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<bool> {
         let [with_one, with_several] = [&of_nodes[..NODES], &of_nodes[NODES..]].map(|nodes| nodes.iter().sum::<f64>());
         let of_cell = (with_several - with_one) / (NODES * cells) as f64;
         bench.figures.extend([
-            Figure::once(COMMAND, format!("{what} of a node with one cell, mean"), unit, with_one / NODES as f64),
-            Figure::once(COMMAND, format!("{what} for each further cell"), unit, of_cell).target(Target::AtMost(goal)),
+            MeasuredFigure::once(
+                COMMAND,
+                format!("{what} of a node with one cell, mean"),
+                unit,
+                with_one / NODES as f64,
+            ),
+            MeasuredFigure::once(COMMAND, format!("{what} for each further cell"), unit, of_cell)
+                .target(FigureTarget::AtMost(goal)),
         ]);
     }
     bench.show(|bench| print_table(&bench.figures));

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use twin_wires::{NetworkImpairment, TestNetwork};
 
-use crate::bench::Bench;
-use crate::cluster::Members;
-use crate::cluster::store::Store;
-use crate::document::Documents;
+use crate::bench::BenchmarkContext;
+use crate::cluster::ClusterNodes;
+use crate::cluster::store::ReportingStore;
+use crate::document::ReportDocuments;
 use crate::plan::DOCUMENT_BYTES;
 use crate::stage::open_fleet_of_site;
 
@@ -18,7 +18,7 @@ pub(super) const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 const RATE: f64 = 50.0;
 
 /// One line to each node.
-pub(super) struct StoreLines {
+pub(super) struct DelayedStoreLinks {
     wires: Vec<TestNetwork>,
     /// The addresses that gateways connect to, separated by commas.
     fronts: String,
@@ -29,9 +29,9 @@ pub(super) fn round_trip(ms: u32) -> NetworkImpairment {
     NetworkImpairment { delay: Duration::from_millis(u64::from(ms)) / 2, lost_every: None }
 }
 
-impl StoreLines {
+impl DelayedStoreLinks {
     /// Lays lines without a delay to nodes that advertise [`FRONT`].
-    pub(super) fn to(members: &Members) -> anyhow::Result<Self> {
+    pub(super) fn to(members: &ClusterNodes) -> anyhow::Result<Self> {
         let (mut wires, mut fronts) = (Vec::new(), Vec::new());
         for node in members.quic_addrs() {
             let wire = TestNetwork::new()?;
@@ -47,10 +47,15 @@ impl StoreLines {
     }
 
     /// Opens a store of one gateway that reports over these lines.
-    pub(super) fn open_store(&self, bench: &mut Bench, members: &Members, site: &str) -> anyhow::Result<Store> {
-        let (documents, size) = (Documents::prepare(DOCUMENT_BYTES)?, (1, bench.plan.hot_per_gateway));
+    pub(super) fn open_store(
+        &self,
+        bench: &mut BenchmarkContext,
+        members: &ClusterNodes,
+        site: &str,
+    ) -> anyhow::Result<ReportingStore> {
+        let (documents, size) = (ReportDocuments::prepare(DOCUMENT_BYTES)?, (1, bench.plan.hot_per_gateway));
         let fleet =
             open_fleet_of_site(bench, (&members.rests()[0], site), self.fronts.clone(), size, &documents, false)?;
-        Store::of_fleet(bench, site, fleet, RATE)
+        ReportingStore::of_fleet(bench, site, fleet, RATE)
     }
 }

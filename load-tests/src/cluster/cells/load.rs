@@ -5,14 +5,14 @@ use serde_json::json;
 
 use super::args::CellLoadArgs;
 use super::operator::{add_cells, place, start};
-use crate::bench::Bench;
-use crate::cluster::Members;
+use crate::bench::BenchmarkContext;
+use crate::cluster::ClusterNodes;
 use crate::cluster::store::begin;
-use crate::document::Documents;
-use crate::fleet::{By, Fleet};
-use crate::measure::{CpuWatch, closed_loop};
+use crate::document::ReportDocuments;
+use crate::fleet::{GatewayFleet, ReportStyle};
+use crate::measure::{CpuTimeMeter, closed_loop};
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target, print_table};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 use crate::plan::{BATCH, DOCUMENT_BYTES, GATEWAYS};
 use crate::stage::open_fleet_of_site;
 
@@ -21,16 +21,16 @@ const COMMAND: &str = "cell-load";
 const REPEATS: usize = 3;
 
 /// A cluster with a store for each node but the first.
-struct Chain {
-    members: Members,
-    stores: Vec<Fleet>,
+struct ClusterWithStores {
+    members: ClusterNodes,
+    stores: Vec<GatewayFleet>,
 }
 
-impl Chain {
-    fn open(bench: &mut Bench, nodes: usize, has_cells: bool) -> anyhow::Result<Self> {
+impl ClusterWithStores {
+    fn open(bench: &mut BenchmarkContext, nodes: usize, has_cells: bool) -> anyhow::Result<Self> {
         let members = start(bench.node()?, nodes)?;
         let cells = if has_cells { add_cells(&members)? } else { Vec::new() };
-        let documents = Documents::prepare(DOCUMENT_BYTES)?;
+        let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
         let size = (GATEWAYS.div_ceil(nodes as u32 - 1), bench.plan.hot_per_gateway);
         let open = |at: usize| {
             let site = format!("store-{at}");
@@ -44,13 +44,13 @@ impl Chain {
     }
 
     /// Loads it fully for a while: updates a second, and microseconds of the busiest node for one.
-    fn load(&self, bench: &Bench) -> anyhow::Result<(f64, f64)> {
+    fn load(&self, bench: &BenchmarkContext) -> anyhow::Result<(f64, f64)> {
         let reporters =
-            self.stores.iter().flat_map(|store| store.reporters(BATCH, bench.plan.in_flight, By::Documents));
+            self.stores.iter().flat_map(|store| store.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents));
         let pids = self.members.pids(0);
         let (mut watch, mut cpu) = (None, None);
         let mark = || match watch.take() {
-            None => watch = Some(CpuWatch::begin(&pids)),
+            None => watch = Some(CpuTimeMeter::begin(&pids)),
             Some(watch) => cpu = Some(watch.and_then(|watch| watch.end())),
         };
         let (loaded, _) = bench.runtime.block_on(closed_loop(
@@ -73,7 +73,8 @@ impl Chain {
 pub(crate) fn run(args: &CellLoadArgs) -> anyhow::Result<bool> {
     let (mut bench, nodes) = (begin(COMMAND, &args.store)?, usize::from(args.nodes));
     bench.doing(format!("starting two clusters of {nodes} nodes"));
-    let chains = [Chain::open(&mut bench, nodes, true)?, Chain::open(&mut bench, nodes, false)?];
+    let chains =
+        [ClusterWithStores::open(&mut bench, nodes, true)?, ClusterWithStores::open(&mut bench, nodes, false)?];
     let (mut several, mut one) = (Vec::new(), Vec::new());
     for repeat in 1..=REPEATS {
         bench.doing(format!("full load, repeat {repeat}"));
@@ -85,17 +86,18 @@ pub(crate) fn run(args: &CellLoadArgs) -> anyhow::Result<bool> {
     }
     let ((several_per_s, several_us), (one_per_s, one_us)): ((Vec<_>, Vec<_>), (Vec<_>, Vec<_>)) =
         (several.into_iter().unzip(), one.into_iter().unzip());
-    let less = Figure::new(
+    let less = MeasuredFigure::new(
         COMMAND,
         format!("CPU of the busiest node, {nodes} cells / one"),
         "x",
         ratios(&several_us, &one_us),
     );
     bench.figures.extend([
-        less.target(Target::AtMost(if nodes < 6 { 0.75 } else { 0.4 })),
-        Figure::new(COMMAND, "CPU of the busiest node with cells", "us/update", several_us),
-        Figure::new(COMMAND, "CPU of the busiest node with one", "us/update", one_us),
-        Figure::new(COMMAND, "durable updates with cells", "/s", several_per_s).share_of("those with one", &one_per_s),
+        less.target(FigureTarget::AtMost(if nodes < 6 { 0.75 } else { 0.4 })),
+        MeasuredFigure::new(COMMAND, "CPU of the busiest node with cells", "us/update", several_us),
+        MeasuredFigure::new(COMMAND, "CPU of the busiest node with one", "us/update", one_us),
+        MeasuredFigure::new(COMMAND, "durable updates with cells", "/s", several_per_s)
+            .share_of("those with one", &one_per_s),
     ]);
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.store.json.as_deref())

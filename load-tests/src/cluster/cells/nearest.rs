@@ -10,12 +10,12 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::args::NearestArgs;
-use super::lines::{FRONT, StoreLines};
+use super::args::NearestCellArgs;
+use super::lines::{DelayedStoreLinks, FRONT};
 use super::operator::{add_cells, leader, place, settled, start};
 use crate::cluster::store::begin;
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target, print_table};
+use crate::output::{FigureTarget, MeasuredFigure, print_table};
 
 const COMMAND: &str = "nearest";
 const NODES: usize = 4;
@@ -27,14 +27,14 @@ const TIMED: Duration = Duration::from_secs(1);
 const EXCESS_MS_MAX: f64 = 8.0;
 
 /// Measures, prints and writes; `false`: a target is missed.
-pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &NearestCellArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting four nodes with four cells");
     let mut founder = bench.node()?;
     founder.member.advertise = Some(FRONT);
     let members = start(founder, NODES)?;
     let cells = add_cells(&members)?;
-    let (wires, mut random) = (StoreLines::to(&members)?, StdRng::seed_from_u64(args.seed));
+    let (wires, mut random) = (DelayedStoreLinks::to(&members)?, StdRng::seed_from_u64(args.seed));
     let (mut before, mut after, mut excess, mut took, mut lost) = (Vec::new(), Vec::new(), Vec::new(), Vec::new(), 0.0);
     for number in 1..=args.stores {
         bench.doing(format!("store {number} of {}", args.stores));
@@ -59,14 +59,20 @@ pub(crate) fn run(args: &NearestArgs) -> anyhow::Result<bool> {
     }
     let (at_best, worst) = (excess.iter().filter(|ms| **ms <= 0.0).count(), excess.iter().copied().fold(0.0, f64::max));
     bench.figures.extend([
-        Figure::once(COMMAND, format!("stores at their very best cell, of {}", args.stores), "", at_best as f64),
-        Figure::once(COMMAND, "most that a store's line is longer than its best", "ms", worst)
-            .target(Target::AtMost(EXCESS_MS_MAX)),
-        Figure::new(COMMAND, "median ack of a store afterwards / before", "x", ratios(&after, &before)).varying(),
-        Figure::new(COMMAND, "median ack of a store before", "ms", before).varying(),
-        Figure::new(COMMAND, "median ack of a store afterwards", "ms", after).varying(),
-        Figure::new(COMMAND, "until a store has its place", "s", took).varying(),
-        Figure::once(COMMAND, "lost, taken twice or refused", "", lost).target(Target::AtMost(0.0)),
+        MeasuredFigure::once(
+            COMMAND,
+            format!("stores at their very best cell, of {}", args.stores),
+            "",
+            at_best as f64,
+        ),
+        MeasuredFigure::once(COMMAND, "most that a store's line is longer than its best", "ms", worst)
+            .target(FigureTarget::AtMost(EXCESS_MS_MAX)),
+        MeasuredFigure::new(COMMAND, "median ack of a store afterwards / before", "x", ratios(&after, &before))
+            .varying(),
+        MeasuredFigure::new(COMMAND, "median ack of a store before", "ms", before).varying(),
+        MeasuredFigure::new(COMMAND, "median ack of a store afterwards", "ms", after).varying(),
+        MeasuredFigure::new(COMMAND, "until a store has its place", "s", took).varying(),
+        MeasuredFigure::once(COMMAND, "lost, taken twice or refused", "", lost).target(FigureTarget::AtMost(0.0)),
     ]);
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.store.json.as_deref())

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{AGREE_TIMEOUT, Members, name};
+use crate::cluster::{AGREE_TIMEOUT, ClusterNodes, name};
 use crate::node_process::NodeSpec;
 
 /// Pause between two looks at what is waited for.
@@ -18,19 +18,19 @@ pub(super) fn cell_of(at: usize) -> String {
 }
 
 /// Starts so many nodes, each with a copy of the first cell.
-pub(super) fn start(founder: NodeSpec, nodes: usize) -> anyhow::Result<Members> {
-    let mut members = Members::start(founder, None)?;
+pub(super) fn start(founder: NodeSpec, nodes: usize) -> anyhow::Result<ClusterNodes> {
+    let mut members = ClusterNodes::start(founder, None)?;
     members.grow_to(nodes)?;
     Ok(members)
 }
 
 /// Adds a cell near each node but the first, and gives their names.
-pub(super) fn add_cells(members: &Members) -> anyhow::Result<Vec<String>> {
+pub(super) fn add_cells(members: &ClusterNodes) -> anyhow::Result<Vec<String>> {
     add_cells_up_to(members, members.rests().len())
 }
 
 /// Adds cells near the nodes from the second on until there are so many, and gives their names.
-pub(crate) fn add_cells_up_to(members: &Members, cells: usize) -> anyhow::Result<Vec<String>> {
+pub(crate) fn add_cells_up_to(members: &ClusterNodes, cells: usize) -> anyhow::Result<Vec<String>> {
     let add = |at: usize| {
         let cell = json!({"name": cell_of(at), "near": name(at)});
         // 400: it was added, and the answer was lost.
@@ -43,7 +43,7 @@ pub(crate) fn add_cells_up_to(members: &Members, cells: usize) -> anyhow::Result
 }
 
 /// Position of the node that leads a cell; waits until one does.
-pub(super) fn leader(members: &Members, cell: &str) -> anyhow::Result<usize> {
+pub(super) fn leader(members: &ClusterNodes, cell: &str) -> anyhow::Result<usize> {
     let position = |cells: &Value| {
         let cell = cells["cells"].as_array()?.iter().find(|known| known["name"] == cell)?;
         (0..members.rests().len()).find(|at| cell["leader"] == name(*at))
@@ -53,13 +53,13 @@ pub(super) fn leader(members: &Members, cell: &str) -> anyhow::Result<usize> {
 }
 
 /// Makes a site, or changes its `place`, and gives the site's place as it was answered.
-pub(super) fn place(members: &Members, site: &str, place: Value) -> anyhow::Result<Value> {
+pub(super) fn place(members: &ClusterNodes, site: &str, place: Value) -> anyhow::Result<Value> {
     let (path, body) = (format!("sites/{site}"), json!({ "place": place }));
     Ok(until(members, (Method::PUT, &path, Some(body)), |status, _| status < 300)?["place"].take())
 }
 
 /// The place of a site, once it is on its way no more and `is_good`.
-pub(super) fn settled(members: &Members, site: &str, is_good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+pub(super) fn settled(members: &ClusterNodes, site: &str, is_good: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
     let is_settled =
         |status, site: &Value| status == 200 && site["place"]["moving"].is_null() && is_good(&site["place"]);
     Ok(until(members, (Method::GET, &format!("sites/{site}"), None), is_settled)?["place"].take())
@@ -67,7 +67,7 @@ pub(super) fn settled(members: &Members, site: &str, is_good: impl Fn(&Value) ->
 
 /// Sends a request to one node after the other until the answer is good.
 fn until(
-    members: &Members,
+    members: &ClusterNodes,
     (method, path, body): (Method, &str, Option<Value>),
     is_good: impl Fn(u16, &Value) -> bool,
 ) -> anyhow::Result<Value> {

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::args::RepeatedArgs;
+use super::args::RepeatedRunArgs;
 use super::operator::{add_cells, place, settled, start};
 use crate::cluster::NODES;
-use crate::cluster::runs::Runs;
-use crate::cluster::store::{CALM, Store, begin};
-use crate::output::{Target, print_table};
+use crate::cluster::runs::RepeatedRunFigures;
+use crate::cluster::store::{CALM, ReportingStore, begin};
+use crate::output::{FigureTarget, print_table};
 use crate::plan::GATEWAYS;
 use crate::stage::SITE;
 
@@ -20,13 +20,13 @@ const BEFORE: Duration = Duration::from_secs(1);
 const LONGEST_MS_MAX: f64 = 500.0;
 
 /// Measures, prints and writes; `false`: a target is missed.
-pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
+pub(crate) fn run(args: &RepeatedRunArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting three nodes with three cells");
     let members = start(bench.node()?, NODES)?;
     let cells = add_cells(&members)?;
     place(&members, SITE, json!({"cell": cells[0]}))?;
-    let mut store = Store::open(&mut bench, &members, f64::from(args.rate))?;
+    let mut store = ReportingStore::open(&mut bench, &members, f64::from(args.rate))?;
     // Until each device has reported once.
     std::thread::sleep(Duration::from_secs_f64(f64::from(args.store.devices * GATEWAYS) / f64::from(args.rate)));
     let (mut moves, mut still_ms) = (Vec::new(), Vec::new());
@@ -50,9 +50,9 @@ pub(crate) fn run(args: &RepeatedArgs) -> anyhow::Result<bool> {
         |(from, _): &(Instant, Instant)| calls.latencies(from.checked_sub(BEFORE).unwrap_or(*from), *from).ms(1.0);
     let before: Vec<f64> = moves.iter().map(second_before).collect();
     let each = moves.iter().map(|(from, to)| calls.longest_ms(*from, *to)).collect();
-    let runs = Runs { command: COMMAND, still_ms };
+    let runs = RepeatedRunFigures { command: COMMAND, still_ms };
     let name = format!("longest write of a move of {} twins at {} reports/s", args.store.devices * GATEWAYS, args.rate);
-    let [longest, p90] = runs.figures(&name, "ms", each, Target::AtMost(LONGEST_MS_MAX));
+    let [longest, p90] = runs.figures(&name, "ms", each, FigureTarget::AtMost(LONGEST_MS_MAX));
     bench.figures.extend([longest.share_of("that of the second before", &before), p90, runs.still()]);
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.store.json.as_deref())

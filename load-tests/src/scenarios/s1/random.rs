@@ -11,13 +11,13 @@ use anyhow::Context as _;
 
 use super::put_peaks;
 use crate::baselines::redb_flush;
-use crate::bench::Bench;
-use crate::document::Documents;
-use crate::measure::{CpuWatch, Peaks, Sampler, closed_loop};
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::measure::{CpuTimeMeter, NodeResourceSampler, PeakResourceUse, closed_loop};
 use crate::output::figure::ratios;
-use crate::output::{Figure, Target};
+use crate::output::{FigureTarget, MeasuredFigure};
 use crate::plan::BATCH;
-use crate::rest::Metrics;
+use crate::rest::MetricsSnapshot;
 use crate::seeded::{SeededTwins, reporters};
 use crate::stage::SITE;
 
@@ -32,7 +32,7 @@ const ACTIVATIONS: &str = "twinmesh_grain_activations_total";
 
 /// The measurements of all repeats.
 #[derive(Default)]
-struct Found {
+struct RandomReportFigures {
     updates: Vec<f64>,
     flushed: Vec<f64>,
     node_us: Vec<f64>,
@@ -40,12 +40,12 @@ struct Found {
     rows_per_checkpoint: Vec<f64>,
     checkpoint_ms: Vec<f64>,
     ack_p99_ms: Vec<f64>,
-    peaks: Peaks,
+    peaks: PeakResourceUse,
 }
 
-pub(super) fn run(bench: &mut Bench, documents: &Arc<Documents>) -> anyhow::Result<()> {
+pub(super) fn run(bench: &mut BenchmarkContext, documents: &Arc<ReportDocuments>) -> anyhow::Result<()> {
     let registered = bench.plan.registered_large.last().copied().unwrap_or_default();
-    let mut found = Found::default();
+    let mut found = RandomReportFigures::default();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("random updates over {registered} twins, repeat {}", repeat + 1));
         let rows = updates(bench, registered, documents, &mut found)?;
@@ -61,39 +61,49 @@ pub(super) fn run(bench: &mut Bench, documents: &Arc<Documents>) -> anyhow::Resu
         std::fs::metadata(spec.data_dir.join("state.redb")).context("the node's state file")?.len()
     };
     put_peaks(bench, &format!("random over {registered}"), found.peaks);
-    let mut put = |figure: Figure| bench.figures.push(figure);
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let share = ratios(&found.updates, &found.flushed);
-    put(Figure::new("S1", format!("durable updates, random over {registered}"), "/s", found.updates)
+    put(MeasuredFigure::new("S1", format!("durable updates, random over {registered}"), "/s", found.updates)
         .share_of("redb alone", &found.flushed)
         .note("thin sessions without outbox or attach; each twin once"));
-    put(Figure::new("S1", format!("random over {registered} / redb alone flushing such rows"), "x", share)
-        .target(Target::AtLeast(OF_REDB_MIN)));
-    put(Figure::new("S1", format!("redb alone, random hot rows over {registered}"), "/s", found.flushed));
-    put(Figure::new("S1", "CPU of the node, random update", "us", found.node_us));
-    put(Figure::new("S1", "cold activations of it", "/s", found.activations));
-    put(Figure::new("S1", "ack of a batch of random updates, p99", "ms", found.ack_p99_ms));
-    put(Figure::new("S1", "rows a checkpoint of random updates", "", found.rows_per_checkpoint));
-    put(Figure::new("S1", "a checkpoint of random updates", "ms", found.checkpoint_ms));
-    put(Figure::once("S1", "state file per registered twin", "B", file_bytes as f64 / registered.max(1) as f64));
+    put(MeasuredFigure::new("S1", format!("random over {registered} / redb alone flushing such rows"), "x", share)
+        .target(FigureTarget::AtLeast(OF_REDB_MIN)));
+    put(MeasuredFigure::new("S1", format!("redb alone, random hot rows over {registered}"), "/s", found.flushed));
+    put(MeasuredFigure::new("S1", "CPU of the node, random update", "us", found.node_us));
+    put(MeasuredFigure::new("S1", "cold activations of it", "/s", found.activations));
+    put(MeasuredFigure::new("S1", "ack of a batch of random updates, p99", "ms", found.ack_p99_ms));
+    put(MeasuredFigure::new("S1", "rows a checkpoint of random updates", "", found.rows_per_checkpoint));
+    put(MeasuredFigure::new("S1", "a checkpoint of random updates", "ms", found.checkpoint_ms));
+    put(MeasuredFigure::once(
+        "S1",
+        "state file per registered twin",
+        "B",
+        file_bytes as f64 / registered.max(1) as f64,
+    ));
     Ok(())
 }
 
 /// Runs one stretch of random updates, from the start of the node to its end, and returns the rows per checkpoint.
-fn updates(bench: &mut Bench, registered: u64, documents: &Arc<Documents>, found: &mut Found) -> anyhow::Result<usize> {
+fn updates(
+    bench: &mut BenchmarkContext,
+    registered: u64,
+    documents: &Arc<ReportDocuments>,
+    found: &mut RandomReportFigures,
+) -> anyhow::Result<usize> {
     let (mut spec, twins) = bench.seeded_twins(SITE, registered, documents)?;
     let node = spec.start()?;
     let rest = spec.rest()?;
     let runtime = bench.runtime.handle().clone();
     let (in_flight, warm_up, lasting) = (bench.plan.in_flight, bench.plan.warm_up, bench.plan.write_slice);
     let clients = runtime.block_on(reporters(&spec, &twins, documents, BATCH, in_flight))?;
-    let sampler = Sampler::begin(node.pid(), &rest);
-    let mut marks: Vec<anyhow::Result<(Metrics, CpuWatch)>> = Vec::new();
+    let sampler = NodeResourceSampler::begin(node.pid(), &rest);
+    let mut marks: Vec<anyhow::Result<(MetricsSnapshot, CpuTimeMeter)>> = Vec::new();
     let mut used = None;
     let mark = || {
         if let Some(Ok((_, watch))) = marks.last() {
             used = watch.end().ok();
         }
-        marks.push(rest.metrics().and_then(|metrics| Ok((metrics, CpuWatch::begin(&[node.pid()])?))));
+        marks.push(rest.metrics().and_then(|metrics| Ok((metrics, CpuTimeMeter::begin(&[node.pid()])?))));
     };
     // With the warm-up: where there are few twins, all are active after it.
     let (cold, begun) = (rest.metrics()?, Instant::now());

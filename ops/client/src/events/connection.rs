@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, Read as _};
 
 use super::Event;
-use super::parser::Parser;
+use super::parser::ServerSentEventParser;
 use crate::api_path::ApiPath;
 use crate::client::Client;
 use crate::error::Error;
@@ -19,7 +19,7 @@ const READ_BYTES: usize = 16 * 1024;
 #[derive(Debug)]
 pub struct EventConnection {
     stream: Stream,
-    parser: Parser,
+    parser: ServerSentEventParser,
     buffer: Vec<u8>,
     /// Parsed, and not yet handed out.
     ready: VecDeque<Event>,
@@ -42,7 +42,7 @@ impl EventConnection {
         }
         Ok(Self {
             stream: client.open(request, "text/event-stream")?.body,
-            parser: Parser::default(),
+            parser: ServerSentEventParser::default(),
             buffer: vec![0; READ_BYTES],
             ready: VecDeque::new(),
             last_id: after.map(str::to_owned),

@@ -10,7 +10,7 @@ pub(super) struct EventTooLong;
 
 /// Takes the stream apart. A new connection needs a new parser.
 #[derive(Debug, Default)]
-pub(super) struct Parser {
+pub(super) struct ServerSentEventParser {
     line: Vec<u8>,
     /// The last byte was a carriage return: a line feed that follows belongs to it.
     after_return: bool,
@@ -21,7 +21,7 @@ pub(super) struct Parser {
     passed_id: Option<String>,
 }
 
-impl Parser {
+impl ServerSentEventParser {
     /// Takes bytes as they come off the wire, cut anywhere; returns the events that they complete.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<Vec<Event>, EventTooLong> {
         let mut events = Vec::new();
@@ -89,14 +89,14 @@ mod tests {
 
     #[test]
     fn fields_comments_and_all_line_ends_are_understood() {
-        assert_eq!(Parser::default().push(STREAM.as_bytes()).unwrap(), expected());
+        assert_eq!(ServerSentEventParser::default().push(STREAM.as_bytes()).unwrap(), expected());
     }
 
     #[test]
     fn where_the_stream_is_cut_makes_no_difference() {
         let bytes = STREAM.as_bytes();
         for cut in 0..=bytes.len() {
-            let mut parser = Parser::default();
+            let mut parser = ServerSentEventParser::default();
             let mut events = parser.push(&bytes[..cut]).unwrap();
             events.extend(parser.push(&bytes[cut..]).unwrap());
             assert_eq!(events, expected(), "cut at {cut}");
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn the_id_of_an_event_counts_once_the_event_is_whole() {
-        let mut parser = Parser::default();
+        let mut parser = ServerSentEventParser::default();
         let mut after = |bytes: &str| {
             parser.push(bytes.as_bytes()).unwrap();
             parser.last_id().map(str::to_owned)
@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     fn an_endless_event_is_refused() {
-        let mut parser = Parser::default();
+        let mut parser = ServerSentEventParser::default();
         let line = [b"data: ".as_slice(), &[b'x'; 1000], b"\n"].concat();
         let refused = (0..=EVENT_BYTES_MAX / 1000 + 1).any(|_| parser.push(&line).is_err());
         assert!(refused);

@@ -19,7 +19,7 @@ pub struct Events {
     /// The client, which has no retries of its own: each failure is a [`Notice::Reconnecting`].
     client: Client,
     route: ApiPath,
-    state: State,
+    state: EventStreamState,
     /// The position while there is no connection.
     last_id: Option<String>,
     delay: Duration,
@@ -27,7 +27,7 @@ pub struct Events {
 }
 
 #[derive(Debug)]
-enum State {
+enum EventStreamState {
     /// The next try comes after this pause.
     Waiting(Duration),
     Connected(Box<EventConnection>),
@@ -38,7 +38,7 @@ impl Client {
     /// Opens a stream of events: all that is committed after the call is heard, or a [`Notice::Gap`] says that some is missing.
     /// `after`: an earlier stream's [`Events::last_id`], to go on from there.
     pub fn events(&self, filter: &EventFilter, after: Option<&str>) -> Result<Events, Error> {
-        let state = State::Connected(Box::new(EventConnection::open(self, filter.route(), after)?));
+        let state = EventStreamState::Connected(Box::new(EventConnection::open(self, filter.route(), after)?));
         Ok(Events { state, was_connected: true, ..Events::lazy(self, filter.route(), after) })
     }
 }
@@ -49,7 +49,7 @@ impl Events {
         Self {
             client: client.retrying_for(Duration::ZERO),
             route,
-            state: State::Waiting(Duration::ZERO),
+            state: EventStreamState::Waiting(Duration::ZERO),
             last_id: after.map(str::to_owned),
             delay: RETRY_DELAY_FIRST,
             was_connected: false,
@@ -59,8 +59,8 @@ impl Events {
     /// The position behind the last item. Store it once that is handled, to go on from there after a restart.
     pub fn last_id(&self) -> Option<&str> {
         match &self.state {
-            State::Connected(connection) => connection.last_id(),
-            State::Waiting(_) | State::Ended => self.last_id.as_deref(),
+            EventStreamState::Connected(connection) => connection.last_id(),
+            EventStreamState::Waiting(_) | EventStreamState::Ended => self.last_id.as_deref(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Events {
     fn connect(&mut self) -> Option<Result<Notice, Error>> {
         match EventConnection::open(&self.client, self.route.clone(), self.last_id.as_deref()) {
             Ok(connection) => {
-                self.state = State::Connected(Box::new(connection));
+                self.state = EventStreamState::Connected(Box::new(connection));
                 // Without an id the node takes this for a new observer, and says nothing of what was missed.
                 let is_gap = std::mem::replace(&mut self.was_connected, true) && self.last_id.is_none();
                 let gap = || Gap { reason: "no-position".to_owned(), events_follow: false, event: None };
@@ -80,7 +80,7 @@ impl Events {
             }
             Err(Error::Unreachable { reason, .. }) if self.was_connected => Some(Ok(self.reconnect(reason, None))),
             Err(error) => {
-                self.state = State::Ended;
+                self.state = EventStreamState::Ended;
                 Some(Err(error))
             }
         }
@@ -88,7 +88,7 @@ impl Events {
 
     fn reconnect(&mut self, reason: String, problem: Option<Box<Problem>>) -> Notice {
         let after = self.delay.max(problem.as_deref().map_or(Duration::ZERO, Problem::retry_after));
-        self.state = State::Waiting(after);
+        self.state = EventStreamState::Waiting(after);
         self.delay = (self.delay * 2).min(RETRY_DELAY_MAX);
         Notice::Reconnecting { reason, problem, after }
     }
@@ -98,13 +98,13 @@ impl Iterator for Events {
     type Item = Result<Notice, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let State::Waiting(pause) = self.state {
+        if let EventStreamState::Waiting(pause) = self.state {
             thread::sleep(pause);
             if let Some(item) = self.connect() {
                 return Some(item);
             }
         }
-        let State::Connected(connection) = &mut self.state else { return None };
+        let EventStreamState::Connected(connection) = &mut self.state else { return None };
         match connection.next_event() {
             Ok(event) => Some(Ok(event.into())),
             Err(lost) => {

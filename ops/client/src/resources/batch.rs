@@ -16,9 +16,9 @@ use serde_json::{Map, Value};
 use ureq::http::Method;
 
 use super::{Twin, Update};
-use crate::key::Safety;
+use crate::key::RetrySafety;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_LINE_BYTES_MAX, BATCH_READS_MAX, BATCH_UPDATES_MAX};
-use crate::retry::{Backoff, Next, Tries};
+use crate::retry::{Backoff, RetryDecision, RetryState};
 use crate::transport::broken_off;
 use crate::{ApiPath, Client, Error, Problem, Request, Response, Stream};
 
@@ -48,21 +48,21 @@ pub struct Batch<'a, T> {
     route: &'static str,
     items_max: usize,
     read: fn(Value) -> serde_json::Result<T>,
-    items: Peekable<Box<dyn Iterator<Item = Item> + 'a>>,
+    items: Peekable<Box<dyn Iterator<Item = PendingBatchItem> + 'a>>,
     results: vec::IntoIter<(String, Result<T, Error>)>,
 }
 
-struct Item {
+struct PendingBatchItem {
     id: String,
     /// A JSON object, without the key.
     line: String,
-    tries: Tries,
+    tries: RetryState,
 }
 
-impl Item {
-    fn new(id: String, mut members: Map<String, Value>, safety: Safety) -> Self {
+impl PendingBatchItem {
+    fn new(id: String, mut members: Map<String, Value>, safety: RetrySafety) -> Self {
         members.insert("id".to_owned(), id.clone().into());
-        Self { id, line: Value::Object(members).to_string(), tries: Tries::new(safety) }
+        Self { id, line: Value::Object(members).to_string(), tries: RetryState::new(safety) }
     }
 
     fn write(&self, body: &mut String) {
@@ -79,14 +79,14 @@ impl Client {
         let items = updates.into_iter().map(|(id, update)| {
             let mut members = update.sections();
             members.extend(update.if_match.map(|etag| ("ifMatch".to_owned(), etag.into())));
-            Item::new(id, members, (&update.key).into())
+            PendingBatchItem::new(id, members, (&update.key).into())
         });
         Batch::new(self, "twins:batchUpdate", BATCH_UPDATES_MAX, serde_json::from_value, Box::new(items))
     }
 
     /// Reads many twins. One that is not there is refused with `twin-not-found`.
     pub fn batch_get<'a>(&self, ids: impl IntoIterator<Item = String> + 'a) -> Batch<'a, Twin> {
-        let items = ids.into_iter().map(|id| Item::new(id, Map::new(), Safety::Reads));
+        let items = ids.into_iter().map(|id| PendingBatchItem::new(id, Map::new(), RetrySafety::Reads));
         let read = |mut result: Value| serde_json::from_value(result["twin"].take());
         Batch::new(self, "twins:batchGet", BATCH_READS_MAX, read, Box::new(items))
     }
@@ -98,7 +98,7 @@ impl<'a, T> Batch<'a, T> {
         route: &'static str,
         items_max: usize,
         read: fn(Value) -> serde_json::Result<T>,
-        items: Box<dyn Iterator<Item = Item> + 'a>,
+        items: Box<dyn Iterator<Item = PendingBatchItem> + 'a>,
     ) -> Self {
         Self {
             client: client.clone(),
@@ -110,7 +110,7 @@ impl<'a, T> Batch<'a, T> {
         }
     }
 
-    fn next_slice(&mut self) -> Vec<Item> {
+    fn next_slice(&mut self) -> Vec<PendingBatchItem> {
         let (mut slice, mut twins, mut bytes) = (Vec::new(), HashSet::new(), 0);
         while slice.len() < self.items_max
             && bytes < BATCH_BYTES_MAX
@@ -123,10 +123,10 @@ impl<'a, T> Batch<'a, T> {
     }
 
     /// Sends a slice, and again what failed and may be repeated, until each item has its outcome.
-    fn finish(&self, slice: Vec<Item>) -> Vec<(String, Result<T, Error>)> {
+    fn finish(&self, slice: Vec<PendingBatchItem>) -> Vec<(String, Result<T, Error>)> {
         let mut backoff = Backoff::begin(self.client.retry_for);
         let mut outcomes = Vec::with_capacity(slice.len());
-        let mut waiting: Vec<(usize, Item)> = slice.into_iter().enumerate().collect();
+        let mut waiting: Vec<(usize, PendingBatchItem)> = slice.into_iter().enumerate().collect();
         while !waiting.is_empty() {
             let (mut again, mut pause) = (Vec::new(), None);
             let results = self.send(&waiting);
@@ -137,13 +137,15 @@ impl<'a, T> Batch<'a, T> {
                 };
                 let elapsed = backoff.elapsed();
                 match item.tries.failed(&error, elapsed) {
-                    Next::WithoutKey => again.push((place, item, error)),
+                    RetryDecision::WithoutKey => again.push((place, item, error)),
                     // An item that is to wait beyond the time for retries does not take that time from the others.
-                    Next::Pause(asked) if elapsed.saturating_add(asked) < self.client.retry_for => {
+                    RetryDecision::Pause(asked) if elapsed.saturating_add(asked) < self.client.retry_for => {
                         pause = pause.max(Some(asked));
                         again.push((place, item, error));
                     }
-                    Next::Pause(_) | Next::GiveUp => outcomes.push((place, item.id, Err(item.tries.outcome(error)))),
+                    RetryDecision::Pause(_) | RetryDecision::GiveUp => {
+                        outcomes.push((place, item.id, Err(item.tries.outcome(error))));
+                    }
                 }
             }
             let goes_on = pause.is_none_or(|asked| backoff.pause(asked));
@@ -160,13 +162,13 @@ impl<'a, T> Batch<'a, T> {
     }
 
     /// Sends the items once and returns a result for each. Those behind a break get the break's error.
-    fn send(&self, items: &[(usize, Item)]) -> Vec<Result<T, Error>> {
+    fn send(&self, items: &[(usize, PendingBatchItem)]) -> Vec<Result<T, Error>> {
         let mut body = String::new();
         for (_, item) in items {
             item.write(&mut body);
         }
         let mut request = Request::new(Method::POST, ApiPath::new(self.route)).body(NDJSON, body);
-        if items.iter().all(|(_, item)| item.tries.safety == Safety::Reads) {
+        if items.iter().all(|(_, item)| item.tries.safety == RetrySafety::Reads) {
             request = request.only_reads();
         }
         let mut results = Vec::with_capacity(items.len());

@@ -170,10 +170,10 @@ impl Client {
     /// Lists the changes that have not ended and the last hundred that have, the newest first.
     pub fn changes(&self) -> Result<Vec<Change>, Error> {
         #[derive(Deserialize)]
-        struct Body {
+        struct ChangeListBody {
             changes: Vec<Change>,
         }
-        Ok(self.send(&Request::get(ApiPath::new("changes")))?.json::<Body>()?.changes)
+        Ok(self.send(&Request::get(ApiPath::new("changes")))?.json::<ChangeListBody>()?.changes)
     }
 
     /// Has a change wait.

@@ -62,9 +62,9 @@ impl Client {
     /// Reads the last 32 changes of a twin at most, the oldest first.
     pub fn history(&self, id: &str) -> Result<Vec<HistoryEntry>, Error> {
         #[derive(Deserialize)]
-        struct Body {
+        struct TwinHistoryBody {
             history: Vec<HistoryEntry>,
         }
-        Ok(self.send(&Request::get(twins::path(id)?.segment("history")?))?.json::<Body>()?.history)
+        Ok(self.send(&Request::get(twins::path(id)?.segment("history")?))?.json::<TwinHistoryBody>()?.history)
     }
 }

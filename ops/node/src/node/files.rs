@@ -14,7 +14,7 @@ use crate::options::NodeOptions;
 use crate::{identity, rejoin};
 
 /// Facts about a node's files, as its start found them.
-pub(super) struct FileFacts {
+pub(super) struct DataDirFacts {
     /// The node's id, which the files bear.
     pub(super) id: String,
     /// Time and bytes that opening took.
@@ -32,7 +32,7 @@ pub(super) fn make_data_dir(path: &Path) -> Result<(), NodeError> {
 }
 
 /// Locks and opens the storage, or makes it.
-pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, FileFacts), NodeError> {
+pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, DataDirFacts), NodeError> {
     let data_dir = options.data_dir.clone();
     let mut storage_options = options.storage();
     storage_options.state_cache_bytes = options.state_cache_bytes;
@@ -47,8 +47,12 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, File
         let mut files = OpenedFiles::open(storage_options)?;
         let id = identity::load_or_create(&data_dir, begin_empty, files.node())?;
         files.claim(&id)?;
-        let facts =
-            FileFacts { id, openings: files.openings(), is_used: files.have_groups(), is_sealed: files.are_sealed() };
+        let facts = DataDirFacts {
+            id,
+            openings: files.openings(),
+            is_used: files.have_groups(),
+            is_sealed: files.are_sealed(),
+        };
         Ok::<_, NodeError>((files.start()?, facts))
     });
     let opened = opening.await??;
@@ -59,7 +63,7 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, File
 /// Opens the CA and the node's certificates, and makes them at a first start.
 pub(super) fn open_certificates(
     options: &NodeOptions,
-    facts: &FileFacts,
+    facts: &DataDirFacts,
     seal: Option<CaKeyCipher>,
 ) -> Result<Arc<NodeCertificates>, NodeError> {
     let absent = match (options.new_ca, facts.is_used) {

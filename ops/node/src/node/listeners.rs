@@ -14,7 +14,7 @@ use twin_storage::{BackupSource, StorageBudgets, StorageFailure, StorageStats};
 use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions, TransportStats};
 use twin_transports::tls::NodeCertificates;
 
-use super::files::FileFacts;
+use super::files::DataDirFacts;
 use crate::addresses::{advertised, names};
 use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
@@ -30,7 +30,7 @@ use crate::telemetry;
 
 /// The parts of a node that run before its listeners do.
 pub(super) struct NodeParts {
-    pub(super) files: FileFacts,
+    pub(super) files: DataDirFacts,
     pub(super) cluster: Cluster,
     pub(super) stats: Arc<StorageStats>,
     pub(super) budgets: Arc<StorageBudgets>,

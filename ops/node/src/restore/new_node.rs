@@ -47,7 +47,7 @@ impl<'a> NodeRestorer<'a> {
         let seal = key.cloned().map(ca_seal);
         let random = Arc::new(ring::rand::SystemRandom::new());
         options.seal = key.cloned().map(|key| SealOptions { key, is_wanted, random });
-        for file in [twin_storage::DataFile::Log, twin_storage::DataFile::State] {
+        for file in [twin_storage::DataFileKind::Log, twin_storage::DataFileKind::State] {
             directory.made.push(directory.path.join(file.file_name()));
             // Its first name, while it is made.
             directory.made.push(directory.path.join(format!("{}.new", file.file_name())));

@@ -19,8 +19,8 @@ use twin_cluster::recovery::{LineageRecovery, lineage_of};
 use twin_cluster::stored_cells::StoredCells;
 use twin_small_file::read_small_file;
 use twin_storage::{
-    BackupChunk, BackupRow, DataFile, DirectoryDisk, Disk as _, FORMAT_VERSION, LogTailError, OpenError, SealOptions,
-    StateKey, Storage, StorageFailure, StorageOptions,
+    BackupChunk, BackupRow, DataFileKind, DirectoryDisk, Disk as _, FORMAT_VERSION, LogTailError, OpenError,
+    SealOptions, StateKey, Storage, StorageFailure, StorageOptions,
 };
 use twin_transports::tls::{CA_FILE, CA_KEY_FILE, OwnCaRecord as _, TlsError};
 
@@ -128,7 +128,7 @@ fn open(directory: &Path, options: &RecoverOptions) -> Result<(Storage, bool), R
     let disk = DirectoryDisk::new(directory);
     // Opening them would make them.
     if let Some(missing) =
-        [DataFile::Log, DataFile::State].map(|file| disk.path(file)).into_iter().find(|file| !file.exists())
+        [DataFileKind::Log, DataFileKind::State].map(|file| disk.path(file)).into_iter().find(|file| !file.exists())
     {
         return Err(RecoverError::NoNode { missing });
     }

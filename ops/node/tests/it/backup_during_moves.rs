@@ -1,7 +1,7 @@
 //! A backup that meets a move has all of the site, or is refused.
 
 use serde_json::{Value, json};
-use twin_cluster::MovePoint;
+use twin_cluster::MoveBreakpoint;
 use twin_node::restore::{RestoreError, RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
 
@@ -16,7 +16,7 @@ const LABELS: [&str; 3] = ["twins/label-1", "twins/label-2", "twins/label-3"];
 const BULKY_TWINS: usize = 250;
 
 /// Has the store move to `berlin` as far as a point that every leader passes, and no further.
-fn hold_move(nodes: &[Node], client: &Client, point: MovePoint) {
+fn hold_move(nodes: &[Node], client: &Client, point: MoveBreakpoint) {
     for node in nodes {
         node.cluster().hold_moves(Some(point));
     }
@@ -68,7 +68,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     let back_up = || n1.send("POST", "backup", &[], None);
 
     // The site is sealed in its old cell, and the new one has a hidden copy.
-    hold_move(&nodes, n1, MovePoint::Copied);
+    hold_move(&nodes, n1, MoveBreakpoint::Copied);
     let mut failures = Vec::new();
     while let Err(why) = check_restored(until(back_up, |answer| answer.status == 200).body).await {
         // An election may break a backup off.
@@ -77,7 +77,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     }
 
     // Both cells have its rows.
-    hold_move(&nodes, n1, MovePoint::Opened);
+    hold_move(&nodes, n1, MoveBreakpoint::Opened);
     let refused = until(back_up, |answer| {
         assert_ne!(answer.status, 200, "a backup begins while a site changes its cell");
         answer.status == 429 && answer.json()["detail"].as_str().is_some_and(|detail| detail.contains("on its way"))

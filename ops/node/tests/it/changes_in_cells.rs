@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use twin_cluster::{ChangeMethod, ChangePlan, ChangeTargets, Job, Rule};
+use twin_cluster::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
@@ -87,9 +87,9 @@ async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
         desired: None,
         start_at: None,
         waves: Vec::new(),
-        rule: Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },
+        rule: WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 },
         method: Some(ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1000 }),
-        job: Some(Job { condition: "tags.n < 2".to_owned(), execution_max_ms }),
+        job: Some(AzureJobFields { condition: "tags.n < 2".to_owned(), execution_max_ms }),
     };
     for (id, plan) in [("calls", plan(None)), ("overdue", plan(Some(0)))] {
         let (id, begun) = (ChangeId::new(id).unwrap(), Instant::now());

@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 
 /// `twinctl audit ...`
 #[derive(Args, Debug)]
-pub(crate) struct Audit {
+pub(crate) struct AuditArgs {
     /// At most this many entries.
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub(crate) limit: u64,

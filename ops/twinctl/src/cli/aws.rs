@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 /// `twinctl aws ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Aws {
+pub(crate) enum AwsCommand {
     /// Register a thing, and let the holder of a certificate read and change its shadow. Prints the SHA-256 by which the certificate can be
     /// revoked. Done again it changes nothing.
     Thing {

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::time::seconds;
-use super::token::{Scope, life};
+use super::token::{TokenScope, life};
 
 /// `twinctl azure ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Azure {
+pub(crate) enum AzureCommand {
     /// Register a device and print the connection string that Azure's SDKs take. Done again it prints that of the device as it is.
     Device {
         /// The device.
@@ -41,7 +41,7 @@ pub(crate) enum Azure {
         name: String,
         /// What it may do with devices: `read` them, `steer` them, or also register and delete them (`operate`).
         #[arg(long)]
-        scope: Scope,
+        scope: TokenScope,
         /// When it ends: 30m, 12h, 90d; never unless given.
         #[arg(long, value_name = "TIME", value_parser = life, allow_hyphen_values = true)]
         expires_in: Option<u64>,

@@ -9,9 +9,9 @@ use super::time::seconds;
 
 /// `twinctl change ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Change {
+pub(crate) enum ChangeCommand {
     /// Change many twins. The node goes on by itself; sent again with the same id and the same change, it is begun once.
-    Start(Box<Start>),
+    Start(Box<ChangeStartArgs>),
     /// List changes, the newest first.
     Ls,
     /// Say how far a change is, and whose devices are late.
@@ -51,7 +51,7 @@ pub(crate) enum Change {
 
 /// `twinctl change start ...`
 #[derive(Args, Debug)]
-pub(crate) struct Start {
+pub(crate) struct ChangeStartArgs {
     /// A name for it, such as prices-1223.
     pub(crate) id: String,
     /// Condition for the twins, such as `tags.sku = '4711'`.

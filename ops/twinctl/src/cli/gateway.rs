@@ -22,7 +22,7 @@ pub(crate) struct GatewayCertificate {
 
 /// `twinctl gateway ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Gateway {
+pub(crate) enum GatewayCommand {
     /// Make a gateway's credentials. They are shown once, and only to the file.
     Add {
         /// Its site, which must exist.

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 
 /// `twinctl site ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Site {
+pub(crate) enum SiteCommand {
     /// List the sites.
     Ls,
     /// Show a site and its gateways.
@@ -21,13 +21,13 @@ pub(crate) enum Site {
         title: Option<String>,
         /// Who may have a twin in it: as it was unless given, of a new site registered.
         #[arg(long)]
-        enrolment: Option<Enrolment>,
+        enrolment: Option<EnrolmentMode>,
         /// What becomes of two gateways with one credential: as it was unless given, of a new site replace.
         #[arg(long)]
-        on_conflict: Option<OnConflict>,
+        on_conflict: Option<GatewayConflictPolicy>,
         /// How its gateways reach the cluster: as it was unless given, of a new site each.
         #[arg(long)]
-        uplink: Option<Uplink>,
+        uplink: Option<UplinkMode>,
         /// The gateway that holds the uplink whenever it can.
         #[arg(long, value_name = "GATEWAY")]
         proxy: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) enum Site {
         cell: Option<String>,
     },
     /// Move a site to another cell, with its twins and gateways.
-    Move(MoveArgs),
+    Move(SiteMoveArgs),
     /// Say why a site is in its cell: its distance to each cell, and the rule that decides.
     Explain {
         /// The site.
@@ -68,7 +68,7 @@ pub(crate) enum Site {
 
 /// `twinctl site move ...`
 #[derive(Debug, Args)]
-pub(crate) struct MoveArgs {
+pub(crate) struct SiteMoveArgs {
     /// The site.
     #[arg(required_unless_present = "all_from")]
     pub(crate) id: Option<String>,
@@ -88,7 +88,7 @@ pub(crate) struct MoveArgs {
 
 /// Who may have a twin in a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Enrolment {
+pub(crate) enum EnrolmentMode {
     /// Any device: its first attach registers it.
     Open,
     /// Only devices that were registered with `twin put`.
@@ -99,7 +99,7 @@ pub(crate) enum Enrolment {
 
 /// What becomes of two gateways with one credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnConflict {
+pub(crate) enum GatewayConflictPolicy {
     /// The newer one is let in, and the older session ends.
     Replace,
     /// The newer one is refused while the older has a session.
@@ -108,7 +108,7 @@ pub(crate) enum OnConflict {
 
 /// How the gateways of a site reach the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Uplink {
+pub(crate) enum UplinkMode {
     /// Each has its own link.
     Each,
     /// One holds the uplink, and those that take part in the LAN go through it.

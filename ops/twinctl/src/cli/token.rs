@@ -9,14 +9,14 @@ use crate::limits::TOKEN_LIFE_S_MAX;
 
 /// `twinctl token ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Token {
+pub(crate) enum TokenCommand {
     /// Make a token. It is shown once, and only to the file, which then is a --token-file.
     Add {
         /// Its name, for people and the audit log.
         name: String,
         /// What it may do; with --site steer unless given.
         #[arg(long, required_unless_present = "site")]
-        scope: Option<Scope>,
+        scope: Option<TokenScope>,
         /// Limit it to the twins of this site; it ends with the site.
         #[arg(long)]
         site: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) enum Token {
 
 /// What a token may do; each includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Scope {
+pub(crate) enum TokenScope {
     /// Look at twins and sites.
     Read,
     /// Also change twins and call their devices.
@@ -48,7 +48,7 @@ pub(crate) enum Scope {
     Operate,
 }
 
-impl Scope {
+impl TokenScope {
     /// As the node knows it.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {

@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::audit::Audit;
-use super::aws::Aws;
-use super::azure::Azure;
-use super::backup::{Backup, BackupFetch};
-use super::change::Change;
-use super::gateway::Gateway;
-use super::site::Site;
-use super::token::Token;
-use super::twin::Twin;
-use crate::commands::Run;
+use super::audit::AuditArgs;
+use super::aws::AwsCommand;
+use super::azure::AzureCommand;
+use super::backup::{BackupArgs, BackupFetchArgs};
+use super::change::ChangeCommand;
+use super::gateway::GatewayCommand;
+use super::site::SiteCommand;
+use super::token::TokenCommand;
+use super::twin::TwinCommand;
+use crate::commands::ApplyRunId;
 
 /// The command line of a Twinmesh operator, over the admin REST.
 #[derive(Debug, Parser)]
@@ -27,7 +27,7 @@ use crate::commands::Run;
 pub(crate) struct Cli {
     /// Where and how to ask.
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionArgs,
     /// Advice.
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -35,7 +35,7 @@ pub(crate) struct Cli {
 
 /// Where and how to ask.
 #[derive(Args, Debug)]
-pub(crate) struct Connection {
+pub(crate) struct ConnectionArgs {
     /// The node's REST address: http://127.0.0.1:8080 (plain HTTP on loopback only) or https://host:port. Of a cluster several, with commas
     /// between them: the next one is asked where one can't be reached, or knows of no active node.
     #[arg(long, env = "TWINMESH_URL", value_name = "URL", global = true)]
@@ -56,32 +56,32 @@ pub(crate) struct Connection {
 pub(crate) enum Command {
     /// Gateways of a site and their credentials.
     #[command(subcommand)]
-    Gateway(Gateway),
+    Gateway(GatewayCommand),
     /// Twins: read, steer, follow.
     #[command(subcommand)]
-    Twin(Twin),
+    Twin(TwinCommand),
     /// Sites and who may have a twin in them.
     #[command(subcommand)]
-    Site(Site),
+    Site(SiteCommand),
     /// Devices that use the SDKs of Azure IoT.
     #[command(subcommand)]
-    Azure(Azure),
+    Azure(AzureCommand),
     /// Clients that use the SDKs of AWS IoT's device shadows.
     #[command(subcommand)]
-    Aws(Aws),
+    Aws(AwsCommand),
     /// Nodes of the cluster.
     #[command(subcommand)]
-    Node(Node),
+    Node(NodeCommand),
     /// Cells: the groups of nodes that store the twins of sites.
     #[command(subcommand)]
-    Cell(Cell),
+    Cell(CellCommand),
     /// Admin tokens: who may ask what.
     #[command(subcommand)]
-    Token(Token),
+    Token(TokenCommand),
     /// Print a link that opens the console in a browser and signs it in, once and within a minute, with the scope of this token.
     Console,
     /// Who changed what, and who was turned away: the audit logs of all nodes, newest first.
-    Audit(Audit),
+    Audit(AuditArgs),
     /// Have the node read its certificate files again; open connections go on.
     ReloadCertificates,
     /// Ask the fleet a question, such as `SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site`.
@@ -94,7 +94,7 @@ pub(crate) enum Command {
     },
     /// Change many twins at once, wave by wave.
     #[command(subcommand)]
-    Change(Change),
+    Change(ChangeCommand),
     /// Write twins to a file or standard output, one JSON object a line. Goes on by itself after a broken connection.
     Export(ExportArgs),
     /// Make or replace twins from a file that `export` wrote, or one like it, a JSON array as well: tags and desired, never reported. Goes
@@ -116,7 +116,7 @@ pub(crate) enum Command {
         /// Go on with a run that stopped, which said its name: the file given now begins with that line of the whole one,
         /// or that byte if it is no file of lines.
         #[arg(long, value_name = "NAME:PLACE")]
-        run: Option<Run>,
+        run: Option<ApplyRunId>,
         /// Send all items to this cell; without it each goes to the cell of its twin.
         #[arg(long, value_name = "CELL")]
         cell: Option<String>,
@@ -124,9 +124,9 @@ pub(crate) enum Command {
     /// Say what is wrong with a node, and what to do: a line for each thing looked at. Exits with 1 if something is wrong.
     Doctor,
     /// Take a backup of the node while it works, into a directory or an S3 bucket. `twind restore` makes a data directory of it.
-    Backup(Backup),
+    Backup(BackupArgs),
     /// Fetch a backup from an S3 bucket and check it. `twind restore` makes a data directory of the file.
-    BackupFetch(BackupFetch),
+    BackupFetch(BackupFetchArgs),
     /// Print a script with which a shell completes commands and flags: `source <(twinctl completions bash)`.
     Completions {
         /// The shell.
@@ -165,7 +165,7 @@ pub(crate) struct ExportArgs {
 
 /// `twinctl cell ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Cell {
+pub(crate) enum CellCommand {
     /// List the cells, and which node leads each.
     Ls,
     /// Add a cell on three nodes. From then on no earlier release opens the files of any node.
@@ -194,7 +194,7 @@ pub(crate) enum Cell {
 
 /// `twinctl node ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Node {
+pub(crate) enum NodeCommand {
     /// List the nodes: who is active, how far the others' copies are, and their Raft groups.
     Ls,
     /// Make a token with which one new node can join, within an hour: `twind serve --join HOST:PORT --join-token-file FILE`.

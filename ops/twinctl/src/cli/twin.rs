@@ -4,16 +4,16 @@ use clap::{Args, Subcommand, ValueEnum};
 
 /// `twinctl twin ...`
 #[derive(Debug, Subcommand)]
-pub(crate) enum Twin {
+pub(crate) enum TwinCommand {
     /// Show a twin, or a place in it.
     Get {
         #[command(flatten)]
-        target: Target,
+        target: TwinPathArgs,
     },
     /// Register a twin or replace its tags and desired; with --at, replace one place.
     Put {
         #[command(flatten)]
-        target: Target,
+        target: TwinPathArgs,
         /// JSON, or - for standard input, or @FILE.
         #[arg(default_value = "{}", allow_negative_numbers = true)]
         body: String,
@@ -21,28 +21,28 @@ pub(crate) enum Twin {
         #[arg(long, conflicts_with = "at")]
         site: Option<String>,
         #[command(flatten)]
-        conditions: Conditions,
+        conditions: PreconditionArgs,
         #[command(flatten)]
-        how: How,
+        how: TwinWriteArgs,
     },
     /// Merge a patch (RFC 7396: null removes) into tags and desired, or into one place.
     Patch {
         #[command(flatten)]
-        target: Target,
+        target: TwinPathArgs,
         /// JSON, or - for standard input, or @FILE.
         #[arg(allow_negative_numbers = true)]
         body: String,
         #[command(flatten)]
-        conditions: Conditions,
+        conditions: PreconditionArgs,
         #[command(flatten)]
-        how: How,
+        how: TwinWriteArgs,
     },
     /// Delete a twin; with --at, one place.
     Delete {
         #[command(flatten)]
-        target: Target,
+        target: TwinPathArgs,
         #[command(flatten)]
-        conditions: Conditions,
+        conditions: PreconditionArgs,
     },
     /// Follow events, one line each, until interrupted: of a twin, of a site, or all.
     Watch {
@@ -99,7 +99,7 @@ pub(crate) enum Twin {
 
 /// A twin, or a place in it.
 #[derive(Args, Debug)]
-pub(crate) struct Target {
+pub(crate) struct TwinPathArgs {
     /// The twin.
     pub(crate) id: String,
     /// A place in it: `desired`, `tags` or `reported`, and further down as in a JSON pointer, e.g. `desired/price`.
@@ -109,7 +109,7 @@ pub(crate) struct Target {
 
 /// What must hold for a change.
 #[derive(Args, Debug)]
-pub(crate) struct Conditions {
+pub(crate) struct PreconditionArgs {
     /// Change only if tags and desired are still as they were at this etag; * for any existing twin.
     #[arg(long, value_name = "ETAG")]
     pub(crate) if_match: Option<String>,
@@ -120,13 +120,13 @@ pub(crate) struct Conditions {
 
 /// How a change is to be carried out.
 #[derive(Args, Debug)]
-pub(crate) struct How {
+pub(crate) struct TwinWriteArgs {
     /// A name for this change of this twin, such as a UUID: however often it is sent, it takes effect once.
     #[arg(long, value_name = "KEY")]
     pub(crate) idempotency_key: Option<String>,
     /// Wait until the device's gateway has the change, or the device follows or rejects it.
     #[arg(long, value_name = "GOAL")]
-    pub(crate) wait: Option<Goal>,
+    pub(crate) wait: Option<WaitCondition>,
     /// Longest wait for the device, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 30, requires = "wait", value_parser = clap::value_parser!(u64).range(1..=120))]
     pub(crate) timeout: u64,
@@ -134,7 +134,7 @@ pub(crate) struct How {
 
 /// What a change is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Goal {
+pub(crate) enum WaitCondition {
     /// The device's gateway has it.
     Delivered,
     /// The device follows it, or rejects it.

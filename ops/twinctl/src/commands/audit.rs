@@ -7,19 +7,19 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use twin_client::{ApiPath, NO_ACTIVE_NODE};
 
-use crate::cli::{Audit, AuditKind};
+use crate::cli::{AuditArgs, AuditKind};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::PAGE_AUDIT_MAX;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 /// The name that the server takes to mean all nodes.
 const ALL: &str = "all";
 
 /// A page, each entry as it was sent.
 #[derive(Deserialize)]
-struct Page {
+struct AuditLogPage {
     entries: Vec<Box<RawValue>>,
     /// Of one node.
     next: Option<u64>,
@@ -31,7 +31,7 @@ struct Page {
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct AuditLogEntry {
     n: u64,
     at: String,
     node: Option<String>,
@@ -47,44 +47,44 @@ struct Entry {
 }
 
 #[derive(Deserialize)]
-struct Nodes {
+struct NodeListResponse {
     nodes: Vec<IgnoredAny>,
 }
 
 /// The start of a page.
 #[derive(Clone, PartialEq)]
-enum Place {
+enum AuditPageStart {
     Before(u64),
     Cursor(String),
 }
 
 /// Carries out `twinctl audit`.
-pub(crate) fn run(client: &Client, output: Output, command: &Audit) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: &AuditArgs) -> Result<(), CommandError> {
     let node = match (&command.node, command.before) {
         (None, None) if has_several_nodes(client)? => Some(ALL),
         (node, _) => node.as_deref(),
     };
     let of_all = node == Some(ALL);
     let heading = ["NODE", "NO", "AT", "WHO", "FROM", "WHAT", "TARGET", "OUTCOME", "DETAIL"];
-    let mut table = Table::new(&heading[usize::from(!of_all)..]);
+    let mut table = TextTable::new(&heading[usize::from(!of_all)..]);
     let mut unreached = BTreeSet::new();
-    let (mut left, mut place) = (command.limit, command.before.map(Place::Before));
+    let (mut left, mut place) = (command.limit, command.before.map(AuditPageStart::Before));
     while left > 0 {
         let answer = client.get(path(command.kind, node, left.min(PAGE_AUDIT_MAX), place.as_ref()))?;
-        let page: Page = answer.read()?;
+        let page: AuditLogPage = answer.read()?;
         for entry in &page.entries {
             if output.json {
                 output::line(entry.get())?;
                 continue;
             }
-            let entry: Entry =
+            let entry: AuditLogEntry =
                 serde_json::from_str(entry.get()).map_err(|error| answer.not_understood(error.to_string()))?;
             let node = of_all.then(|| entry.node.clone().unwrap_or_default());
             table.row(node.into_iter().chain(row(entry)));
         }
         left = left.saturating_sub(page.entries.len() as u64);
         unreached.extend(page.unreached);
-        let next = page.cursor.map(Place::Cursor).or(page.next.map(Place::Before));
+        let next = page.cursor.map(AuditPageStart::Cursor).or(page.next.map(AuditPageStart::Before));
         // An answer that leads nowhere would be asked for again and again.
         if next.is_none() || next == place || page.entries.is_empty() {
             break;
@@ -101,16 +101,16 @@ pub(crate) fn run(client: &Client, output: Output, command: &Audit) -> Result<()
 }
 
 /// Are there logs of several nodes?
-fn has_several_nodes(client: &Client) -> Result<bool, Failure> {
+fn has_several_nodes(client: &Client) -> Result<bool, CommandError> {
     match client.get(ApiPath::new("nodes")) {
-        Ok(answer) => Ok(answer.read::<Nodes>()?.nodes.len() > 1),
+        Ok(answer) => Ok(answer.read::<NodeListResponse>()?.nodes.len() > 1),
         // None is active, so there are others; each still reads its own log.
-        Err(Failure::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => Ok(true),
+        Err(CommandError::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => Ok(true),
         Err(failure) => Err(failure),
     }
 }
 
-fn path(kind: Option<AuditKind>, node: Option<&str>, limit: u64, place: Option<&Place>) -> ApiPath {
+fn path(kind: Option<AuditKind>, node: Option<&str>, limit: u64, place: Option<&AuditPageStart>) -> ApiPath {
     let mut path = ApiPath::new("audit").query("limit", &limit.to_string());
     if let Some(kind) = kind {
         path = path.query(
@@ -127,12 +127,12 @@ fn path(kind: Option<AuditKind>, node: Option<&str>, limit: u64, place: Option<&
     }
     match place {
         None => path,
-        Some(Place::Before(number)) => path.query("before", &number.to_string()),
-        Some(Place::Cursor(cursor)) => path.query("cursor", cursor),
+        Some(AuditPageStart::Before(number)) => path.query("before", &number.to_string()),
+        Some(AuditPageStart::Cursor(cursor)) => path.query("cursor", cursor),
     }
 }
 
-fn row(entry: Entry) -> [String; 8] {
+fn row(entry: AuditLogEntry) -> [String; 8] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let outcome = match (entry.status, entry.code, entry.count) {
         (Some(status), Some(code), _) => format!("{status} {code}"),

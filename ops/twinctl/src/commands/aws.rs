@@ -5,22 +5,22 @@ use serde_json::json;
 use twin_client::{ApiPath, Method, Request};
 
 use super::certificate_file;
-use crate::cli::Aws;
+use crate::cli::AwsCommand;
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Registered {
+struct RegisteredAwsThing {
     certificate_sha256: String,
 }
 
 /// Carries out `twinctl aws ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Aws) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: AwsCommand) -> Result<(), CommandError> {
     match command {
-        Aws::Thing { id, certificate, site, all_things } => {
+        AwsCommand::Thing { id, certificate, site, all_things } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("aws-things")?;
             let certificate = certificate_file::read(&certificate)?;
             let body = json!({ "id": id, "certificate": certificate, "allThings": all_things });
@@ -28,10 +28,10 @@ pub(crate) fn run(client: &Client, output: Output, command: Aws) -> Result<(), F
             if output.json {
                 return output::line(answer.body.trim_end());
             }
-            let Registered { certificate_sha256 } = answer.read()?;
+            let RegisteredAwsThing { certificate_sha256 } = answer.read()?;
             output::line(&printable(&certificate_sha256))
         }
-        Aws::Revoke { sha256, site } => {
+        AwsCommand::Revoke { sha256, site } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("aws-certificates")?.segment(&sha256)?;
             client.ask(Request::new(Method::DELETE, path))?;
             if output.json { Ok(()) } else { output::line(&format!("{}: revoked", printable(&sha256))) }

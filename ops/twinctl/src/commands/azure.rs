@@ -8,13 +8,13 @@ use twin_client::{ApiPath, Method, Request};
 use super::certificate_file;
 use super::credentials_file::CredentialsFile;
 use super::token::NewToken;
-use crate::cli::Azure;
+use crate::cli::AzureCommand;
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 
 #[derive(Deserialize)]
-struct Registered {
+struct RegisteredAzureDevice {
     key: Option<String>,
     /// Absent from nodes that disable no devices.
     #[serde(default)]
@@ -23,17 +23,17 @@ struct Registered {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Rotated {
+struct KeyRotationResponse {
     old_keys_end_at: String,
 }
 
 /// Carries out `twinctl azure ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand) -> Result<(), CommandError> {
     match command {
-        Azure::Device { id, site, x509, derived_key, status, host, out } => {
+        AzureCommand::Device { id, site, x509, derived_key, status, host, out } => {
             if id.contains(';') {
                 let why = format!("{id:?} has a semicolon, which ends a member of a connection string");
-                return Err(Failure::Usage(why));
+                return Err(CommandError::Usage(why));
             }
             let path = ApiPath::new("sites").segment(&site)?.segment("mqtt-devices")?;
             let mut body = json!({ "id": id });
@@ -49,7 +49,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             let host = host_of(client, host)?;
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
             let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
-            let Registered { key, status } = answer.read()?;
+            let RegisteredAzureDevice { key, status } = answer.read()?;
             let by = key.as_ref().map_or_else(|| "x509=true".to_owned(), |key| format!("SharedAccessKey={key}"));
             let connection = format!("HostName={host};DeviceId={id};{by}");
             if status.as_deref() == Some("disabled") && !output.json {
@@ -58,7 +58,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             if let Some((file, path)) = file.zip(out) {
                 let path = path.display();
                 file.keep(&format!("{connection}\n")).map_err(|error| {
-                    Failure::Usage(format!("can't write {path}: {error}; done again it prints the same"))
+                    CommandError::Usage(format!("can't write {path}: {error}; done again it prints the same"))
                 })?;
                 let line = json!({ "id": id, "site": site, "host": host, "status": status, "file": path.to_string() });
                 let text = format!("device {id}: its connection string is in {path}");
@@ -69,7 +69,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             });
             output::line(&if output.json { line.to_string() } else { connection })
         }
-        Azure::Policy { name, scope, expires_in, site, host, out } => {
+        AzureCommand::Policy { name, scope, expires_in, site, host, out } => {
             // Before there is a policy whose key nobody sees.
             let (host, scope) = (host_of(client, host)?, scope.as_str());
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
@@ -84,7 +84,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
                 let path = path.display();
                 file.keep(&format!("{connection}\n")).map_err(|error| {
                     let why = format!("can't write {path}: {error}; the key is lost: revoke {name} and make it again");
-                    Failure::Usage(why)
+                    CommandError::Usage(why)
                 })?;
                 let line =
                     json!({ "name": name, "scope": scope, "site": site, "host": host, "file": path.to_string() });
@@ -96,11 +96,11 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
             });
             output::line(&if output.json { line.to_string() } else { connection })
         }
-        Azure::RotateKeys { overlap } => {
+        AzureCommand::RotateKeys { overlap } => {
             let body = json!({ "overlapSeconds": overlap });
             let answer =
                 client.ask(Request::new(Method::POST, ApiPath::new("device-keys:rotate")).json(body.to_string()))?;
-            let Rotated { old_keys_end_at } = answer.read()?;
+            let KeyRotationResponse { old_keys_end_at } = answer.read()?;
             let text = format!("devices have new keys; the old ones work until {old_keys_end_at}");
             output::line(if output.json { &answer.body } else { &text })
         }
@@ -108,7 +108,9 @@ pub(crate) fn run(client: &Client, output: Output, command: Azure) -> Result<(),
 }
 
 /// The host that was given, or that of the node's address.
-fn host_of(client: &Client, given: Option<String>) -> Result<String, Failure> {
+fn host_of(client: &Client, given: Option<String>) -> Result<String, CommandError> {
     let of_url = || client.base().parse::<Uri>().ok()?.host().map(str::to_owned);
-    given.or_else(of_url).ok_or_else(|| Failure::Usage("the node's address has no host: give one by --host".to_owned()))
+    given
+        .or_else(of_url)
+        .ok_or_else(|| CommandError::Usage("the node's address has no host: give one by --host".to_owned()))
 }

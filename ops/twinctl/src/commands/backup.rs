@@ -13,31 +13,31 @@ use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, FI
 use twin_client::{ApiPath, Method, Request};
 use twin_small_file::open_regular;
 
-use crate::cli::{Backup, BackupFetch};
+use crate::cli::{BackupArgs, BackupFetchArgs};
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
-use crate::store::{Download, Plan, Target, Upload};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::store::{BackupLocation, ObjectDownload, ObjectUpload, ObjectUploadPlan};
 
 /// Carries out `twinctl backup`.
-pub(crate) fn run(client: &Client, output: Output, command: &Backup) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) -> Result<(), CommandError> {
     let path = ApiPath::new("backup").query("keys", if command.without_keys { "false" } else { "true" });
     // Before the node is asked: where nothing can be kept it need not begin.
     match &command.target {
-        Target::Directory(directory) => {
-            let mut file = Unfinished::create(directory)?;
+        BackupLocation::Directory(directory) => {
+            let mut file = PartialBackupFile::create(directory)?;
             let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             let taken = receive(body, &mut file, |_| (), "backing up").map_err(|error| broken(error, &url))?;
             let kept = file.keep(&name_of(&taken.manifest))?;
             tell(output, &kept.to_string_lossy(), &taken)
         }
-        Target::Store(location) => {
+        BackupLocation::Store(location) => {
             let plan = Arc::new(OnceLock::new());
-            let mut upload = Upload::new(location.open()?, Arc::clone(&plan))?;
+            let mut upload = ObjectUpload::new(location.open()?, Arc::clone(&plan))?;
             let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             // The head of the stream says how it is called and how long it may be, long before the first part is full.
             let named = |manifest: &BackupManifest| {
-                drop(plan.set(Plan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));
+                drop(plan.set(ObjectUploadPlan { name: name_of(manifest), bytes_estimate: manifest.bytes_estimate }));
             };
             let taken = receive(body, &mut upload, named, "backing up").map_err(|error| broken(error, &url))?;
             tell(output, &upload.finish()?.to_string(), &taken)
@@ -46,17 +46,20 @@ pub(crate) fn run(client: &Client, output: Output, command: &Backup) -> Result<(
 }
 
 /// Carries out `twinctl backup-fetch`.
-pub(crate) fn fetch(output: Output, command: &BackupFetch) -> Result<(), Failure> {
+pub(crate) fn fetch(output: ResultPrinter, command: &BackupFetchArgs) -> Result<(), CommandError> {
     let name = command.from.name().filter(|name| name.ends_with(FILE_EXTENSION)).ok_or_else(|| {
-        Failure::Usage(format!("{} is no backup; it looks like s3://bucket/prefix/NAME.{FILE_EXTENSION}", command.from))
+        CommandError::Usage(format!(
+            "{} is no backup; it looks like s3://bucket/prefix/NAME.{FILE_EXTENSION}",
+            command.from
+        ))
     })?;
     let store = command.from.open()?;
-    let mut file = Unfinished::create(&command.directory)?;
-    let download = Download::open(store)?;
+    let mut file = PartialBackupFile::create(&command.directory)?;
+    let download = ObjectDownload::open(store)?;
     let url = download.at().to_string();
     let taken = receive(download, &mut file, |_| (), "fetching").map_err(|error| match error {
-        Received::Bad(BackupReadError::Io(error)) => {
-            Failure::Store { url, reason: format!("{error}; nothing was kept") }
+        BackupReceiveError::Bad(BackupReadError::Io(error)) => {
+            CommandError::Store { url, reason: format!("{error}; nothing was kept") }
         }
         error => broken(error, &url),
     })?;
@@ -64,21 +67,21 @@ pub(crate) fn fetch(output: Output, command: &BackupFetch) -> Result<(), Failure
     tell(output, &kept.to_string_lossy(), &taken)
 }
 
-fn broken(error: Received, url: &str) -> Failure {
+fn broken(error: BackupReceiveError, url: &str) -> CommandError {
     let url = url.to_owned();
     match error {
-        Received::Bad(BackupReadError::Io(error)) => Failure::Unreachable {
+        BackupReceiveError::Bad(BackupReadError::Io(error)) => CommandError::Unreachable {
             url,
             reason: format!("the backup broke off: {error}; nothing was kept"),
             was_sent: true,
         },
-        Received::Bad(error) => Failure::Answer { url, reason: format!("{error}; nothing was kept") },
-        Received::Unwritten(failure) => failure,
+        BackupReceiveError::Bad(error) => CommandError::Answer { url, reason: format!("{error}; nothing was kept") },
+        BackupReceiveError::Unwritten(failure) => failure,
     }
 }
 
-fn tell(output: Output, path: &str, taken: &Taken) -> Result<(), Failure> {
-    let Taken { manifest, rows, bytes } = taken;
+fn tell(output: ResultPrinter, path: &str, taken: &CompletedBackup) -> Result<(), CommandError> {
+    let CompletedBackup { manifest, rows, bytes } = taken;
     if output.json {
         let backup = json!({"path": path, "bytes": bytes, "rows": manifest.sealed.is_none().then_some(rows), "node": manifest.node, "lineage": manifest.lineage,
             "createdAt": manifest.created_at, "keys": manifest.keys, "sealed": manifest.sealed.is_some()});
@@ -88,44 +91,44 @@ fn tell(output: Output, path: &str, taken: &Taken) -> Result<(), Failure> {
 }
 
 /// A backup that came whole.
-struct Taken {
+struct CompletedBackup {
     manifest: BackupManifest,
     rows: u64,
     bytes: u64,
 }
 
 /// A destination for a backup's bytes as they arrive.
-trait Sink {
+trait BackupSink {
     fn take(&mut self, bytes: &[u8]) -> io::Result<()>;
-    fn failed(&self, error: &io::Error) -> Failure;
+    fn failed(&self, error: &io::Error) -> CommandError;
 }
 
-impl Sink for Unfinished {
+impl BackupSink for PartialBackupFile {
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)
     }
 
-    fn failed(&self, error: &io::Error) -> Failure {
+    fn failed(&self, error: &io::Error) -> CommandError {
         self.unwritten(error)
     }
 }
 
-impl Sink for Upload {
+impl BackupSink for ObjectUpload {
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.write(bytes)
     }
 
-    fn failed(&self, error: &io::Error) -> Failure {
-        Failure::Store { url: self.at().to_string(), reason: format!("{error}; nothing was kept") }
+    fn failed(&self, error: &io::Error) -> CommandError {
+        CommandError::Store { url: self.at().to_string(), reason: format!("{error}; nothing was kept") }
     }
 }
 
-enum Received {
+enum BackupReceiveError {
     Bad(BackupReadError),
-    Unwritten(Failure),
+    Unwritten(CommandError),
 }
 
-impl From<BackupReadError> for Received {
+impl From<BackupReadError> for BackupReceiveError {
     fn from(error: BackupReadError) -> Self {
         Self::Bad(error)
     }
@@ -134,11 +137,11 @@ impl From<BackupReadError> for Received {
 /// Takes the stream where it is kept as it comes, and checks it on the way.
 fn receive(
     body: impl Read,
-    to: &mut impl Sink,
+    to: &mut impl BackupSink,
     named: impl Fn(&BackupManifest),
     doing: &str,
-) -> Result<Taken, Received> {
-    let mut tee = Tee { from: body, to, bytes: 0, unwritten: None };
+) -> Result<CompletedBackup, BackupReceiveError> {
+    let mut tee = TeeReader { from: body, to, bytes: 0, unwritten: None };
     // Shown on a terminal only.
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     let template = format!("{doing} {{bar:32}} {{bytes}}/{{total_bytes}} ({{bytes_per_sec}}, {{eta}} left)");
@@ -147,14 +150,14 @@ fn receive(
     bar.finish_and_clear();
     match (tee.unwritten.take(), checked) {
         // What could not be written also broke off the reading.
-        (Some(failure), _) => Err(Received::Unwritten(failure)),
-        (None, Ok((manifest, rows))) => Ok(Taken { manifest, rows, bytes: tee.bytes }),
+        (Some(failure), _) => Err(BackupReceiveError::Unwritten(failure)),
+        (None, Ok((manifest, rows))) => Ok(CompletedBackup { manifest, rows, bytes: tee.bytes }),
         (None, Err(error)) => Err(error.into()),
     }
 }
 
 fn check_frames(
-    tee: &mut Tee<'_, impl Read, impl Sink>,
+    tee: &mut TeeReader<'_, impl Read, impl BackupSink>,
     named: impl Fn(&BackupManifest),
     bar: &ProgressBar,
 ) -> Result<(BackupManifest, u64), BackupReadError> {
@@ -179,14 +182,14 @@ fn check_frames(
 }
 
 /// Writes whatever is read through it.
-struct Tee<'a, R, S> {
+struct TeeReader<'a, R, S> {
     from: R,
     to: &'a mut S,
     bytes: u64,
-    unwritten: Option<Failure>,
+    unwritten: Option<CommandError>,
 }
 
-impl<R: Read, S: Sink> Read for Tee<'_, R, S> {
+impl<R: Read, S: BackupSink> Read for TeeReader<'_, R, S> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.from.read(buffer)?;
         if let Err(error) = self.to.take(&buffer[..read]) {
@@ -224,17 +227,17 @@ fn remove_abandoned(directory: &Path) {
 }
 
 /// A file of mode 0600 without its name yet. Removed again unless [`Self::keep`] is reached.
-struct Unfinished {
+struct PartialBackupFile {
     file: File,
     directory: PathBuf,
     path: PathBuf,
     kept: bool,
 }
 
-impl Unfinished {
-    fn create(directory: &Path) -> Result<Self, Failure> {
+impl PartialBackupFile {
+    fn create(directory: &Path) -> Result<Self, CommandError> {
         let cannot =
-            |what: &Path, error: &io::Error| Failure::Usage(format!("can't write {}: {error}", what.display()));
+            |what: &Path, error: &io::Error| CommandError::Usage(format!("can't write {}: {error}", what.display()));
         DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(|error| cannot(directory, &error))?;
         remove_abandoned(directory);
         // Several may be under way, of several nodes; and every process of a container has the same number.
@@ -254,12 +257,12 @@ impl Unfinished {
         Err(cannot(directory, &io::ErrorKind::AlreadyExists.into()))
     }
 
-    fn unwritten(&self, error: &io::Error) -> Failure {
-        Failure::Usage(format!("can't write {}: {error}; nothing was kept", self.directory.display()))
+    fn unwritten(&self, error: &io::Error) -> CommandError {
+        CommandError::Usage(format!("can't write {}: {error}; nothing was kept", self.directory.display()))
     }
 
     /// All of it is there: gives it its name, for good.
-    fn keep(mut self, name: &str) -> Result<PathBuf, Failure> {
+    fn keep(mut self, name: &str) -> Result<PathBuf, CommandError> {
         let path = self.directory.join(name);
         let written = self.file.sync_all().and_then(|()| {
             // Another of the same node and second: an older backup is never replaced.
@@ -275,7 +278,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for PartialBackupFile {
     fn drop(&mut self) {
         if !self.kept {
             // Nothing more can be done about a file that can't be removed; without its end mark it is no backup.
@@ -319,7 +322,7 @@ mod tests {
         }
         let other = File::create(&under_way).unwrap();
         other.lock().unwrap();
-        drop(Unfinished::create(folder.path()).unwrap());
+        drop(PartialBackupFile::create(folder.path()).unwrap());
         assert_eq!([&left, &under_way, &of_a_user].map(|path| path.exists()), [false, true, true]);
     }
 
@@ -327,14 +330,14 @@ mod tests {
     fn what_is_not_kept_is_not_there() {
         let folder = tempfile::tempdir().unwrap();
         let made = folder.path().join("backups");
-        drop(Unfinished::create(&made).unwrap());
+        drop(PartialBackupFile::create(&made).unwrap());
         assert_eq!(std::fs::read_dir(&made).unwrap().count(), 0);
-        let kept = Unfinished::create(&made).unwrap().keep("a").unwrap();
+        let kept = PartialBackupFile::create(&made).unwrap().keep("a").unwrap();
         assert_eq!(
             std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(kept).unwrap().permissions()) & 0o777,
             0o600
         );
-        assert!(Unfinished::create(&made).unwrap().keep("a").is_err(), "an older one stays");
+        assert!(PartialBackupFile::create(&made).unwrap().keep("a").is_err(), "an older one stays");
         assert_eq!(std::fs::read_dir(&made).unwrap().count(), 1);
     }
 }

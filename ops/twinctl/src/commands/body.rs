@@ -6,12 +6,12 @@ use std::path::Path;
 use serde::de::IgnoredAny;
 use twin_small_file::read_open_text;
 
-use crate::failure::Failure;
-use crate::given::Given;
+use crate::failure::CommandError;
+use crate::given::InputReader;
 use crate::limits::INPUT_BYTES_MAX;
 
 /// Takes `JSON`, `-` (standard input) or `@FILE`, and gives the JSON text unchanged.
-pub(crate) fn read(argument: &str) -> Result<String, Failure> {
+pub(crate) fn read(argument: &str) -> Result<String, CommandError> {
     let text = match (argument, argument.strip_prefix('@')) {
         ("-", _) => read_given("-")?,
         (_, Some(path)) => read_given(path)?,
@@ -20,22 +20,22 @@ pub(crate) fn read(argument: &str) -> Result<String, Failure> {
     // Sent as it was typed: reading and writing it again would reorder members and respell numbers.
     match serde_json::from_str::<IgnoredAny>(&text) {
         Ok(_) => Ok(text),
-        Err(error) => Err(Failure::Usage(format!("the body is not JSON: {error}"))),
+        Err(error) => Err(CommandError::Usage(format!("the body is not JSON: {error}"))),
     }
 }
 
 /// Reads a file, a pipe, or standard input (`-`).
-pub(super) fn read_given(path: &str) -> Result<String, Failure> {
+pub(super) fn read_given(path: &str) -> Result<String, CommandError> {
     let name = if path == "-" { "standard input" } else { path };
-    let given = Given::open(Path::new(path)).map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
+    let given = InputReader::open(Path::new(path)).map_err(|error| CommandError::Usage(format!("{name}: {error}")))?;
     read_bounded(name, given)
 }
 
 /// Reads the bytes of a file or of standard input, in whatever encoding, up to `bytes_max`.
-pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, CommandError> {
     let name = if path == "-" { "standard input" } else { path };
-    let wrong = |why: String| Failure::Usage(format!("{name}: {why}"));
-    let given = Given::open(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
+    let wrong = |why: String| CommandError::Usage(format!("{name}: {why}"));
+    let given = InputReader::open(Path::new(path)).map_err(|error| wrong(error.to_string()))?;
     let mut bytes = Vec::new();
     given.take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| wrong(error.to_string()))?;
     if bytes.len() as u64 > bytes_max {
@@ -44,8 +44,8 @@ pub(super) fn read_given_bytes(path: &str, bytes_max: u64) -> Result<Vec<u8>, Fa
     Ok(bytes)
 }
 
-fn read_bounded(name: &str, source: impl Read) -> Result<String, Failure> {
-    read_open_text(source, INPUT_BYTES_MAX).map_err(|error| Failure::Usage(format!("{name}: {error}")))
+fn read_bounded(name: &str, source: impl Read) -> Result<String, CommandError> {
+    read_open_text(source, INPUT_BYTES_MAX).map_err(|error| CommandError::Usage(format!("{name}: {error}")))
 }
 
 #[cfg(test)]

@@ -5,16 +5,16 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use twin_client::{ApiPath, Method, Request};
 
-use crate::cli::Cell;
+use crate::cli::CellCommand;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::RECOVERY_LOOK_INTERVAL;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 /// All cells, each as it was sent.
 #[derive(Deserialize)]
-struct Cells {
+struct CellListResponse {
     cells: Vec<Box<RawValue>>,
 }
 
@@ -32,15 +32,15 @@ struct CellView {
 }
 
 /// Carries out `twinctl cell ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: CellCommand) -> Result<(), CommandError> {
     match command {
-        Cell::Ls => list(client, output),
-        Cell::Recover { name, from } => recover(client, output, &name, &from),
-        Cell::Remove { name } => {
+        CellCommand::Ls => list(client, output),
+        CellCommand::Recover { name, from } => recover(client, output, &name, &from),
+        CellCommand::Remove { name } => {
             client.ask(Request::new(Method::DELETE, ApiPath::new("cells").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("cell {name}: removed")) }
         }
-        Cell::Add { name, near } => {
+        CellCommand::Add { name, near } => {
             let body = json!({ "name": name, "near": near });
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("cells")).json(body.to_string()))?;
             let added: CellView = answer.read()?;
@@ -56,23 +56,23 @@ pub(crate) fn run(client: &Client, output: Output, command: Cell) -> Result<(), 
 }
 
 /// Begins the recovery, and waits for its end.
-fn recover(client: &Client, output: Output, name: &str, from: &str) -> Result<(), Failure> {
+fn recover(client: &Client, output: ResultPrinter, name: &str, from: &str) -> Result<(), CommandError> {
     let path = ApiPath::new("cells").segment(name)?.segment("recover")?;
     client.ask(Request::new(Method::POST, path).json(json!({ "from": from }).to_string()))?;
     eprintln!("cell {name} is being recovered from {from}; this goes on also if you stop waiting");
     loop {
         let answer = client.get(ApiPath::new("cells"))?;
-        let Cells { cells } = answer.read()?;
+        let CellListResponse { cells } = answer.read()?;
         let read = cells.iter().filter_map(|sent| Some((sent, serde_json::from_str::<CellView>(sent.get()).ok()?)));
         let Some((sent, cell)) = read.into_iter().find(|(_, cell)| cell.name == name) else {
-            return Err(Failure::Usage(format!("cell {name} was removed meanwhile")));
+            return Err(CommandError::Usage(format!("cell {name} was removed meanwhile")));
         };
         if let (Some(leader), None) = (&cell.leader, &cell.recovering_from) {
             let line = format!("cell {name}: recovered, and led by {}; take a backup now", printable(leader));
             return output::line(if output.json { sent.get() } else { &line });
         }
         if cell.away.iter().any(|node| node == from) {
-            return Err(Failure::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "node {from} does not answer any more: the recovery goes on when it is back"
             )));
         }
@@ -80,13 +80,13 @@ fn recover(client: &Client, output: Output, name: &str, from: &str) -> Result<()
     }
 }
 
-fn list(client: &Client, output: Output) -> Result<(), Failure> {
+fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("cells"))?;
-    let Cells { cells } = answer.read()?;
+    let CellListResponse { cells } = answer.read()?;
     if output.json {
         return cells.iter().try_for_each(|cell| output::line(cell.get()));
     }
-    let mut table = Table::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE"]);
+    let mut table = TextTable::new(&["CELL", "LED BY", "NODES", "SITES", "ZONE"]);
     for cell in &cells {
         let cell: CellView =
             serde_json::from_str(cell.get()).map_err(|error| answer.not_understood(error.to_string()))?;

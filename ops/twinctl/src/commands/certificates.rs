@@ -4,25 +4,25 @@ use serde::Deserialize;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Reloaded {
+struct CertificateReloadResponse {
     ca_changed: bool,
     quic_sha256: String,
     rest_sha256: String,
 }
 
 /// Carries out `twinctl reload-certificates`.
-pub(crate) fn reload(client: &Client, output: Output) -> Result<(), Failure> {
+pub(crate) fn reload(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("certificates:reload")))?;
     if output.json {
         return output.document(&answer.body);
     }
-    let now: Reloaded = answer.read()?;
+    let now: CertificateReloadResponse = answer.read()?;
     output::line(&format!("gateways see  sha256 {}", printable(&now.quic_sha256)))?;
     output::line(&format!("REST clients  sha256 {}", printable(&now.rest_sha256)))?;
     if now.ca_changed {

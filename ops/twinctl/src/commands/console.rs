@@ -5,21 +5,21 @@ use serde_json::json;
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Code {
+struct ConsoleSignInCode {
     code: String,
     expires_in_seconds: u64,
 }
 
 /// Carries out `twinctl console`. The code stands behind the `#`, which browsers send to nobody.
-pub(crate) fn run(client: &Client, output: Output) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("console:invite")))?;
     // The answer holds a secret, and goes into no message.
-    let Ok(Code { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
+    let Ok(ConsoleSignInCode { code, expires_in_seconds }) = serde_json::from_str(&answer.body) else {
         return Err(answer.not_understood("it holds no code".to_owned()));
     };
     let link = format!("{}/#code={code}", client.base());

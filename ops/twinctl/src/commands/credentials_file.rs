@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use crate::failure::CommandError;
 
 /// An empty file of mode 0600, made before the credentials are, because they are shown only once: an answer that has
 /// nowhere to go would be a gateway that nobody can be. Removed again unless [`Self::keep`] is reached.
@@ -20,14 +20,14 @@ impl CredentialsFile {
     /// Creates the file.
     ///
     /// **Invariant:** it never opens what is already there, be it a file or a link: `create_new` fails on both.
-    pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
+    pub(crate) fn create(path: &Path) -> Result<Self, CommandError> {
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
             Ok(file) => Ok(Self { file, path: path.to_owned(), kept: false }),
-            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(Failure::Usage(format!(
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(CommandError::Usage(format!(
                 "{} exists and is not overwritten: it may hold the only copy of a secret; nothing was asked of the node",
                 path.display()
             ))),
-            Err(error) => Err(Failure::Usage(format!("can't create {}: {error}", path.display()))),
+            Err(error) => Err(CommandError::Usage(format!("can't create {}: {error}", path.display()))),
         }
     }
 

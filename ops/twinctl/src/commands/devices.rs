@@ -7,20 +7,20 @@ use twin_client::{ApiPath, Method, Request};
 use super::body::read_given_bytes;
 use super::id_list::ids_of;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{DEVICES_FILE_BYTES_MAX, DEVICES_PATIENCE, DEVICES_SENT_MAX};
-use crate::output::{self, Output};
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 #[derive(Default, Deserialize)]
-struct Changed {
+struct DeviceListUpdate {
     added: u64,
     removed: u64,
     total: u64,
 }
 
 #[derive(Deserialize)]
-struct Page {
+struct DeviceIdPage {
     devices: Vec<String>,
     next: Option<String>,
 }
@@ -28,11 +28,11 @@ struct Page {
 /// Adds and removes ids, or lists those that there are.
 pub(super) fn devices(
     client: &Client,
-    output: Output,
+    output: ResultPrinter,
     site: &str,
     add: Option<&str>,
     remove: Option<&str>,
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let path = || Ok(ApiPath::new("sites").segment(site)?.segment("devices")?);
     if add.is_none() && remove.is_none() {
         return list(client, output, path);
@@ -41,7 +41,7 @@ pub(super) fn devices(
     let (mut remove, add) = (remove.map_or(Ok(Vec::new()), ids)?, add.map_or(Ok(Vec::new()), ids)?);
     // An id that is in both files ends up on the list.
     remove.retain(|id| add.binary_search(id).is_err());
-    let Changed { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
+    let DeviceListUpdate { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;
     if output.json {
         output::line(&json!({ "added": added, "removed": removed, "total": total }).to_string())
     } else {
@@ -50,7 +50,7 @@ pub(super) fn devices(
 }
 
 /// Sends a change in one request, so that the node takes all of it or nothing.
-fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<Changed, Failure> {
+fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Result<DeviceListUpdate, CommandError> {
     let post = || Request::new(Method::POST, path.clone());
     if lists.iter().map(|(_, ids)| ids.len()).sum::<usize>() <= DEVICES_SENT_MAX {
         let body: Value = lists.into_iter().filter(|(_, ids)| !ids.is_empty()).collect();
@@ -64,11 +64,11 @@ fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Res
     match send_lines("{}\n".to_owned()) {
         Ok(_) => send_lines(parts.map(|part| part + "\n").collect())?.read(),
         // A node of an earlier release takes no lines, and each part by itself.
-        Err(Failure::Refused(problem)) if problem.status == 415 => {
-            let mut sum = Changed::default();
+        Err(CommandError::Refused(problem)) if problem.status == 415 => {
+            let mut sum = DeviceListUpdate::default();
             for part in parts {
-                let Changed { added, removed, total } = client.ask(post().json(part))?.read()?;
-                sum = Changed { added: sum.added + added, removed: sum.removed + removed, total };
+                let DeviceListUpdate { added, removed, total } = client.ask(post().json(part))?.read()?;
+                sum = DeviceListUpdate { added: sum.added + added, removed: sum.removed + removed, total };
             }
             Ok(sum)
         }
@@ -77,20 +77,24 @@ fn change(client: &Client, path: &ApiPath, lists: [(&str, &[String]); 2]) -> Res
 }
 
 /// Reads the ids of a file: sorted, and each once.
-fn ids(file: &str) -> Result<Vec<String>, Failure> {
+fn ids(file: &str) -> Result<Vec<String>, CommandError> {
     let name = if file == "-" { "standard input" } else { file };
     let bytes = read_given_bytes(file, DEVICES_FILE_BYTES_MAX)?;
-    let mut ids = ids_of(&bytes).map_err(|why| Failure::Usage(format!("{name}: {why}")))?;
+    let mut ids = ids_of(&bytes).map_err(|why| CommandError::Usage(format!("{name}: {why}")))?;
     ids.sort_unstable();
     ids.dedup();
     Ok(ids)
 }
 
-fn list(client: &Client, output: Output, path: impl Fn() -> Result<ApiPath, Failure>) -> Result<(), Failure> {
+fn list(
+    client: &Client,
+    output: ResultPrinter,
+    path: impl Fn() -> Result<ApiPath, CommandError>,
+) -> Result<(), CommandError> {
     let mut after: Option<String> = None;
     loop {
         let page = after.as_ref().map_or_else(&path, |after| Ok(path()?.query("after", after)))?;
-        let page: Page = client.get(page)?.read()?;
+        let page: DeviceIdPage = client.get(page)?.read()?;
         for id in &page.devices {
             if output.json {
                 output::line(&json!(id).to_string())?;

@@ -10,30 +10,30 @@ use twin_client::{ApiPath, Method, Request};
 use super::credentials_file::CredentialsFile;
 use super::site::gateway_table;
 use super::{certificate_file, removal};
-use crate::cli::{Gateway, GatewayCertificate};
-use crate::client::{Answer, Client};
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::cli::{GatewayCertificate, GatewayCommand};
+use crate::client::{Client, SuccessResponse};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// The part of the credentials that is checked before they are kept.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Credentials {
+struct GatewayCredentialFields {
     secret: Option<String>,
     certificate_file: Option<String>,
 }
 
 /// A site's gateways, each as it was sent.
 #[derive(Deserialize)]
-struct Gateways {
+struct GatewayListResponse {
     gateways: Vec<Box<RawValue>>,
 }
 
 /// Carries out `twinctl gateway ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayCommand) -> Result<(), CommandError> {
     match command {
-        Gateway::Add { site, name, title, out, certificate } => {
+        GatewayCommand::Add { site, name, title, out, certificate } => {
             let mut body = json!({ "name": name });
             if let Some(title) = title {
                 body["title"] = title.into();
@@ -44,7 +44,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
             let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
-        Gateway::Set { site, name, title } => {
+        GatewayCommand::Set { site, name, title } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let answer = client.ask(Request::new(Method::PATCH, path).json(json!({ "title": title }).to_string()))?;
             if output.json {
@@ -53,7 +53,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
             let title = if title.trim().is_empty() { "no title".to_owned() } else { printable(title.trim()) };
             output::line(&format!("gateway {}/{}: {title}", printable(&site), printable(&name)))
         }
-        Gateway::Rotate { site, name, out, overlap, certificate } => {
+        GatewayCommand::Rotate { site, name, out, overlap, certificate } => {
             let mut body = json!({ "overlapSeconds": overlap });
             put_certificate(&mut body, &certificate)?;
             let file = CredentialsFile::create(&out)?;
@@ -61,22 +61,22 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
             let answer = client.ask(Request::new(Method::POST, path).json(body.to_string()))?;
             keep(output, &answer, file, (&site, &name), &out, &certificate)
         }
-        Gateway::EndOldKey { site, name } => {
+        GatewayCommand::EndOldKey { site, name } => {
             let gateway = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             client.ask(Request::new(Method::DELETE, gateway.segment("keys")?.segment("old")?))?;
             if output.json { Ok(()) } else { output::line(&format!("gateway {site}/{name}: its old key has ended")) }
         }
-        Gateway::Rm { site, name, cascade } => {
+        GatewayCommand::Rm { site, name, cascade } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let what = format!("gateway {}/{}", printable(&site), printable(&name));
             removal::remove(client, path, cascade, &what)?;
             let done = if cascade { "revoked, and its twins deleted" } else { "revoked" };
             if output.json { Ok(()) } else { output::line(&format!("{what}: {done}")) }
         }
-        Gateway::Ls { site } => {
+        GatewayCommand::Ls { site } => {
             let answer = client.get(ApiPath::new("sites").segment(&site)?)?;
             if output.json {
-                let site: Gateways = answer.read()?;
+                let site: GatewayListResponse = answer.read()?;
                 return site.gateways.iter().try_for_each(|gateway| output::line(gateway.get()));
             }
             output::text(&gateway_table(&answer.read()?))
@@ -85,7 +85,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Gateway) -> Result<(
 }
 
 /// Adds the certificate to what is asked.
-fn put_certificate(body: &mut Value, given: &GatewayCertificate) -> Result<(), Failure> {
+fn put_certificate(body: &mut Value, given: &GatewayCertificate) -> Result<(), CommandError> {
     let Some(path) = &given.certificate else { return Ok(()) };
     body["certificate"] = certificate_file::read(path)?.into();
     Ok(())
@@ -104,23 +104,24 @@ fn named(answer: &str, given: &GatewayCertificate) -> Option<String> {
 
 /// The answer may hold a secret: it goes to the file, and into no message.
 fn keep(
-    output: Output,
-    answer: &Answer,
+    output: ResultPrinter,
+    answer: &SuccessResponse,
     file: CredentialsFile,
     (site, name): (&str, &str),
     out: &Path,
     certificate: &GatewayCertificate,
-) -> Result<(), Failure> {
-    let whole = serde_json::from_str::<Credentials>(&answer.body).is_ok_and(|c| match &certificate.certificate {
-        Some(_) => c.certificate_file.is_some(),
-        None => c.secret.is_some_and(|secret| !secret.is_empty()),
-    });
+) -> Result<(), CommandError> {
+    let whole =
+        serde_json::from_str::<GatewayCredentialFields>(&answer.body).is_ok_and(|c| match &certificate.certificate {
+            Some(_) => c.certificate_file.is_some(),
+            None => c.secret.is_some_and(|secret| !secret.is_empty()),
+        });
     let text = named(&answer.body, certificate).filter(|_| whole);
     let Some(text) = text else {
         return Err(answer.not_understood(format!("it holds no credentials; remove gateway {name} and try again")));
     };
     file.keep(&text).map_err(|error| {
-        Failure::Usage(format!(
+        CommandError::Usage(format!(
             "can't write {}: {error}; its secret is lost: remove gateway {name} and add it again",
             out.display()
         ))

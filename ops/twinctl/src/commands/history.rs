@@ -6,27 +6,27 @@ use serde_json::{Map, Value};
 use twin_client::ApiPath;
 
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
-use crate::table::Table;
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
 
 /// The entries, each as it was sent.
 #[derive(Deserialize)]
-struct History {
+struct TwinHistoryResponse {
     history: Vec<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct TwinHistoryEntry {
     version: u64,
     at: String,
     by: Map<String, Value>,
-    tags: Option<Diff>,
-    desired: Option<Diff>,
+    tags: Option<TwinSectionDiff>,
+    desired: Option<TwinSectionDiff>,
 }
 
 #[derive(Deserialize)]
-struct Diff {
+struct TwinSectionDiff {
     patch: Map<String, Value>,
     before: Map<String, Value>,
     #[serde(default)]
@@ -36,15 +36,15 @@ struct Diff {
 }
 
 /// Shows a twin's history, oldest first.
-pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failure> {
+pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("twins").segment(id)?.segment("history")?)?;
-    let History { history } = answer.read()?;
+    let TwinHistoryResponse { history } = answer.read()?;
     if output.json {
         return history.iter().try_for_each(|entry| output::line(entry.get()));
     }
-    let mut table = Table::new(&["VERSION", "TIME", "BY", "PROPERTY", "BEFORE", "AFTER"]);
+    let mut table = TextTable::new(&["VERSION", "TIME", "BY", "PROPERTY", "BEFORE", "AFTER"]);
     for entry in &history {
-        let entry: Entry =
+        let entry: TwinHistoryEntry =
             serde_json::from_str(entry.get()).map_err(|error| answer.not_understood(error.to_string()))?;
         let mut lines = Vec::new();
         for (section, diff) in [("tags", &entry.tags), ("desired", &entry.desired)] {

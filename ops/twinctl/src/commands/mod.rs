@@ -28,17 +28,17 @@ mod token;
 mod twin;
 mod watch;
 
-pub(crate) use bulk::Run;
+pub(crate) use bulk::ApplyRunId;
 use clap::CommandFactory as _;
 
 use crate::cli::{Cli, Command};
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{Output, text};
+use crate::failure::CommandError;
+use crate::output::{ResultPrinter, text};
 
 /// Carries out what was typed.
-pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
-    let output = Output { json: cli.connection.json };
+pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
+    let output = ResultPrinter { json: cli.connection.json };
     // These ask no node.
     match &cli.command {
         Command::BackupFetch(command) => return backup::fetch(output, command),

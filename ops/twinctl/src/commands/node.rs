@@ -9,12 +9,12 @@ use twin_client::{ApiPath, Method, NO_ACTIVE_NODE, Request};
 use twin_small_file::read_small_text;
 
 use super::credentials_file::CredentialsFile;
-use crate::cli::Node;
-use crate::client::{Answer, Client};
-use crate::failure::Failure;
+use crate::cli::NodeCommand;
+use crate::client::{Client, SuccessResponse};
+use crate::failure::CommandError;
 use crate::limits::JOIN_TOKEN_BYTES_MAX;
-use crate::output::{self, Output};
-use crate::table::Table;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
 
 /// The prefix of join tokens.
 const JOIN_TOKEN_PREFIX: &str = "twj.";
@@ -22,14 +22,14 @@ const JOIN_TOKEN_PREFIX: &str = "twj.";
 /// All nodes, each as it was sent.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Nodes {
+struct NodeListResponse {
     nodes: Vec<Box<RawValue>>,
     /// Missing: the node is of a release without clusters, or no node leads.
     losses_survived: Option<u64>,
 }
 
 #[derive(Deserialize)]
-struct Invitation {
+struct NodeInvitation {
     token: String,
 }
 
@@ -42,7 +42,7 @@ struct NodeView {
     http: Option<String>,
     quic: Option<String>,
     started_at: Option<String>,
-    groups: Vec<GroupView>,
+    groups: Vec<RaftGroupView>,
     state: Option<String>,
     /// Missing: the node is of an earlier release, or has not said so lately.
     disk: Option<String>,
@@ -57,7 +57,7 @@ struct NodeView {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct GroupView {
+struct RaftGroupView {
     name: String,
     leader: bool,
     term: u64,
@@ -66,11 +66,11 @@ struct GroupView {
 }
 
 /// Carries out `twinctl node ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: NodeCommand) -> Result<(), CommandError> {
     match command {
-        Node::Ls => list(client, output),
-        Node::Invite { out, replace, newcomer } => invite(client, output, &out, replace, newcomer),
-        Node::Drain { name } => {
+        NodeCommand::Ls => list(client, output),
+        NodeCommand::Invite { out, replace, newcomer } => invite(client, output, &out, replace, newcomer),
+        NodeCommand::Drain { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("drain")?))?;
             if output.json {
                 Ok(())
@@ -80,12 +80,12 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
                 ))
             }
         }
-        Node::Resume { name } => {
+        NodeCommand::Resume { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("resume")?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: may lead again")) }
         }
-        Node::Check { name } => {
-            let Listed { is_copy, losses_survived, nodes, .. } = Listed::of_any_node(client)?;
+        NodeCommand::Check { name } => {
+            let ClusterListing { is_copy, losses_survived, nodes, .. } = ClusterListing::of_any_node(client)?;
             let broken = broken_by_restart(&nodes, losses_survived.unwrap_or_default(), &name)?;
             let broken = if is_copy { Some(NO_NODE_LEADS) } else { broken };
             if output.json {
@@ -93,16 +93,16 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
             } else if broken.is_none() {
                 output::line(&format!("node {name}: may be restarted"))?;
             }
-            broken.map_or(Ok(()), |breaks| Err(Failure::Needed { name, breaks }))
+            broken.map_or(Ok(()), |breaks| Err(CommandError::Needed { name, breaks }))
         }
-        Node::Prefer { name } => {
+        NodeCommand::Prefer { name } => {
             client.ask(Request::new(Method::POST, ApiPath::new("nodes").segment(&name)?.segment("prefer")?))?;
             if output.json { Ok(()) } else { output::line(&format!("node {name}: is the active one")) }
         }
-        Node::Remove { name, leave_two } => {
+        NodeCommand::Remove { name, leave_two } => {
             // Before it is done: nobody can take the place of a node that is gone.
-            if !leave_two && leaves_two(&Listed::of_active_node(client)?.nodes, &name) {
-                return Err(Failure::Usage(format!(
+            if !leave_two && leaves_two(&ClusterListing::of_active_node(client)?.nodes, &name) {
+                return Err(CommandError::Usage(format!(
                     "node {name} is one of three, and was not removed: of the two that are left only one would vote, and writes stop with its \
                      loss. A lost node is better swapped for a new one, by `twinctl node invite --replace {name} --out FILE`. \
                      To remove it all the same, add --leave-two"
@@ -117,12 +117,12 @@ pub(crate) fn run(client: &Client, output: Output, command: Node) -> Result<(), 
 /// Makes a join token.
 fn invite(
     client: &Client,
-    output: Output,
+    output: ResultPrinter,
     out: &Path,
     replace: Option<String>,
     newcomer: Option<String>,
-) -> Result<(), Failure> {
-    let nodes = if replace.is_none() { Listed::of_active_node(client)?.nodes } else { Vec::new() };
+) -> Result<(), CommandError> {
+    let nodes = if replace.is_none() { ClusterListing::of_active_node(client)?.nodes } else { Vec::new() };
     // A node of a release without clusters says nothing of its state.
     let has_peers = !matches!(nodes.as_slice(), [NodeView { state: Some(_), peer: None, .. }]);
     if let Some(name) = newcomer {
@@ -133,7 +133,7 @@ fn invite(
         remove_join_token(out);
     }
     if replace.is_none() && !has_peers {
-        return Err(Failure::Usage(
+        return Err(CommandError::Usage(
             "the node does not listen for others, so none could join: start it again with --peer HOST:PORT first, and invite then".to_owned(),
         ));
     }
@@ -141,11 +141,12 @@ fn invite(
     let body = json!({ "replace": replace });
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("nodes:invite")).json(body.to_string()))?;
     // The answer holds a secret: it goes to the file, and into no message.
-    let Some(made) = serde_json::from_str::<Invitation>(&answer.body).ok().filter(|made| !made.token.is_empty()) else {
+    let Some(made) = serde_json::from_str::<NodeInvitation>(&answer.body).ok().filter(|made| !made.token.is_empty())
+    else {
         return Err(answer.not_understood("it holds no token".to_owned()));
     };
     file.keep(&format!("{}\n", made.token))
-        .map_err(|error| Failure::Usage(format!("can't write {}: {error}; invite again", out.display())))?;
+        .map_err(|error| CommandError::Usage(format!("can't write {}: {error}; invite again", out.display())))?;
     if output.json {
         output::line(&json!({ "file": out.display().to_string() }).to_string())
     } else {
@@ -157,8 +158,8 @@ fn invite(
 const NO_NODE_LEADS: &str = "no node leads at the moment: first start those that are away (`twinctl node ls`)";
 
 /// The cluster, and each of its nodes.
-struct Listed {
-    answer: Answer,
+struct ClusterListing {
+    answer: SuccessResponse,
     /// The list comes from one node's copy, as none leads.
     is_copy: bool,
     /// Each node as it was sent.
@@ -167,25 +168,25 @@ struct Listed {
     nodes: Vec<NodeView>,
 }
 
-impl Listed {
-    fn of_active_node(client: &Client) -> Result<Self, Failure> {
+impl ClusterListing {
+    fn of_active_node(client: &Client) -> Result<Self, CommandError> {
         Self::read(client.get(ApiPath::new("nodes"))?)
     }
 
     /// Lists the nodes; if none leads, from the copy of one that answers.
-    fn of_any_node(client: &Client) -> Result<Self, Failure> {
+    fn of_any_node(client: &Client) -> Result<Self, CommandError> {
         match client.get(ApiPath::new("nodes")) {
-            Err(Failure::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => {
+            Err(CommandError::Refused(problem)) if problem.code.as_deref() == Some(NO_ACTIVE_NODE) => {
                 let copy = client.get(ApiPath::new("nodes").query("consistency", "stale"));
                 // One of an earlier release says no more than that none leads.
-                Ok(Self { is_copy: true, ..Self::read(copy.map_err(|_| Failure::Refused(problem))?)? })
+                Ok(Self { is_copy: true, ..Self::read(copy.map_err(|_| CommandError::Refused(problem))?)? })
             }
             answer => Self::read(answer?),
         }
     }
 
-    fn read(answer: Answer) -> Result<Self, Failure> {
-        let Nodes { nodes: sent, losses_survived } = answer.read()?;
+    fn read(answer: SuccessResponse) -> Result<Self, CommandError> {
+        let NodeListResponse { nodes: sent, losses_survived } = answer.read()?;
         let nodes: Result<_, _> = sent.iter().map(|node| serde_json::from_str(node.get())).collect();
         let nodes = nodes.map_err(|error| answer.not_understood(error.to_string()))?;
         Ok(Self { answer, is_copy: false, sent, losses_survived, nodes })
@@ -212,8 +213,8 @@ impl Listed {
 }
 
 /// Shows the nodes.
-fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    let listed = Listed::of_any_node(client)?;
+fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
+    let listed = ClusterListing::of_any_node(client)?;
     let outlook = listed.outlook(client.base());
     if output.json {
         if let Some(outlook) = outlook.filter(|_| listed.is_copy) {
@@ -221,12 +222,12 @@ fn list(client: &Client, output: Output) -> Result<(), Failure> {
         }
         return listed.sent.iter().try_for_each(|node| output::line(node.get()));
     }
-    let mut nodes = Table::new(&["NODE", "ROLE", "HTTP", "QUIC", "STARTED"]);
-    let mut groups = Table::new(&["GROUP", "NODE", "LEADS", "TERM", "LAST LOG", "APPLIED"]);
-    let mut members = Table::new(&["NODE", "STATE", "VOTES", "LACKS", "FOR", "PEER"]);
+    let mut nodes = TextTable::new(&["NODE", "ROLE", "HTTP", "QUIC", "STARTED"]);
+    let mut groups = TextTable::new(&["GROUP", "NODE", "LEADS", "TERM", "LAST LOG", "APPLIED"]);
+    let mut members = TextTable::new(&["NODE", "STATE", "VOTES", "LACKS", "FOR", "PEER"]);
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let has_zones = listed.nodes.iter().any(|node| node.zone.is_some());
-    let mut zones = Table::new(&["NODE", "ZONE"]);
+    let mut zones = TextTable::new(&["NODE", "ZONE"]);
     for node in listed.nodes {
         zones.row([node.name.clone(), or_dash(node.zone)]);
         for group in node.groups {
@@ -280,9 +281,13 @@ fn leaves_two(nodes: &[NodeView], name: &str) -> bool {
 }
 
 /// Describes what would stop while the node is away, if anything.
-fn broken_by_restart(nodes: &[NodeView], losses_survived: u64, name: &str) -> Result<Option<&'static str>, Failure> {
+fn broken_by_restart(
+    nodes: &[NodeView],
+    losses_survived: u64,
+    name: &str,
+) -> Result<Option<&'static str>, CommandError> {
     let Some(node) = nodes.iter().find(|node| node.name == name) else {
-        return Err(Failure::Usage(format!("there is no node {name}; `twinctl node ls` shows those there are")));
+        return Err(CommandError::Usage(format!("there is no node {name}; `twinctl node ls` shows those there are")));
     };
     let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {

@@ -8,14 +8,14 @@ use serde_json::{Map, Value, json};
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::QUESTION_TIMEOUT;
-use crate::output::{self, Output};
-use crate::table::Table;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
 
 /// A page of an answer, with each row as it was sent.
 #[derive(Deserialize)]
-struct Page {
+struct QueryResultPage {
     /// None for `SELECT *`.
     #[serde(default)]
     columns: Vec<String>,
@@ -24,44 +24,44 @@ struct Page {
 }
 
 /// Output of rows.
-enum Sink {
+enum QueryRowWriter {
     Json,
     Csv(Box<csv::Writer<io::Stdout>>),
-    Table(Table),
+    Table(TextTable),
 }
 
 /// Columns of the table for whole twins.
 const TWIN_COLUMNS: [&str; 5] = ["deviceId", "site", "version", "connectionState", "lastActivityTime"];
 
 /// Asks, and writes the answer as it comes.
-pub(crate) fn run(client: &Client, output: Output, question: &str, csv: bool) -> Result<(), Failure> {
-    let mut sink: Option<Sink> = None;
+pub(crate) fn run(client: &Client, output: ResultPrinter, question: &str, csv: bool) -> Result<(), CommandError> {
+    let mut sink: Option<QueryRowWriter> = None;
     let mut cursor: Option<String> = None;
     loop {
         let body = json!({ "query": question, "cursor": cursor }).to_string();
         let ask =
             Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
         let answer = client.ask(ask)?;
-        let page: Page = answer.read()?;
+        let page: QueryResultPage = answer.read()?;
         let is_whole = page.columns.is_empty();
         let columns: Vec<&str> =
             if is_whole { TWIN_COLUMNS.to_vec() } else { page.columns.iter().map(String::as_str).collect() };
         let sink = match &mut sink {
             Some(sink) => sink,
-            None if output.json => sink.insert(Sink::Json),
+            None if output.json => sink.insert(QueryRowWriter::Json),
             None if csv => {
                 if is_whole {
                     let why = "--csv needs columns: name what you want of each twin, as in SELECT deviceId, site FROM devices";
-                    return Err(Failure::Usage(why.to_owned()));
+                    return Err(CommandError::Usage(why.to_owned()));
                 }
                 let mut writer = csv::Writer::from_writer(io::stdout());
                 writer.write_record(columns.iter().map(|name| text_cell(name))).map_err(not_written)?;
-                sink.insert(Sink::Csv(Box::new(writer)))
+                sink.insert(QueryRowWriter::Csv(Box::new(writer)))
             }
-            None => sink.insert(Sink::Table(Table::new(&columns))),
+            None => sink.insert(QueryRowWriter::Table(TextTable::new(&columns))),
         };
         for row in &page.items {
-            if let Sink::Json = sink {
+            if let QueryRowWriter::Json = sink {
                 output::line(row.get())?;
                 continue;
             }
@@ -69,9 +69,9 @@ pub(crate) fn run(client: &Client, output: Output, question: &str, csv: bool) ->
                 serde_json::from_str(row.get()).map_err(|error| answer.not_understood(error.to_string()))?;
             let cells = columns.iter().map(|name| members.get(*name));
             match sink {
-                Sink::Csv(writer) => writer.write_record(cells.map(csv_cell)).map_err(not_written)?,
-                Sink::Table(table) => table.row(cells.map(|cell| shown(cell, "-"))),
-                Sink::Json => {}
+                QueryRowWriter::Csv(writer) => writer.write_record(cells.map(csv_cell)).map_err(not_written)?,
+                QueryRowWriter::Table(table) => table.row(cells.map(|cell| shown(cell, "-"))),
+                QueryRowWriter::Json => {}
             }
         }
         // The same cursor twice would never end.
@@ -81,13 +81,13 @@ pub(crate) fn run(client: &Client, output: Output, question: &str, csv: bool) ->
         cursor = page.next;
     }
     match sink {
-        Some(Sink::Table(table)) => output::text(&table.render()),
-        Some(Sink::Csv(mut writer)) => Ok(writer.flush()?),
-        Some(Sink::Json) | None => Ok(io::stdout().flush()?),
+        Some(QueryRowWriter::Table(table)) => output::text(&table.render()),
+        Some(QueryRowWriter::Csv(mut writer)) => Ok(writer.flush()?),
+        Some(QueryRowWriter::Json) | None => Ok(io::stdout().flush()?),
     }
 }
 
-fn not_written(error: csv::Error) -> Failure {
+fn not_written(error: csv::Error) -> CommandError {
     match error.into_kind() {
         csv::ErrorKind::Io(error) => error.into(),
         other => io::Error::other(format!("{other:?}")).into(),

@@ -3,10 +3,10 @@
 use twin_client::{ApiPath, Method, Request};
 
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 
 /// Asks until it is gone, with `cascade` all that hangs on it as well: that may take longer than one answer.
-pub(super) fn remove(client: &Client, path: ApiPath, cascade: bool, what: &str) -> Result<(), Failure> {
+pub(super) fn remove(client: &Client, path: ApiPath, cascade: bool, what: &str) -> Result<(), CommandError> {
     let path = if cascade { path.query("cascade", "true") } else { path };
     let mut was_deleting = false;
     loop {
@@ -18,7 +18,7 @@ pub(super) fn remove(client: &Client, path: ApiPath, cascade: bool, what: &str) 
             }
             Ok(_) => return Ok(()),
             // Gone between two questions.
-            Err(Failure::Refused(problem)) if was_deleting && problem.status == 404 => return Ok(()),
+            Err(CommandError::Refused(problem)) if was_deleting && problem.status == 404 => return Ok(()),
             Err(failure) => return Err(failure),
         }
     }

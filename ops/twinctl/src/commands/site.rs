@@ -7,12 +7,12 @@ use twin_client::{ApiPath, Method, Request};
 use super::devices::devices;
 use super::removal;
 use super::site_list::list;
-use super::site_move::{self, Place};
-use crate::cli::{Enrolment, OnConflict, Site, Uplink};
+use super::site_move::{self, SitePlacement};
+use crate::cli::{EnrolmentMode, GatewayConflictPolicy, SiteCommand, UplinkMode};
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 /// The fields of a site that the tables show.
 #[derive(Debug, Deserialize)]
@@ -26,7 +26,7 @@ pub(crate) struct SiteView {
     cell: serde_json::Value,
     epoch: u64,
     /// Only where there are several cells.
-    place: Option<Place>,
+    place: Option<SitePlacement>,
     /// Nodes of earlier releases do not say.
     uplink: Option<UplinkView>,
     gateways: Vec<GatewayView>,
@@ -136,10 +136,10 @@ impl SiteView {
 }
 
 /// Carries out `twinctl site ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) -> Result<(), CommandError> {
     match command {
-        Site::Ls => list(client, output),
-        Site::Show { id } => {
+        SiteCommand::Ls => list(client, output),
+        SiteCommand::Show { id } => {
             let answer = client.get(ApiPath::new("sites").segment(&id)?)?;
             if output.json {
                 return output.document(&answer.body);
@@ -148,16 +148,16 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             let (id, state) = (printable(&site.id), printable(site.state()));
             let uplink = site.uplink_in_words();
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
-            let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), Place::in_words);
+            let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), SitePlacement::in_words);
             output::line(&format!("site {id}{title}  enrolment {state}{uplink}  cell {cell}  epoch {}\n", site.epoch))?;
             output::text(&gateway_table(&site))
         }
-        Site::Rm { id, cascade } => {
+        SiteCommand::Rm { id, cascade } => {
             let what = format!("site {}", printable(&id));
             removal::remove(client, ApiPath::new("sites").segment(&id)?, cascade, &what)?;
             if output.json { Ok(()) } else { output::line(&format!("{what}: deleted")) }
         }
-        Site::Set { id, title, enrolment, on_conflict, uplink, proxy, any_proxy, cell } => {
+        SiteCommand::Set { id, title, enrolment, on_conflict, uplink, proxy, any_proxy, cell } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
             let mut body = json!({});
             if let Some(title) = title {
@@ -165,16 +165,16 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             }
             if let Some(enrolment) = enrolment {
                 let word = match enrolment {
-                    Enrolment::Open => "open",
-                    Enrolment::Registered => "registered",
-                    Enrolment::List => "list",
+                    EnrolmentMode::Open => "open",
+                    EnrolmentMode::Registered => "registered",
+                    EnrolmentMode::List => "list",
                 };
                 body["enrolment"] = word.into();
             }
             if let Some(uplink) = uplink {
                 let word = match uplink {
-                    Uplink::Each => "each",
-                    Uplink::One => "one",
+                    UplinkMode::Each => "each",
+                    UplinkMode::One => "one",
                 };
                 body["uplink"]["mode"] = word.into();
             }
@@ -183,8 +183,8 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             }
             if let Some(policy) = on_conflict {
                 let word = match policy {
-                    OnConflict::Replace => "replace",
-                    OnConflict::DenyNew => "deny-new",
+                    GatewayConflictPolicy::Replace => "replace",
+                    GatewayConflictPolicy::DenyNew => "deny-new",
                 };
                 body["credentialConflict"] = word.into();
             }
@@ -201,15 +201,15 @@ pub(crate) fn run(client: &Client, output: Output, command: Site) -> Result<(), 
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             output::line(&format!("site {id}{title}: enrolment {enrolment}{uplink}{created}"))
         }
-        Site::Explain { id } => super::site_explain::run(client, output, &id),
-        Site::Move(args) => site_move::run(client, output, &args),
-        Site::Devices { id, add, remove } => devices(client, output, &id, add.as_deref(), remove.as_deref()),
+        SiteCommand::Explain { id } => super::site_explain::run(client, output, &id),
+        SiteCommand::Move(args) => site_move::run(client, output, &args),
+        SiteCommand::Devices { id, add, remove } => devices(client, output, &id, add.as_deref(), remove.as_deref()),
     }
 }
 
 /// A site's gateways with their links and backlogs.
 pub(crate) fn gateway_table(site: &SiteView) -> String {
-    let mut table = Table::new(&[
+    let mut table = TextTable::new(&[
         "GATEWAY",
         "LINK",
         "DEVICES",

@@ -3,26 +3,26 @@
 use serde::Deserialize;
 use twin_client::ApiPath;
 
-use super::site_move::Place;
+use super::site_move::SitePlacement;
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Explanation {
-    place: Option<Place>,
+struct PlacementExplanation {
+    place: Option<SitePlacement>,
     rule: String,
     detail: String,
     measured_by: Option<String>,
     measured_at: Option<String>,
-    cells: Vec<Distance>,
+    cells: Vec<CellLatency>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Distance {
+struct CellLatency {
     name: String,
     leader: Option<String>,
     to_leader_ms: Option<f64>,
@@ -31,18 +31,18 @@ struct Distance {
 }
 
 /// Carries out `twinctl site explain ID`.
-pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failure> {
+pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("sites").segment(id)?.segment("place")?)?;
     if output.json {
         return output::line(answer.body.trim_end());
     }
-    let Explanation { place, rule, detail, measured_by, measured_at, cells } = answer.read()?;
+    let PlacementExplanation { place, rule, detail, measured_by, measured_at, cells } = answer.read()?;
     let Some(place) = place else { return output::line(&format!("site {}: {}", printable(id), printable(&detail))) };
     output::line(&format!("site {}: in cell {}", printable(id), place.in_words()))?;
     output::line(&format!("{}: {}\n", printable(&rule), printable(&detail)))?;
-    let mut table = Table::new(&["CELL", "LED BY", "STORE TO LEADER", "LEADER TO VOTER", "TOTAL"]);
+    let mut table = TextTable::new(&["CELL", "LED BY", "STORE TO LEADER", "LEADER TO VOTER", "TOTAL"]);
     let ms = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"));
-    for Distance { name, leader, to_leader_ms, to_voter_ms, total_ms } in cells {
+    for CellLatency { name, leader, to_leader_ms, to_voter_ms, total_ms } in cells {
         table.row([name, leader.unwrap_or_else(|| "-".to_owned()), ms(to_leader_ms), ms(to_voter_ms), ms(total_ms)]);
     }
     output::text(&table.render())?;

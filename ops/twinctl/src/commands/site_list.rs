@@ -6,14 +6,14 @@ use twin_client::ApiPath;
 
 use super::site::SiteView;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::PAGE_SITES;
-use crate::output::{self, Output};
-use crate::table::Table;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
 
 /// A page of sites, each as it was sent.
 #[derive(Deserialize)]
-struct Page {
+struct SitePage {
     sites: Vec<Box<RawValue>>,
     next: Option<String>,
 }
@@ -30,17 +30,17 @@ pub(super) fn sends_no_pages(status: u16, code: Option<&str>) -> bool {
 }
 
 /// Shows all sites.
-pub(super) fn list(client: &Client, output: Output) -> Result<(), Failure> {
-    let mut table = Table::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED"]);
+pub(super) fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
+    let mut table = TextTable::new(&["SITE", "ENROLMENT", "CELL", "EPOCH", "GATEWAYS", "CONNECTED"]);
     let mut cursor: Option<String> = None;
     loop {
         let answer = match client.get(page_path(cursor.as_deref())) {
-            Err(Failure::Refused(problem)) if sends_no_pages(problem.status, problem.code.as_deref()) => {
+            Err(CommandError::Refused(problem)) if sends_no_pages(problem.status, problem.code.as_deref()) => {
                 client.get(ApiPath::new("sites"))?
             }
             answer => answer?,
         };
-        let page: Page = answer.read()?;
+        let page: SitePage = answer.read()?;
         for site in &page.sites {
             if output.json {
                 output::line(site.get())?;

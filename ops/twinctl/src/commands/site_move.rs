@@ -7,29 +7,29 @@ use serde::Deserialize;
 use serde_json::json;
 use twin_client::{ApiPath, Method, Request};
 
-use crate::cli::MoveArgs;
-use crate::client::{Answer, Client};
-use crate::failure::Failure;
+use crate::cli::SiteMoveArgs;
+use crate::client::{Client, SuccessResponse};
+use crate::failure::CommandError;
 use crate::limits::{MOVE_LOOK_PAUSE, PAGE_SITES};
-use crate::output::{self, Output};
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 #[derive(Deserialize)]
 struct SiteView {
     id: String,
-    place: Option<Place>,
+    place: Option<SitePlacement>,
 }
 
 /// A site's placement.
 #[derive(Debug, Deserialize)]
-pub(super) struct Place {
+pub(super) struct SitePlacement {
     cell: String,
     node: Option<String>,
     moving: Option<String>,
     reason: Option<String>,
 }
 
-impl Place {
+impl SitePlacement {
     /// The cell, whose node serves the site, and why it is there.
     pub(super) fn in_words(&self) -> String {
         let node = self.node.as_deref().map_or_else(|| "no node now".to_owned(), printable);
@@ -41,13 +41,13 @@ impl Place {
 }
 
 #[derive(Deserialize)]
-struct Page {
+struct SitePage {
     sites: Vec<SiteView>,
     next: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Cells {
+struct CellListResponse {
     cells: Vec<CellView>,
 }
 
@@ -65,30 +65,36 @@ const DEFAULT_SITE: &str = "default";
 
 /// An operator's word on a move, beside its cell.
 #[derive(Clone, Copy)]
-struct Wish<'a> {
+struct SiteMoveOptions<'a> {
     reason: Option<&'a str>,
     /// The site is left to the rule of nearness.
     auto: bool,
 }
 
 /// Carries out `twinctl site move ...`.
-pub(super) fn run(client: &Client, output: Output, args: &MoveArgs) -> Result<(), Failure> {
-    let wish = Wish { reason: args.reason.as_deref(), auto: args.auto || args.cell.is_none() };
+pub(super) fn run(client: &Client, output: ResultPrinter, args: &SiteMoveArgs) -> Result<(), CommandError> {
+    let wish = SiteMoveOptions { reason: args.reason.as_deref(), auto: args.auto || args.cell.is_none() };
     match (&args.id, &args.cell, &args.all_from) {
         (Some(id), Some(cell), _) => move_site(client, output, id, Some(cell), wish),
         (Some(id), None, _) if args.auto => move_site(client, output, id, None, wish),
         (_, cell, Some(from)) => empty(client, output, from, cell.as_deref(), wish),
-        _ => Err(Failure::Usage("name a site and a --cell or --auto, or a cell with --all-from".to_owned())),
+        _ => Err(CommandError::Usage("name a site and a --cell or --auto, or a cell with --all-from".to_owned())),
     }
 }
 
 /// Moves a site and waits until that is over, which it is sooner or later whether anybody waits or not.
-fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish: Wish<'_>) -> Result<(), Failure> {
+fn move_site(
+    client: &Client,
+    output: ResultPrinter,
+    id: &str,
+    cell: Option<&str>,
+    wish: SiteMoveOptions<'_>,
+) -> Result<(), CommandError> {
     let path = ApiPath::new("sites").segment(id)?;
     // A PUT would make it.
     let before: SiteView = client.get(path.clone())?.read()?;
     let Some(before) = before.place else {
-        return Err(Failure::Usage(format!("there is one cell only, so that site {} stays there", printable(id))));
+        return Err(CommandError::Usage(format!("there is one cell only, so that site {} stays there", printable(id))));
     };
     let cell = cell.or(before.moving.as_deref()).unwrap_or(&before.cell);
     let mut place = json!({ "place": { "cell": cell, "reason": wish.reason } });
@@ -109,7 +115,7 @@ fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish
     // The rule may have taken it on already.
     if place.cell != cell && !(wish.auto && place.cell != before.cell) {
         let why = place.reason.as_deref().map_or_else(|| "somebody else moved it".to_owned(), printable);
-        return Err(Failure::Stayed { site: printable(id), cell: printable(&place.cell), why });
+        return Err(CommandError::Stayed { site: printable(id), cell: printable(&place.cell), why });
     }
     if output.json {
         return output::line(answer.body.trim_end());
@@ -121,7 +127,7 @@ fn move_site(client: &Client, output: Output, id: &str, cell: Option<&str>, wish
 }
 
 /// The site as it is once it is on its way no more.
-fn moved(client: &Client, path: &ApiPath) -> Result<Answer, Failure> {
+fn moved(client: &Client, path: &ApiPath) -> Result<SuccessResponse, CommandError> {
     loop {
         thread::sleep(MOVE_LOOK_PAUSE);
         match client.get(path.clone()) {
@@ -132,17 +138,23 @@ fn moved(client: &Client, path: &ApiPath) -> Result<Answer, Failure> {
                 }
             }
             // Between two cells, or at a node that is about to hear of it.
-            Err(Failure::Refused(problem)) if problem.is_transient() => {}
+            Err(CommandError::Refused(problem)) if problem.is_transient() => {}
             Err(failure) => return Err(failure),
         }
     }
 }
 
 /// Moves all sites out of a cell, one after the other.
-fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, wish: Wish<'_>) -> Result<(), Failure> {
-    let Cells { cells } = client.get(ApiPath::new("cells"))?.read()?;
+fn empty(
+    client: &Client,
+    output: ResultPrinter,
+    from: &str,
+    to: Option<&str>,
+    wish: SiteMoveOptions<'_>,
+) -> Result<(), CommandError> {
+    let CellListResponse { cells } = client.get(ApiPath::new("cells"))?.read()?;
     if cells.iter().all(|cell| cell.name != from) {
-        return Err(Failure::Usage(format!("there is no cell {}; `twinctl cell ls` lists them", printable(from))));
+        return Err(CommandError::Usage(format!("there is no cell {}; `twinctl cell ls` lists them", printable(from))));
     }
     let mut others: BTreeMap<String, u64> = cells.into_iter().map(|cell| (cell.name, cell.sites)).collect();
     others.remove(from);
@@ -154,7 +166,7 @@ fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, wish: Wi
     for id in sites_of(client, from)? {
         let fewest = others.iter().min_by_key(|(_, sites)| **sites).map(|(name, _)| name.clone());
         let Some(cell) = to.map(str::to_owned).or(fewest) else {
-            return Err(Failure::Usage("there is one cell only".to_owned()));
+            return Err(CommandError::Usage("there is one cell only".to_owned()));
         };
         move_site(client, output, &id, Some(&cell), wish)?;
         *others.entry(cell).or_default() += 1;
@@ -163,12 +175,12 @@ fn empty(client: &Client, output: Output, from: &str, to: Option<&str>, wish: Wi
     if output.json { Ok(()) } else { output::line(&format!("cell {}: {moved} sites moved", printable(from))) }
 }
 
-fn sites_of(client: &Client, cell: &str) -> Result<Vec<String>, Failure> {
+fn sites_of(client: &Client, cell: &str) -> Result<Vec<String>, CommandError> {
     let (mut ids, mut cursor) = (Vec::new(), None::<String>);
     loop {
         let path = ApiPath::new("sites").query("cell", cell).query("limit", &PAGE_SITES.to_string());
         let path = if let Some(cursor) = &cursor { path.query("cursor", cursor) } else { path };
-        let page: Page = client.get(path)?.read()?;
+        let page: SitePage = client.get(path)?.read()?;
         ids.extend(page.sites.into_iter().map(|site| site.id).filter(|id| id != DEFAULT_SITE));
         if page.next.is_none() || page.next == cursor {
             return Ok(ids);

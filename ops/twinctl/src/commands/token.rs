@@ -6,11 +6,11 @@ use serde_json::value::RawValue;
 use twin_client::{ApiPath, Method, Request};
 
 use super::credentials_file::CredentialsFile;
-use crate::cli::{Scope, Token};
+use crate::cli::{TokenCommand, TokenScope};
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 #[derive(Deserialize)]
 pub(super) struct NewToken {
@@ -19,7 +19,7 @@ pub(super) struct NewToken {
 
 /// All tokens, each as it was sent.
 #[derive(Deserialize)]
-struct Tokens {
+struct TokenListResponse {
     tokens: Vec<Box<RawValue>>,
 }
 
@@ -37,11 +37,11 @@ struct TokenView {
 }
 
 /// Carries out `twinctl token ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: TokenCommand) -> Result<(), CommandError> {
     match command {
-        Token::Add { name, scope, site, expires_in, out } => {
+        TokenCommand::Add { name, scope, site, expires_in, out } => {
             let file = CredentialsFile::create(&out)?;
-            let scope = scope.unwrap_or(Scope::Steer).as_str();
+            let scope = scope.unwrap_or(TokenScope::Steer).as_str();
             let mut body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in });
             let mut shown = json!({ "name": name, "scope": scope, "file": out.display().to_string() });
             // Only where it is given: nodes of earlier releases refuse the member.
@@ -55,7 +55,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
                 return Err(answer.not_understood(format!("it holds no token; revoke {name} and try again")));
             };
             file.keep(&format!("{}\n", made.token)).map_err(|error| {
-                Failure::Usage(format!(
+                CommandError::Usage(format!(
                     "can't write {}: {error}; the token is lost: revoke {name} and add it again",
                     out.display()
                 ))
@@ -66,13 +66,13 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
                 output::line(&format!("token {name}: scope {}, in {}", of_site(scope, site.as_deref()), out.display()))
             }
         }
-        Token::List => {
+        TokenCommand::List => {
             let answer = client.get(ApiPath::new("tokens"))?;
-            let list: Tokens = answer.read()?;
+            let list: TokenListResponse = answer.read()?;
             if output.json {
                 return list.tokens.iter().try_for_each(|token| output::line(token.get()));
             }
-            let mut table = Table::new(&["TOKEN", "SCOPE", "MADE", "ENDS"]);
+            let mut table = TextTable::new(&["TOKEN", "SCOPE", "MADE", "ENDS"]);
             for token in &list.tokens {
                 let token: TokenView =
                     serde_json::from_str(token.get()).map_err(|error| answer.not_understood(error.to_string()))?;
@@ -91,7 +91,7 @@ pub(crate) fn run(client: &Client, output: Output, command: Token) -> Result<(),
             }
             output::text(&table.render())
         }
-        Token::Revoke { name } => {
+        TokenCommand::Revoke { name } => {
             client.ask(Request::new(Method::DELETE, ApiPath::new("tokens").segment(&name)?))?;
             if output.json { Ok(()) } else { output::line(&format!("token {name}: revoked")) }
         }

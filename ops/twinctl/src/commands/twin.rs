@@ -9,16 +9,16 @@ use twin_client::http::header;
 use twin_client::{ApiPath, Method, Request};
 
 use super::{body, history, watch};
-use crate::cli::{Conditions, Goal, How, Target, Twin};
-use crate::client::{Answer, Client};
-use crate::failure::Failure;
+use crate::cli::{PreconditionArgs, TwinCommand, TwinPathArgs, TwinWriteArgs, WaitCondition};
+use crate::client::{Client, SuccessResponse};
+use crate::failure::CommandError;
 use crate::limits::PAGE_TWINS;
-use crate::output::{self, Output};
-use crate::table::{Table, printable};
+use crate::output::{self, ResultPrinter};
+use crate::table::{TextTable, printable};
 
 /// A page of twins, each as it was sent.
 #[derive(Deserialize)]
-struct Page {
+struct TwinPage {
     twins: Vec<Box<RawValue>>,
     next: Option<String>,
 }
@@ -38,33 +38,33 @@ struct TwinView {
 
 /// The version and etag reported after a change of a twin.
 #[derive(Deserialize)]
-struct Changed {
+struct UpdatedTwinVersion {
     version: u64,
     etag: String,
 }
 
 /// Carries out `twinctl twin ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: TwinCommand) -> Result<(), CommandError> {
     match command {
-        Twin::Get { target } => output.document(&client.get(path(&target)?)?.body),
-        Twin::Put { target, body: argument, site, conditions, how } => {
+        TwinCommand::Get { target } => output.document(&client.get(path(&target)?)?.body),
+        TwinCommand::Put { target, body: argument, site, conditions, how } => {
             let body = with_site(body::read(&argument)?, site)?;
             let ask = conditional(asked(Method::PUT, path(&target)?, how)?, conditions)?.json(body);
             let answer = client.ask(ask)?;
             let word = if answer.status == 201 { "created" } else { "replaced" };
             changed(output, &target, &answer, word)
         }
-        Twin::Patch { target, body: argument, conditions, how } => {
+        TwinCommand::Patch { target, body: argument, conditions, how } => {
             let body = body::read(&argument)?;
             let ask = conditional(asked(Method::PATCH, path(&target)?, how)?, conditions)?;
             let answer = client.ask(ask.body("application/merge-patch+json", body))?;
             changed(output, &target, &answer, "patched")
         }
-        Twin::Delete { target, conditions } => {
+        TwinCommand::Delete { target, conditions } => {
             let answer = client.ask(conditional(Request::new(Method::DELETE, path(&target)?), conditions)?)?;
             changed(output, &target, &answer, "deleted")
         }
-        Twin::Watch { id, site, prefix, cell, at, count } => {
+        TwinCommand::Watch { id, site, prefix, cell, at, count } => {
             let mut path = match id {
                 Some(id) => ApiPath::new("twins").segment(&id)?.segment("events")?,
                 None => ApiPath::new("events"),
@@ -77,11 +77,11 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
             }
             watch::run(client, output, &path, count)
         }
-        Twin::History { id } => history::run(client, output, &id),
-        Twin::Ls { site, limit } => list(client, output, site.as_deref(), limit),
-        Twin::Call { id, method, payload, timeout, idempotency_key } => {
+        TwinCommand::History { id } => history::run(client, output, &id),
+        TwinCommand::Ls { site, limit } => list(client, output, site.as_deref(), limit),
+        TwinCommand::Call { id, method, payload, timeout, idempotency_key } => {
             let payload: Box<RawValue> = RawValue::from_string(body::read(&payload)?)
-                .map_err(|error| Failure::Usage(format!("the payload is not JSON: {error}")))?;
+                .map_err(|error| CommandError::Usage(format!("the payload is not JSON: {error}")))?;
             let path = ApiPath::new("twins").segment(&id)?.segment("methods")?.segment(&method)?;
             let body = format!(r#"{{"payload":{payload},"timeoutSeconds":{timeout}}}"#);
             let ask = Request::new(Method::POST, path).json(body).wait_longer(Duration::from_secs(timeout));
@@ -91,19 +91,19 @@ pub(crate) fn run(client: &Client, output: Output, command: Twin) -> Result<(), 
     }
 }
 
-fn path(target: &Target) -> Result<ApiPath, Failure> {
+fn path(target: &TwinPathArgs) -> Result<ApiPath, CommandError> {
     let twin = ApiPath::new("twins").segment(&target.id)?;
     Ok(target.at.as_deref().map_or(Ok(twin.clone()), |place| twin.place(place))?)
 }
 
 /// A change, with its key and its wait.
-fn asked(method: Method, path: ApiPath, how: How) -> Result<Request, Failure> {
+fn asked(method: Method, path: ApiPath, how: TwinWriteArgs) -> Result<Request, CommandError> {
     let mut path = path;
     let mut longer = Duration::ZERO;
     if let Some(goal) = how.wait {
         let goal = match goal {
-            Goal::Delivered => "delivered",
-            Goal::Applied => "applied",
+            WaitCondition::Delivered => "delivered",
+            WaitCondition::Applied => "applied",
         };
         path = path.query("wait", goal).query("timeout", &how.timeout.to_string());
         longer = Duration::from_secs(how.timeout);
@@ -112,10 +112,10 @@ fn asked(method: Method, path: ApiPath, how: How) -> Result<Request, Failure> {
     keyed(ask, how.idempotency_key)
 }
 
-fn keyed(ask: Request, key: Option<String>) -> Result<Request, Failure> {
+fn keyed(ask: Request, key: Option<String>) -> Result<Request, CommandError> {
     let Some(key) = key else { return Ok(ask) };
     if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\') {
-        return Err(Failure::Usage(format!(
+        return Err(CommandError::Usage(format!(
             "{key:?} is not an idempotency key: it is 1 to 64 visible ASCII characters"
         )));
     }
@@ -123,19 +123,19 @@ fn keyed(ask: Request, key: Option<String>) -> Result<Request, Failure> {
 }
 
 /// Writes `site` into a registration's body.
-fn with_site(body: String, site: Option<String>) -> Result<String, Failure> {
+fn with_site(body: String, site: Option<String>) -> Result<String, CommandError> {
     let Some(site) = site else { return Ok(body) };
     // Members keep their text: only the object around them is taken apart.
     let mut members: std::collections::BTreeMap<String, Box<RawValue>> = serde_json::from_str(&body)
-        .map_err(|error| Failure::Usage(format!("--site needs a JSON object as the body: {error}")))?;
-    let value = serde_json::value::to_raw_value(&site).map_err(|error| Failure::Usage(error.to_string()))?;
+        .map_err(|error| CommandError::Usage(format!("--site needs a JSON object as the body: {error}")))?;
+    let value = serde_json::value::to_raw_value(&site).map_err(|error| CommandError::Usage(error.to_string()))?;
     if members.insert("site".to_owned(), value).is_some() {
-        return Err(Failure::Usage("the site is named twice: by --site and in the body".to_owned()));
+        return Err(CommandError::Usage("the site is named twice: by --site and in the body".to_owned()));
     }
-    serde_json::to_string(&members).map_err(|error| Failure::Usage(error.to_string()))
+    serde_json::to_string(&members).map_err(|error| CommandError::Usage(error.to_string()))
 }
 
-fn conditional(ask: Request, conditions: Conditions) -> Result<Request, Failure> {
+fn conditional(ask: Request, conditions: PreconditionArgs) -> Result<Request, CommandError> {
     Ok(match (conditions.if_match, conditions.if_none_match) {
         (Some(etag), _) => ask.header(header::IF_MATCH, entity_tag(etag)?),
         (None, Some(etag)) => ask.header(header::IF_NONE_MATCH, entity_tag(etag)?),
@@ -144,30 +144,35 @@ fn conditional(ask: Request, conditions: Conditions) -> Result<Request, Failure>
 }
 
 /// The `etag` of a document has no quotes, the header's entity tag has.
-fn entity_tag(etag: String) -> Result<String, Failure> {
+fn entity_tag(etag: String) -> Result<String, CommandError> {
     if etag.is_empty() || !etag.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Failure::Usage(format!("{etag:?} is not an etag")));
+        return Err(CommandError::Usage(format!("{etag:?} is not an etag")));
     }
     let whole = etag == "*" || etag.starts_with('"') || etag.starts_with("W/\"");
     Ok(if whole { etag } else { format!("\"{etag}\"") })
 }
 
 /// Shows a change: the new document to scripts, one line to people.
-fn changed(output: Output, target: &Target, answer: &Answer, word: &str) -> Result<(), Failure> {
+fn changed(
+    output: ResultPrinter,
+    target: &TwinPathArgs,
+    answer: &SuccessResponse,
+    word: &str,
+) -> Result<(), CommandError> {
     if output.json {
         return if answer.body.is_empty() { Ok(()) } else { output.document(&answer.body) };
     }
     let place = target.at.as_deref().map(|at| format!(" {}", at.trim_start_matches('/'))).unwrap_or_default();
     // A place's answer holds the place, not the document.
-    let now = serde_json::from_str::<Changed>(&answer.body)
+    let now = serde_json::from_str::<UpdatedTwinVersion>(&answer.body)
         .map_or_else(|_| String::new(), |now| format!(", version {}, etag {}", now.version, printable(&now.etag)));
     let wait = answer.wait.as_deref().map(|wait| format!(", {}", printable(wait))).unwrap_or_default();
     let again = if answer.replayed { ", carried out before" } else { "" };
     output::line(&format!("{}{place}: {word}{wait}{again}{now}", target.id))
 }
 
-fn list(client: &Client, output: Output, site: Option<&str>, limit: Option<u64>) -> Result<(), Failure> {
-    let mut table = Table::new(&["TWIN", "SITE", "VERSION", "STATE", "LAST ACTIVITY", "NOT APPLIED"]);
+fn list(client: &Client, output: ResultPrinter, site: Option<&str>, limit: Option<u64>) -> Result<(), CommandError> {
+    let mut table = TextTable::new(&["TWIN", "SITE", "VERSION", "STATE", "LAST ACTIVITY", "NOT APPLIED"]);
     let mut left = limit.unwrap_or(u64::MAX);
     let mut cursor: Option<String> = None;
     while left > 0 {
@@ -182,7 +187,7 @@ fn list(client: &Client, output: Output, site: Option<&str>, limit: Option<u64>)
             path = path.query("cursor", cursor);
         }
         let answer = client.get(path)?;
-        let page: Page = answer.read()?;
+        let page: TwinPage = answer.read()?;
         for twin in page.twins.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             if output.json {
                 output::line(twin.get())?;

@@ -5,13 +5,18 @@ use serde_json::value::RawValue;
 use twin_client::{ApiPath, Event, Gap, Notice};
 
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// Prints a line per event until `count` events are printed, or for ever. A refusal ends it, and so does a first
 /// connection that fails; a connection that is lost later is made again.
-pub(crate) fn run(client: &Client, output: Output, path: &ApiPath, count: Option<u64>) -> Result<(), Failure> {
+pub(crate) fn run(
+    client: &Client,
+    output: ResultPrinter,
+    path: &ApiPath,
+    count: Option<u64>,
+) -> Result<(), CommandError> {
     let mut left = count.unwrap_or(u64::MAX);
     let mut events = client.events(path.clone());
     while left > 0
@@ -25,7 +30,7 @@ pub(crate) fn run(client: &Client, output: Output, path: &ApiPath, count: Option
             // Only what the node says is printed.
             Notice::Gap(_) => {}
             Notice::Reconnecting { problem: Some(problem), .. } if !problem.is_transient() => {
-                return Err(Failure::Refused(problem));
+                return Err(CommandError::Refused(problem));
             }
             Notice::Reconnecting { reason, after, .. } => eprintln!(
                 "twinctl: {reason}; connecting again in {:.1} s; events and alarms of that time come then, and a reset where other changes were missed",
@@ -37,7 +42,7 @@ pub(crate) fn run(client: &Client, output: Output, path: &ApiPath, count: Option
 }
 
 /// For scripts `{"event", "id"?, "data"}`, with the data as it came; for people the name and the data.
-fn render(output: Output, event: &Event) -> String {
+fn render(output: ResultPrinter, event: &Event) -> String {
     let name = if event.name.is_empty() { "message" } else { &event.name };
     if !output.json {
         return format!("{:<10} {}", printable(name), printable(&event.data));
@@ -58,9 +63,9 @@ mod tests {
     #[test]
     fn an_event_is_one_line() {
         let event = Event { name: "reported".to_owned(), id: Some("7".to_owned()), data: "{\"v\":\n1.0}".to_owned() };
-        assert_eq!(render(Output { json: true }, &event), r#"{"event":"reported","id":"7","data":{"v": 1.0}}"#);
+        assert_eq!(render(ResultPrinter { json: true }, &event), r#"{"event":"reported","id":"7","data":{"v": 1.0}}"#);
         let text = Event { data: "no\nJSON".to_owned(), ..Event::default() };
-        assert_eq!(render(Output { json: true }, &text), r#"{"event":"message","data":"no\nJSON"}"#);
-        assert_eq!(render(Output { json: false }, &text), "message    no\u{fffd}JSON");
+        assert_eq!(render(ResultPrinter { json: true }, &text), r#"{"event":"message","data":"no\nJSON"}"#);
+        assert_eq!(render(ResultPrinter { json: false }, &text), "message    no\u{fffd}JSON");
     }
 }

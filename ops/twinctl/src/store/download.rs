@@ -5,13 +5,13 @@ use std::io::{self, Read};
 use bytes::{Buf as _, Bytes};
 use object_store::{GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _};
 
-use super::location::{Location, Store, failure, reason};
-use crate::failure::Failure;
+use super::location::{ObjectStoreClient, ObjectStoreLocation, failure, reason};
+use crate::failure::CommandError;
 use crate::limits::STORE_PART_BYTES_MIN;
 
 /// An object that is being read. Memory holds one range of it; where a request breaks off only its range is asked for again.
-pub(crate) struct Download {
-    store: Store,
+pub(crate) struct ObjectDownload {
+    store: ObjectStoreClient,
     size_bytes: u64,
     /// The object's etag when the download began: a range of another object is refused.
     etag: Option<String>,
@@ -19,16 +19,16 @@ pub(crate) struct Download {
     range: Bytes,
 }
 
-impl Download {
+impl ObjectDownload {
     /// The object at the store's place.
-    pub(crate) fn open(store: Store) -> Result<Self, Failure> {
+    pub(crate) fn open(store: ObjectStoreClient) -> Result<Self, CommandError> {
         let head = store.runtime.block_on(store.objects.head(store.at.path()));
         let head = head.map_err(|error| failure(&store.at, &error))?;
         Ok(Self { size_bytes: head.size, etag: head.e_tag, read_bytes: 0, range: Bytes::new(), store })
     }
 
     /// The object's location.
-    pub(crate) fn at(&self) -> &Location {
+    pub(crate) fn at(&self) -> &ObjectStoreLocation {
         &self.store.at
     }
 
@@ -45,7 +45,7 @@ impl Download {
     }
 }
 
-impl Read for Download {
+impl Read for ObjectDownload {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.range.is_empty() && self.read_bytes < self.size_bytes {
             self.range = self.next_range().map_err(|error| io::Error::other(reason(&error)))?;

@@ -18,19 +18,19 @@ use ureq::tls::{PemItem, RootCerts, parse_pem};
 use ureq::{Agent, Body};
 
 use super::agent;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{CA_BYTES_MAX, STORE_ANSWER_BYTES_MAX, STORE_ANSWER_TIMEOUT, STORE_SILENCE_MAX};
 
 /// Makes clients of one agent.
 #[derive(Clone, Debug)]
-pub(super) struct Connector {
+pub(super) struct StoreHttpConnector {
     agent: Agent,
     has_lost_answer: Arc<AtomicBool>,
 }
 
-impl Connector {
+impl StoreHttpConnector {
     /// Trusts the certificates of the file that `AWS_CA_BUNDLE` or `SSL_CERT_FILE` names, or else those that the system trusts.
-    pub(super) fn new(needs_tls: bool) -> Result<Self, Failure> {
+    pub(super) fn new(needs_tls: bool) -> Result<Self, CommandError> {
         let roots = if needs_tls { roots()? } else { agent::nobody() };
         let agent = agent::trusting(roots)
             .timeout_recv_response(Some(STORE_SILENCE_MAX))
@@ -46,14 +46,14 @@ impl Connector {
     }
 }
 
-impl HttpConnector for Connector {
+impl HttpConnector for StoreHttpConnector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl HttpService for Connector {
+impl HttpService for StoreHttpConnector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (mut parts, body) = request.into_parts();
         // A part at most.
@@ -121,15 +121,15 @@ fn kind_of(error: &ureq::Error) -> HttpErrorKind {
     }
 }
 
-fn roots() -> Result<RootCerts, Failure> {
+fn roots() -> Result<RootCerts, CommandError> {
     let trusted = trusted_certificates(&["AWS_CA_BUNDLE", "SSL_CERT_FILE"], CA_BYTES_MAX);
-    let (file, pem) = trusted.map_err(|error| Failure::Usage(error.to_string()))?;
+    let (file, pem) = trusted.map_err(|error| CommandError::Usage(error.to_string()))?;
     // Systems' bundles have the odd entry that is none of a CA's certificate.
     let certificates: Vec<_> = parse_pem(&pem)
         .filter_map(|item| if let Ok(PemItem::Certificate(certificate)) = item { Some(certificate) } else { None })
         .collect();
     if certificates.is_empty() {
-        return Err(Failure::Usage(format!("trusted certificates {}: no certificate is in it", file.display())));
+        return Err(CommandError::Usage(format!("trusted certificates {}: no certificate is in it", file.display())));
     }
     Ok(RootCerts::new_with_certs(&certificates))
 }

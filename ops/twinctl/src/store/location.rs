@@ -12,18 +12,18 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use tokio::runtime::{Builder, Runtime};
 use ureq::http::Uri;
 
-use super::http::Connector;
-use crate::failure::Failure;
+use super::http::StoreHttpConnector;
+use crate::failure::CommandError;
 use crate::limits::{STORE_RETRIES_MAX, STORE_RETRY_PAUSE_MAX, STORE_RETRY_PAUSE_MIN, STORE_RETRY_TIMEOUT};
 
 /// A place in an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Location {
+pub(crate) struct ObjectStoreLocation {
     bucket: String,
     path: Path,
 }
 
-impl Location {
+impl ObjectStoreLocation {
     /// `None`: it is no address of an object store, and so a path of this machine.
     pub(crate) fn read(text: &str) -> Option<Result<Self, String>> {
         let rest = text.strip_prefix("s3://")?;
@@ -57,8 +57,8 @@ impl Location {
 
     /// The way there, by what the environment says: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT_URL` and
     /// so on. Asks nothing yet, and is refused where there are no credentials.
-    pub(crate) fn open(&self) -> Result<Store, Failure> {
-        let failed = |error: object_store::Error| Failure::Usage(format!("{self} can't be opened: {error}"));
+    pub(crate) fn open(&self) -> Result<ObjectStoreClient, CommandError> {
+        let failed = |error: object_store::Error| CommandError::Usage(format!("{self} can't be opened: {error}"));
         let endpoint = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"]
             .into_iter()
             .find_map(|name| std::env::var(name).ok());
@@ -77,12 +77,12 @@ impl Location {
         // answer would take minutes.
         let is_asked_for = |name: &str| std::env::var(name).is_ok_and(|value| value.eq_ignore_ascii_case("false"));
         if !has_credentials(&from_env) && !is_asked_for(METADATA_DISABLED) {
-            return Err(Failure::Usage(format!(
+            return Err(CommandError::Usage(format!(
                 "{self} can't be opened: the environment has no credentials. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or, on a \
                  machine of a cloud that has a role, {METADATA_DISABLED}=false, and its metadata service is asked for them"
             )));
         }
-        let connector = Connector::new(!is_plain)?;
+        let connector = StoreHttpConnector::new(!is_plain)?;
         let has_lost_answer = connector.has_lost_answer();
         let mut builder = from_env
             .with_bucket_name(&self.bucket)
@@ -93,7 +93,7 @@ impl Location {
             builder = builder.with_endpoint(endpoint);
         }
         let store = builder.build().map_err(failed)?;
-        Ok(Store { has_lost_answer, ..Store::new(Arc::new(store), self.clone())? })
+        Ok(ObjectStoreClient { has_lost_answer, ..ObjectStoreClient::new(Arc::new(store), self.clone())? })
     }
 }
 
@@ -120,9 +120,10 @@ fn has_credentials(builder: &AmazonS3Builder) -> bool {
 }
 
 /// Is the store at this address asked without TLS? Only on this machine: a backup may hold the CA's key.
-fn is_plain_endpoint(endpoint: &str) -> Result<bool, Failure> {
+fn is_plain_endpoint(endpoint: &str) -> Result<bool, CommandError> {
     // The text is not repeated where a password may stand in it.
-    let wrong = |what: &str| Err(Failure::Usage(format!("AWS_ENDPOINT_URL {what}; it looks like https://host:port")));
+    let wrong =
+        |what: &str| Err(CommandError::Usage(format!("AWS_ENDPOINT_URL {what}; it looks like https://host:port")));
     let Ok(uri) = endpoint.parse::<Uri>() else { return wrong("is no URL") };
     let Some(host) = uri.host() else { return wrong("names no host") };
     if uri.authority().is_some_and(|authority| authority.as_str().contains('@')) {
@@ -138,7 +139,7 @@ fn is_plain_endpoint(endpoint: &str) -> Result<bool, Failure> {
     }
 }
 
-impl fmt::Display for Location {
+impl fmt::Display for ObjectStoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "s3://{}/{}", self.bucket, self.path)
     }
@@ -146,16 +147,16 @@ impl fmt::Display for Location {
 
 /// A directory of this machine, or a place in an object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub(crate) enum BackupLocation {
     Directory(std::path::PathBuf),
-    Store(Location),
+    Store(ObjectStoreLocation),
 }
 
-impl FromStr for Target {
+impl FromStr for BackupLocation {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match Location::read(text) {
+        match ObjectStoreLocation::read(text) {
             Some(location) => location.map(Self::Store),
             None if text.contains("://") => {
                 Err(format!("{text:?} is neither a directory nor s3://bucket/prefix; other stores are not known"))
@@ -166,19 +167,19 @@ impl FromStr for Target {
 }
 
 /// An object store, opened at a place, with the threads that its client needs.
-pub(crate) struct Store {
+pub(crate) struct ObjectStoreClient {
     pub(super) objects: Arc<dyn ObjectStore>,
-    pub(super) at: Location,
+    pub(super) at: ObjectStoreLocation,
     pub(super) runtime: Runtime,
     /// A request that makes an object was sent, and no answer says what became of it.
     pub(super) has_lost_answer: Arc<AtomicBool>,
 }
 
-impl Store {
-    pub(super) fn new(objects: Arc<dyn ObjectStore>, at: Location) -> Result<Self, Failure> {
+impl ObjectStoreClient {
+    pub(super) fn new(objects: Arc<dyn ObjectStore>, at: ObjectStoreLocation) -> Result<Self, CommandError> {
         // One thread drives the client; the requests themselves are carried out on threads that come and go.
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.map_err(|error| Failure::Usage(format!("no thread can be started: {error}")))?;
+        let runtime = runtime.map_err(|error| CommandError::Usage(format!("no thread can be started: {error}")))?;
         Ok(Self { objects, at, runtime, has_lost_answer: Arc::default() })
     }
 }
@@ -194,8 +195,8 @@ pub(super) fn reason(error: &object_store::Error) -> String {
     }
 }
 
-pub(super) fn failure(at: &Location, error: &object_store::Error) -> Failure {
-    Failure::Store { url: at.to_string(), reason: reason(error) }
+pub(super) fn failure(at: &ObjectStoreLocation, error: &object_store::Error) -> CommandError {
+    CommandError::Store { url: at.to_string(), reason: reason(error) }
 }
 
 fn chain(error: &dyn std::error::Error) -> String {
@@ -217,17 +218,17 @@ mod tests {
 
     #[test]
     fn a_place_is_a_bucket_and_a_prefix() {
-        let read = |text: &str| Location::read(text).map(|read| read.map(|location| location.to_string()));
+        let read = |text: &str| ObjectStoreLocation::read(text).map(|read| read.map(|location| location.to_string()));
         assert_eq!(read("s3://backups/nodes/a"), Some(Ok("s3://backups/nodes/a".to_owned())));
         assert_eq!(read("s3://backups"), Some(Ok("s3://backups/".to_owned())));
         assert_eq!(read("./backups"), None);
         assert!(read("s3://").is_some_and(|read| read.is_err()));
-        let child = Location::read("s3://b/p/").unwrap().unwrap().child("x.twinbackup");
+        let child = ObjectStoreLocation::read("s3://b/p/").unwrap().unwrap().child("x.twinbackup");
         assert_eq!((child.to_string().as_str(), child.name()), ("s3://b/p/x.twinbackup", Some("x.twinbackup")));
-        assert!("gs://b/p".parse::<Target>().is_err());
+        assert!("gs://b/p".parse::<BackupLocation>().is_err());
         let told = read("s3://me:secret@b/p").unwrap().unwrap_err();
         assert!(!told.contains("secret"), "{told}");
-        assert_eq!("backups".parse(), Ok(Target::Directory("backups".into())));
+        assert_eq!("backups".parse(), Ok(BackupLocation::Directory("backups".into())));
     }
 
     #[test]

@@ -11,6 +11,6 @@ mod location;
 mod unfinished;
 mod upload;
 
-pub(crate) use download::Download;
-pub(crate) use location::{Location, Target};
-pub(crate) use upload::{Plan, Upload};
+pub(crate) use download::ObjectDownload;
+pub(crate) use location::{BackupLocation, ObjectStoreLocation};
+pub(crate) use upload::{ObjectUpload, ObjectUploadPlan};

@@ -8,21 +8,21 @@ use object_store::{MultipartUpload, ObjectStore, PutPayload, UploadPart};
 use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
 
-use crate::signals::Signals;
+use crate::signals::TerminationSignals;
 
 /// An upload of which a signal leaves nothing behind.
 #[derive(Clone)]
-pub(super) struct Unfinished(Arc<Mutex<State>>);
+pub(super) struct UploadAbortGuard(Arc<Mutex<MultipartUploadState>>);
 
 #[derive(Default)]
-struct State {
+struct MultipartUploadState {
     /// `None`: nothing is in the store.
     multipart: Option<Box<dyn MultipartUpload>>,
     /// The object is there.
     is_complete: bool,
 }
 
-impl Unfinished {
+impl UploadAbortGuard {
     /// Listens for the signals that end a program from now on. The first aborts the upload and ends the program, the second ends it at
     /// once; an object that was made before is reported as usual.
     pub(super) fn new(runtime: &Runtime) -> io::Result<Self> {
@@ -30,7 +30,7 @@ impl Unfinished {
         let watched = this.clone();
         let mut signals = {
             let _on_it = runtime.enter();
-            Signals::new()?
+            TerminationSignals::new()?
         };
         runtime.spawn(async move {
             let exit_code = signals.next().await;
@@ -81,7 +81,7 @@ impl Unfinished {
         if let Some(multipart) = &mut state.multipart {
             multipart.complete().await?;
         }
-        *state = State { multipart: None, is_complete: true };
+        *state = MultipartUploadState { multipart: None, is_complete: true };
         Ok(())
     }
 
@@ -102,7 +102,7 @@ impl Unfinished {
     }
 }
 
-async fn abort(state: &mut State) -> object_store::Result<()> {
+async fn abort(state: &mut MultipartUploadState) -> object_store::Result<()> {
     match state.multipart.take() {
         Some(mut multipart) => match multipart.abort().await {
             // It was completed, and only the answer was lost.

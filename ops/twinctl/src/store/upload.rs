@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use object_store::{ObjectStoreExt as _, PutPayload};
 use tokio::task::JoinHandle;
 
-use super::location::{Location, Store, failure, reason};
-use super::unfinished::Unfinished;
-use crate::failure::Failure;
+use super::location::{ObjectStoreClient, ObjectStoreLocation, failure, reason};
+use super::unfinished::UploadAbortGuard;
+use crate::failure::CommandError;
 use crate::limits::{STORE_PART_BYTES_MAX, STORE_PART_BYTES_MIN, STORE_PARTS_IN_FLIGHT_MAX, STORE_PARTS_MAX};
 
 /// The object's name and estimated size, from the head of the stream.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub(crate) struct ObjectUploadPlan {
     /// The object's name.
     pub(crate) name: String,
     /// About how long it will be.
@@ -26,26 +26,26 @@ pub(crate) struct Plan {
 ///
 /// **Invariant:** memory holds the part that is filled and those under way, however large the object becomes. All parts but the last have
 /// one size, as some stores refuse others.
-pub(crate) struct Upload {
-    store: Store,
+pub(crate) struct ObjectUpload {
+    store: ObjectStoreClient,
     /// Set by the reader of the stream's head, before the first part is full.
-    plan: Arc<OnceLock<Plan>>,
+    plan: Arc<OnceLock<ObjectUploadPlan>>,
     filled: Vec<u8>,
     parts: usize,
-    unfinished: Unfinished,
+    unfinished: UploadAbortGuard,
     under_way: VecDeque<JoinHandle<object_store::Result<()>>>,
 }
 
-impl Upload {
+impl ObjectUpload {
     /// Into the store, at the place that `plan` will name.
-    pub(crate) fn new(store: Store, plan: Arc<OnceLock<Plan>>) -> Result<Self, Failure> {
-        let unfinished = Unfinished::new(&store.runtime)
-            .map_err(|error| Failure::Usage(format!("signals cannot be listened for: {error}")))?;
+    pub(crate) fn new(store: ObjectStoreClient, plan: Arc<OnceLock<ObjectUploadPlan>>) -> Result<Self, CommandError> {
+        let unfinished = UploadAbortGuard::new(&store.runtime)
+            .map_err(|error| CommandError::Usage(format!("signals cannot be listened for: {error}")))?;
         Ok(Self { store, plan, filled: Vec::new(), parts: 0, unfinished, under_way: VecDeque::new() })
     }
 
     /// The location that is uploaded to.
-    pub(crate) fn at(&self) -> Location {
+    pub(crate) fn at(&self) -> ObjectStoreLocation {
         self.plan.get().map_or_else(|| self.store.at.clone(), |plan| self.store.at.child(&plan.name))
     }
 
@@ -68,7 +68,7 @@ impl Upload {
     }
 
     /// All of it was written, and is what it should be: makes the object. Gives where it is.
-    pub(crate) fn finish(mut self) -> Result<Location, Failure> {
+    pub(crate) fn finish(mut self) -> Result<ObjectStoreLocation, CommandError> {
         let at = self.at();
         self.try_finish(&at).map_err(|error| self.failure(&at, error))?;
         Ok(at)
@@ -76,7 +76,7 @@ impl Upload {
 
     /// Turns a store's error into a failure. If the store made the object and its answer was lost, the retry finds the object there, or its
     /// parts gone.
-    fn failure(&self, at: &Location, error: object_store::Error) -> Failure {
+    fn failure(&self, at: &ObjectStoreLocation, error: object_store::Error) -> CommandError {
         let error = never_replaced(error);
         let may_be_there =
             matches!(error, object_store::Error::AlreadyExists { .. } | object_store::Error::NotFound { .. });
@@ -84,10 +84,10 @@ impl Upload {
             return failure(at, &error);
         }
         let reason = "an answer of the store was lost, and the backup may be there already and whole: `twinctl backup-fetch` checks it";
-        Failure::Store { url: at.to_string(), reason: reason.to_owned() }
+        CommandError::Store { url: at.to_string(), reason: reason.to_owned() }
     }
 
-    fn try_finish(&mut self, at: &Location) -> object_store::Result<()> {
+    fn try_finish(&mut self, at: &ObjectStoreLocation) -> object_store::Result<()> {
         let rest = PutPayload::from(std::mem::take(&mut self.filled));
         if self.parts == 0 {
             let put = async { self.store.objects.put(at.path(), rest).await.map(|_| ()) };
@@ -140,7 +140,7 @@ fn never_replaced(error: object_store::Error) -> object_store::Error {
     }
 }
 
-impl Drop for Upload {
+impl Drop for ObjectUpload {
     fn drop(&mut self) {
         for part in self.under_way.drain(..) {
             part.abort();
@@ -158,16 +158,16 @@ mod tests {
 
     use object_store::memory::InMemory;
 
-    use super::super::Download;
+    use super::super::ObjectDownload;
     use super::*;
 
-    fn place() -> Location {
-        Location::read("s3://bucket/prefix").unwrap().unwrap()
+    fn place() -> ObjectStoreLocation {
+        ObjectStoreLocation::read("s3://bucket/prefix").unwrap().unwrap()
     }
 
-    fn upload(objects: &Arc<InMemory>, name: &str, bytes_estimate: u64) -> Upload {
-        let plan = Arc::new(OnceLock::from(Plan { name: name.to_owned(), bytes_estimate }));
-        Upload::new(Store::new(objects.clone(), place()).unwrap(), plan).unwrap()
+    fn upload(objects: &Arc<InMemory>, name: &str, bytes_estimate: u64) -> ObjectUpload {
+        let plan = Arc::new(OnceLock::from(ObjectUploadPlan { name: name.to_owned(), bytes_estimate }));
+        ObjectUpload::new(ObjectStoreClient::new(objects.clone(), place()).unwrap(), plan).unwrap()
     }
 
     #[test]
@@ -183,7 +183,10 @@ mod tests {
             }
             let at = to.finish().unwrap();
             let mut back = Vec::new();
-            Download::open(Store::new(objects.clone(), at).unwrap()).unwrap().read_to_end(&mut back).unwrap();
+            ObjectDownload::open(ObjectStoreClient::new(objects.clone(), at).unwrap())
+                .unwrap()
+                .read_to_end(&mut back)
+                .unwrap();
             assert!(back == content, "{name}");
         }
     }
@@ -206,7 +209,7 @@ mod tests {
         half.write(&vec![7; STORE_PART_BYTES_MIN * 2]).unwrap();
         let at = half.at();
         drop(half);
-        let gone = Download::open(Store::new(objects, at).unwrap()).err().unwrap();
+        let gone = ObjectDownload::open(ObjectStoreClient::new(objects, at).unwrap()).err().unwrap();
         assert!(gone.to_string().contains("no such object"), "{gone}");
     }
 }

@@ -13,12 +13,12 @@ fn make_pipe(operator: &Operator, name: &str) {
 }
 
 /// A command that waits for a pipe's writer.
-struct Waiting {
+struct PipeBlockedCommand {
     child: Child,
     stderr: BufReader<std::process::ChildStderr>,
 }
 
-impl Waiting {
+impl PipeBlockedCommand {
     fn start(operator: &Operator, url: &str, arguments: &[&str]) -> Self {
         let mut child = command(&operator.path(""))
             .args(["--url", url, "--token-file", "admin.token"])
@@ -46,7 +46,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for PipeBlockedCommand {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -59,7 +59,7 @@ fn many_twins_may_come_through_a_pipe_and_who_waits_for_its_writer_is_told() {
         let server = Server::start([lines("{\"id\":\"a\",\"status\":201}\n")]);
         let operator = Operator::new();
         make_pipe(&operator, "twins");
-        let mut waiting = Waiting::start(&operator, &server.url(), &[command, "twins"]);
+        let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), &[command, "twins"]);
         assert_eq!(waiting.says(), "twinctl: waiting for whoever writes into twins, which is a pipe\n");
         fs::write(operator.path("twins"), "{\"id\":\"a\"}\n").unwrap();
         let said = waiting.done();
@@ -76,7 +76,7 @@ fn a_body_and_a_list_may_come_through_a_pipe_and_who_waits_for_its_writer_is_tol
     for (arguments, written) in
         [(&["site", "devices", "s", "--add", "pipe"][..], "a\n"), (&["twin", "patch", "a", "@pipe"], "{\"tags\":{}}")]
     {
-        let mut waiting = Waiting::start(&operator, &server.url(), arguments);
+        let mut waiting = PipeBlockedCommand::start(&operator, &server.url(), arguments);
         assert!(waiting.says().contains("waiting for whoever writes into pipe"), "{arguments:?}");
         fs::write(operator.path("pipe"), written).unwrap();
         waiting.done();

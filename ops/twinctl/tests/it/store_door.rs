@@ -24,13 +24,13 @@ impl Request {
 /// The value by which a door's `answer` lets the request reach the server, but drops the server's answer.
 pub(crate) const LOST: &str = "";
 
-pub(crate) struct Door {
+pub(crate) struct ObjectStoreProxy {
     /// `127.0.0.1:PORT`
     pub(crate) address: String,
     seen: Arc<Mutex<Vec<Request>>>,
 }
 
-impl Door {
+impl ObjectStoreProxy {
     /// Before the server at `store`. `answer` gives the status line of what does not reach it.
     pub(crate) fn before(
         store: &str,

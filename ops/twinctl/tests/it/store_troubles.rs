@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::backup::node_that_ends_by;
 use crate::object_store::{Moto, back_up_at, backup, command_at};
-use crate::store_door::{Door, LOST, Request};
+use crate::store_door::{LOST, ObjectStoreProxy, Request};
 use crate::twinctl::Operator;
 
 const MIB: usize = 1024 * 1024;
@@ -22,7 +22,7 @@ fn a_key_that_may_only_write_is_enough_and_all_parts_but_the_last_are_equal() {
         let writes = ["PUT", "POST", "DELETE"].iter().any(|method| request.line.starts_with(method));
         (!writes).then_some("403 Forbidden")
     };
-    let door = Door::before(&moto.address, may_only_write);
+    let door = ObjectStoreProxy::before(&moto.address, may_only_write);
     for (at, bytes) in [("01", 1000), ("02", 20 * MIB)] {
         let ran = back_up_at(&door.address, &operator, backup(at, bytes), "s3://backups/p");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -43,7 +43,7 @@ fn a_key_that_may_only_write_is_enough_and_all_parts_but_the_last_are_equal() {
 fn no_backup_is_ever_replaced_and_one_that_is_refused_leaves_no_parts() {
     let Some(moto) = Moto::start() else { return };
     let operator = Operator::new();
-    let door = Door::before(&moto.address, |request| (request.completes()).then_some(EXISTS));
+    let door = ObjectStoreProxy::before(&moto.address, |request| (request.completes()).then_some(EXISTS));
     assert_eq!(back_up_at(&door.address, &operator, backup("01", 1000), "s3://backups/p").code, 0);
     for bytes in [1000, 20 * MIB] {
         let again = back_up_at(&door.address, &operator, backup("01", bytes), "s3://backups/p");
@@ -59,7 +59,7 @@ fn where_the_answer_to_the_last_request_is_lost_the_backup_may_be_there() {
     for (at, bytes) in [("01", 1000), ("02", 20 * MIB)] {
         let operator = Operator::new();
         let lost = AtomicBool::new(false);
-        let door = Door::before(&moto.address, move |request| {
+        let door = ObjectStoreProxy::before(&moto.address, move |request| {
             let makes_object = request.if_none_match.is_some();
             let is_first = makes_object && !lost.swap(true, Ordering::Relaxed);
             if is_first { Some(LOST) } else { request.completes().then_some(EXISTS) }
@@ -76,7 +76,9 @@ fn where_the_answer_to_the_last_request_is_lost_the_backup_may_be_there() {
 fn a_store_that_knows_no_conditions_takes_backups_all_the_same() {
     let Some(moto) = Moto::start() else { return };
     let operator = Operator::new();
-    let door = Door::before(&moto.address, |request| request.if_none_match.is_some().then_some("501 Not Implemented"));
+    let door = ObjectStoreProxy::before(&moto.address, |request| {
+        request.if_none_match.is_some().then_some("501 Not Implemented")
+    });
     for (at, bytes) in [("01", 1000), ("02", 10 * MIB)] {
         let ran = back_up_at(&door.address, &operator, backup(at, bytes), "s3://backups/p");
         assert_eq!(ran.code, 0, "{ran:?}");
@@ -89,7 +91,7 @@ fn a_store_that_is_busy_for_some_seconds_is_waited_for() {
     let Some(moto) = Moto::start() else { return };
     let operator = Operator::new();
     let first = OnceLock::new();
-    let door = Door::before(&moto.address, move |_| {
+    let door = ObjectStoreProxy::before(&moto.address, move |_| {
         (first.get_or_init(Instant::now).elapsed() < BUSY).then_some("503 Slow Down")
     });
     let ran = back_up_at(&door.address, &operator, backup("01", 10 * MIB), "s3://backups/p");

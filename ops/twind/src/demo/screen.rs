@@ -9,13 +9,13 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
 /// Standard output.
-pub(crate) struct Screen {
+pub(crate) struct DemoTerminal {
     live: Option<ProgressBar>,
     colours: bool,
     told_at: Duration,
 }
 
-impl Screen {
+impl DemoTerminal {
     pub(crate) fn new() -> Self {
         let terminal = std::io::stdout().is_terminal();
         let live = terminal.then(|| {

@@ -28,7 +28,7 @@ use super::loss::NodeKiller;
 use super::nodes::DemoNodes;
 use super::picture::{self, ColourPainter, FrameFigures};
 use super::prices;
-use super::screen::Screen;
+use super::screen::DemoTerminal;
 use super::sparkline::Sparkline;
 use super::stop::DemoStopSignals;
 use super::workplace::{DemoDataDir, resident_bytes};
@@ -102,7 +102,7 @@ async fn show(
     let (listening, its_clock) = (rest.clone(), Arc::clone(&clock));
     let convergence = tokio::task::spawn_blocking(move || convergence::listen(&listening, its_clock)).await??;
 
-    let mut screen = Screen::new();
+    let mut screen = DemoTerminal::new();
     // Without a link the page asks for a token, and the demo goes on.
     let console = console::link(rest.clone(), nodes.http_url()).await;
     let console = console.unwrap_or_else(|_| format!("{}/", nodes.http_url()));

@@ -15,14 +15,14 @@ pub trait Duplex: Read + Write {}
 impl<T: Read + Write> Duplex for T {}
 
 #[derive(Clone)]
-pub struct Door {
+pub struct RestEndpoint {
     pub addr: SocketAddr,
     /// `None`: plain.
     tls: Option<Arc<ClientConfig>>,
     ca: Option<Ca>,
 }
 
-impl Door {
+impl RestEndpoint {
     /// By what the node printed, and the certificate that gateways trust.
     pub fn of(url: &str, ca_pem: &str) -> Self {
         let Some(addr) = url.strip_prefix("https://") else {

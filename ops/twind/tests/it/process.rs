@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use twin_client::{ApiPath, Client, EventConnection, Method, Request};
 
-use crate::door::Door;
+use crate::door::RestEndpoint;
 
 /// Longest wait for anything.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ pub struct Twind {
     stdout: BufReader<ChildStdout>,
     pub ready: Value,
     pub token: String,
-    pub door: Door,
+    pub door: RestEndpoint,
 }
 
 impl Twind {
@@ -140,7 +140,7 @@ impl Twind {
         // A node that joined another has none.
         let token = std::fs::read_to_string(data_dir.join("admin.token")).unwrap_or_default().trim().to_owned();
         let ca_pem = std::fs::read_to_string(data_dir.join("ca.pem")).unwrap();
-        let door = Door::of(ready["http"].as_str().unwrap(), &ca_pem);
+        let door = RestEndpoint::of(ready["http"].as_str().unwrap(), &ca_pem);
         Self { child, stdout, ready, token, door }
     }
 

@@ -15,7 +15,7 @@ use super::place::EntryLocation;
 use super::roots::LogMetadata;
 use crate::codec;
 use crate::disk::Disk;
-use crate::failure::DataFile;
+use crate::failure::DataFileKind;
 use crate::limits::LOG_SLOT_BYTES_MAX;
 use crate::open_error::{FileLoss, OpenError};
 use crate::space::{DiskSpace, FileSpace};
@@ -54,19 +54,19 @@ impl Journal {
         slot_bytes: u64,
         was_made: bool,
     ) -> Result<OpenedJournal, OpenError> {
-        let path = || disk.path(DataFile::Journal);
+        let path = || disk.path(DataFileKind::Journal);
         let io = |cause: io::Error| match cause.kind() {
             io::ErrorKind::WouldBlock => OpenError::InUse { path: path() },
             _ => OpenError::Io { path: path(), cause },
         };
-        let backend = disk.open(DataFile::Journal).map_err(io)?;
-        let file = Arc::new(SpaceWaitingFile::new(backend, FileSpace::new(DataFile::Journal, Arc::clone(space))));
+        let backend = disk.open(DataFileKind::Journal).map_err(io)?;
+        let file = Arc::new(SpaceWaitingFile::new(backend, FileSpace::new(DataFileKind::Journal, Arc::clone(space))));
         lock(&*file).map_err(io)?;
         let mut header = match JournalHeader::read(&*file).map_err(io)? {
             FoundHeader::Whole(header) => header,
             FoundHeader::Nothing if was_made => {
                 let how = if path().exists() { FileLoss::Empty } else { FileLoss::Gone };
-                return Err(OpenError::Lost { lost: path(), how, left: disk.path(DataFile::Log) });
+                return Err(OpenError::Lost { lost: path(), how, left: disk.path(DataFileKind::Log) });
             }
             FoundHeader::Nothing => JournalHeader { opening: 0, slot_bytes, slots: 0, node: None },
             FoundHeader::Newer(found) => return Err(OpenError::Newer { path: path(), found, reads: JOURNAL_VERSION }),
@@ -96,7 +96,7 @@ impl Journal {
         let len = file.len().map_err(io)?;
         file.set_len_if_it_fits(len).map_err(io)?;
         if is_new {
-            disk.put_in_place(DataFile::Journal).map_err(io)?;
+            disk.put_in_place(DataFileKind::Journal).map_err(io)?;
         }
         if opened.unfinished_bytes > 0 {
             tracing::warn!(

@@ -11,7 +11,7 @@ use twin_core::numbers::CellId;
 use super::rows::{RowsChunk, row_bytes};
 use super::tracking::{BackupChangeTracker, BackupReadProgress, RowName};
 use crate::codec;
-use crate::failure::{DataFile, RESTORE_A_BACKUP, StorageFailure};
+use crate::failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};
 use crate::families::{Family, cluster};
 use crate::limits::{
     BACKUP_CHANGED_BYTES_MAX, BACKUP_CHUNK_BYTES, BACKUP_END_BYTES_MAX, BACKUP_END_ROWS_MAX, BACKUP_REREAD_DIVISOR,
@@ -173,7 +173,7 @@ impl BackupSource {
                     return Ok(backup);
                 }
                 // It may for days, and nobody else could take one.
-                Err(_) if self.shared.space.file_waits(DataFile::State) => return Err(BackupError::DiskFull),
+                Err(_) if self.shared.space.file_waits(DataFileKind::State) => return Err(BackupError::DiskFull),
                 Err(_) => {}
             }
         }

@@ -7,7 +7,7 @@ use std::io;
 use openraft::storage::RaftLogStorage;
 use twin_core::numbers::CellId;
 use twin_storage::consensus::openraft;
-use twin_storage::{DataFile, Storage};
+use twin_storage::{DataFileKind, Storage};
 
 use super::script::{Replica, options, rows};
 use super::witness::Witness;
@@ -163,7 +163,7 @@ async fn the_journal_is_written_over_although_quiet_groups_keep_old_entries() {
     let written = storage.stats().entry_bytes.get();
     assert!(written > 16 * slot_bytes, "{written} bytes went round");
     drop(storage);
-    let (file, _) = disk.open(DataFile::Journal.file_name()).expect("it is there");
+    let (file, _) = disk.open(DataFileKind::Journal.file_name()).expect("it is there");
     let len = file.len().expect("readable");
     assert!(len < 9 * slot_bytes, "a file of {len} bytes");
     let storage = Storage::open(options(&disk)).expect("whole");

@@ -16,7 +16,7 @@ use crate::limits::{COALESCE_NEIGHBOURS_MAX, FLASH_GATHER_MAX, MESSAGE_OVERHEAD_
 use crate::outbox::body::{Body, decode_body, encode_body};
 use crate::outbox::chunks::{ChunkIndex, RemovalReason};
 use crate::outbox::coalesce::coalesce;
-use crate::outbox::dictionary::{PathDictionary, PathsNeeded};
+use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 use crate::outbox::format::Class;
 use crate::outbox::lane::PendingMessage;
 use crate::outbox::queue::{DurabilityPromise, OutboxWrite};
@@ -40,7 +40,7 @@ pub(crate) struct MessageDraft {
     /// End offset of the body in `MessageDrafts::bodies`.
     pub(crate) end: usize,
     /// How much of the dictionary of paths the body needs.
-    pub(crate) paths: PathsNeeded,
+    pub(crate) paths: DictionaryLengthNeeded,
     pub(crate) source: Option<(Arc<str>, u64)>,
     /// Found at admission.
     index: Option<TwinIndex>,
@@ -73,7 +73,13 @@ impl MessageDrafts {
     }
 
     /// The message whose body was just appended.
-    pub(crate) fn push(&mut self, twin: TwinId, class: Class, paths: PathsNeeded, source: Option<(Arc<str>, u64)>) {
+    pub(crate) fn push(
+        &mut self,
+        twin: TwinId,
+        class: Class,
+        paths: DictionaryLengthNeeded,
+        source: Option<(Arc<str>, u64)>,
+    ) {
         self.items.push(MessageDraft { twin, class, end: self.bodies.len(), paths, source, index: None });
     }
 
@@ -218,7 +224,7 @@ impl GatewayCore {
         index: TwinIndex,
         class: Class,
         body: &[u8],
-        paths: PathsNeeded,
+        paths: DictionaryLengthNeeded,
         source: Option<(Arc<str>, u64)>,
         now: Duration,
     ) -> (MessageStamp, ChunkIndex) {
@@ -325,5 +331,5 @@ impl GatewayCore {
 struct CoalescedReport {
     first: Seq,
     body: Vec<u8>,
-    paths: PathsNeeded,
+    paths: DictionaryLengthNeeded,
 }

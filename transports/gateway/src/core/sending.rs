@@ -19,7 +19,7 @@ use crate::limits::{
     WORTHWHILE_MESSAGES,
 };
 use crate::outbox::chunks::RemovalReason;
-use crate::outbox::dictionary::PathsNeeded;
+use crate::outbox::dictionary::DictionaryLengthNeeded;
 use crate::outbox::file::StoredMessageKey;
 use crate::outbox::format::{Class, encode_record};
 use crate::outbox::queue::OutboxWrite;
@@ -62,7 +62,7 @@ pub(crate) struct OutgoingMessage {
     /// The twin's place here.
     pub(crate) slot: TwinIndex,
     /// How much of the dictionary of paths the body needs.
-    pub(crate) paths: PathsNeeded,
+    pub(crate) paths: DictionaryLengthNeeded,
     /// `None`: it is on disk only.
     pub(crate) body: Option<Bytes>,
 }

@@ -68,7 +68,7 @@ impl WaitReason<'_> {
 }
 
 /// A device that has waited for long.
-struct LongWait<'a> {
+struct LongWaitingDevice<'a> {
     index: TwinIndex,
     since: Duration,
     why: WaitReason<'a>,
@@ -133,7 +133,7 @@ impl GatewayCore {
     }
 
     /// Devices that have waited for long, longest first.
-    fn waits(&self, now: Duration) -> Vec<LongWait<'_>> {
+    fn waits(&self, now: Duration) -> Vec<LongWaitingDevice<'_>> {
         // Without a session all wait, and the status says why there is none.
         if self.session.is_none() {
             return Vec::new();
@@ -141,14 +141,14 @@ impl GatewayCore {
         let is_long = |since: Duration| now.saturating_sub(since) >= WAIT_TOLD_AFTER;
         let unanswered = self.unanswered(is_long);
         let uncredited = self.uncredited_since.map(|since| since.filter(|since| is_long(*since)));
-        let mut waits: Vec<LongWait<'_>> = self
+        let mut waits: Vec<LongWaitingDevice<'_>> = self
             .twins
             .iter()
             .zip(0..)
             .filter(|(twin, _)| twin.wanted_stay().is_some() || !twin.lanes.iter().all(SendQueue::is_empty))
             .filter_map(|(twin, index)| {
                 let (since, why) = twin.why_waiting(unanswered.get(&index).copied(), uncredited)?;
-                Some(LongWait { index, since, why })
+                Some(LongWaitingDevice { index, since, why })
             })
             .filter(|waiting| is_long(waiting.since))
             .collect();
@@ -168,7 +168,7 @@ impl GatewayCore {
     /// Lists waiting devices with human-readable reasons.
     pub(crate) fn waiting(&self, now: Duration) -> Vec<WaitingDevice> {
         let named = self.waits(now).into_iter().take(WAITS_NAMED_MAX);
-        let told = named.map(|LongWait { index, since, why }| WaitingDevice {
+        let told = named.map(|LongWaitingDevice { index, since, why }| WaitingDevice {
             twin: self.twins[index as usize].id.clone(),
             waited: now.saturating_sub(since),
             why: why.text(self.twins[index as usize].stays.yields(now)),
@@ -186,7 +186,7 @@ impl GatewayCore {
         // In the gateway's own site.
         let unregistered = count(|why| matches!(why, Refusal::NotFound { .. } | Refusal::OtherSite { .. }));
         match waits.first() {
-            Some(LongWait { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
+            Some(LongWaitingDevice { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
                 let first = &self.twins[*index as usize];
                 let why = why.text(first.stays.yields(now));
                 tracing::warn!(devices, first = %first.id, why, "devices wait for the node");

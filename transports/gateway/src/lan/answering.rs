@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use twin_core::ids::GatewayName;
 use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked, Uplink};
-use twin_transports::link::RelayLink;
+use twin_transports::link::ProxyUplink;
 use twin_transports::uplink::claiming::HOLDER_AWAY_MAX;
 
 use super::neighbourhood::Neighbourhood;
-use super::state::{SessionKind, Through};
+use super::state::{ProxyGateway, SessionKind};
 use crate::limits::ASKED_LATELY;
 use crate::shared::GatewayShared;
 
 /// The connection over which this gateway relays a neighbour's session.
 pub(super) enum RelayPath {
     /// This gateway's own link.
-    Own(RelayLink),
+    Own(ProxyUplink),
     /// The gateway that this one goes through itself.
-    Next(Through),
+    Next(ProxyGateway),
 }
 
 impl Neighbourhood {

@@ -12,7 +12,7 @@ use twin_transports::link::Link;
 
 use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
-use super::state::{LanState, Through};
+use super::state::{LanState, ProxyGateway};
 use crate::limits::{CARRIED_CONNECT_TIMEOUT, NEIGHBOURS_ASKED_AFTER, NEIGHBOURS_AT_ONCE};
 use crate::session::reached::FreshLink;
 
@@ -116,7 +116,7 @@ pub(super) async fn carried_by(
         let address = stream.peer_addr()?;
         let link = Link::connect_on(stream, address, shown).await.map_err(std::io::Error::other)?;
         let (on_link, is_passed_on) = (answer.link, answer.passes_on);
-        Ok::<_, std::io::Error>((link, Through { name: answer.name.clone(), address, on_link, is_passed_on }))
+        Ok::<_, std::io::Error>((link, ProxyGateway { name: answer.name.clone(), address, on_link, is_passed_on }))
     };
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {
         Ok(Ok((link, through))) => {

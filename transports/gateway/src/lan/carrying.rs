@@ -8,18 +8,18 @@ use tokio::time::timeout;
 use twin_transports::codec::FrameError;
 use twin_transports::frames::session::StreamClass;
 use twin_transports::frames::uplink::NeighbourAsked;
-use twin_transports::link::RelayPermit;
+use twin_transports::link::ProxyUplinkPermit;
 
 use super::answering::RelayPath;
 use super::asking::NeighbourConnection;
 use super::neighbourhood::Neighbourhood;
-use super::state::Through;
+use super::state::ProxyGateway;
 use crate::limits::{FAREWELL_TIMEOUT, PASSED_ON_WITHIN};
 
 /// A neighbour's place on its way to the node.
 pub(super) enum RelaySlot {
     /// A slot on this gateway's own link.
-    Own(RelayPermit),
+    Own(ProxyUplinkPermit),
     /// A slot on the link of the gateway that this one goes through itself, by this connection.
     Next(TcpStream),
 }
@@ -46,7 +46,7 @@ impl RelayPath {
 }
 
 /// Asks the next gateway to carry a neighbour; `None`: it does not.
-async fn pass_on(lan: &Neighbourhood, through: &Through) -> Result<Option<TcpStream>, FrameError> {
+async fn pass_on(lan: &Neighbourhood, through: &ProxyGateway) -> Result<Option<TcpStream>, FrameError> {
     let mut next = NeighbourConnection::connect(&through.address.to_string()).await?;
     let question = NeighbourAsked { carry: true, is_passed_on: true, ..lan.question() };
     let answer = next.ask(question).await?;

@@ -26,5 +26,5 @@ pub(crate) use self::carried::carried_by_any;
 pub(crate) use self::keeper::{answer_node, keep};
 pub(crate) use self::neighbourhood::Neighbourhood;
 pub use self::options::Lan;
-pub(crate) use self::state::Through;
+pub(crate) use self::state::ProxyGateway;
 pub(crate) use self::ways::{better, carried_by_holder};

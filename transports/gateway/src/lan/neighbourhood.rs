@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use twin_core::ids::GatewayName;
 use twin_transports::codec::Frame;
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
-use twin_transports::link::{Link, RelayLink};
+use twin_transports::link::{Link, ProxyUplink};
 use twin_transports::uplink::claiming::{HolderStatus, WantedRoute};
 
 use super::beats::heard_beat;
@@ -19,7 +19,7 @@ use super::kept::StoredNeighbours;
 use super::options::Lan;
 use super::own_link::DirectLink;
 use super::rounds::NeighbourPolling;
-use super::state::{LanState, RelayStatus, SessionKind, Through};
+use super::state::{LanState, ProxyGateway, RelayStatus, SessionKind};
 use crate::error::OpenError;
 
 /// A gateway's knowledge of its LAN, and its role there for other gateways.
@@ -194,7 +194,7 @@ impl Neighbourhood {
     }
 
     /// The link of its own session, on which others may go.
-    pub(crate) fn carrier(&self) -> Option<RelayLink> {
+    pub(crate) fn carrier(&self) -> Option<ProxyUplink> {
         self.look(|state| match &state.session {
             Some(SessionKind::Own(carrier)) => Some(carrier.clone()),
             Some(SessionKind::Carried) | None => None,
@@ -225,11 +225,11 @@ impl Neighbourhood {
     }
 
     /// A session is open on this link, `through` another gateway or not.
-    pub(crate) fn opened(&self, link: &Link, through: Option<&Through>, now: Duration) {
+    pub(crate) fn opened(&self, link: &Link, through: Option<&ProxyGateway>, now: Duration) {
         *self.own_link.lock() = through.is_none().then(|| DirectLink::new(link.clone(), now));
         *self.rounds.lock() = NeighbourPolling::default();
         self.state.send_modify(|state| {
-            let is_holder = |through: &Through| state.uplink.holder.as_ref() == Some(&through.name);
+            let is_holder = |through: &ProxyGateway| state.uplink.holder.as_ref() == Some(&through.name);
             if through.is_some_and(is_holder) {
                 state.not_carried_since = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
@@ -243,7 +243,7 @@ impl Neighbourhood {
             state.links += 1;
             state.session = Some(match through {
                 Some(_) => SessionKind::Carried,
-                None => SessionKind::Own(RelayLink::of_gateway(link.clone())),
+                None => SessionKind::Own(ProxyUplink::of_gateway(link.clone())),
             });
             (state.last_through, state.last_through_says) = (through.cloned(), RelayStatus::default());
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use twin_core::ids::GatewayName;
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
-use twin_transports::link::RelayLink;
+use twin_transports::link::ProxyUplink;
 use twin_transports::uplink::claiming::{HolderStatus, OpenSessionInfo, UplinkKnowledge};
 
 use super::kept::StoredNeighbours;
@@ -34,7 +34,7 @@ pub(super) struct LanState {
     pub(super) not_carried_since: Option<Duration>,
     pub(super) session: Option<SessionKind>,
     /// The gateway that the session goes through. After its end the one that it went through, until there is a link of its own.
-    pub(super) last_through: Option<Through>,
+    pub(super) last_through: Option<ProxyGateway>,
     /// The status reported by the gateway in `last_through`.
     pub(super) last_through_says: RelayStatus,
     /// Number of times that this gateway's current or last relay was found to relay again after it had not.
@@ -61,14 +61,14 @@ pub(super) struct LanState {
 #[derive(Clone, Debug)]
 pub(super) enum SessionKind {
     /// A session on a link that others can go on, too.
-    Own(RelayLink),
+    Own(ProxyUplink),
     /// A session through [`LanState::last_through`].
     Carried,
 }
 
 /// A gateway that a session goes through.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Through {
+pub(crate) struct ProxyGateway {
     pub(crate) name: GatewayName,
     /// The relaying gateway's LAN address.
     pub(crate) address: SocketAddr,
@@ -93,7 +93,7 @@ impl Default for RelayStatus {
     }
 }
 
-impl Through {
+impl ProxyGateway {
     /// Interprets the relay's answer for the session that goes through it; `answer` is `None` if it gave none.
     pub(super) fn says(&self, answer: Option<&NeighbourAnswer>) -> RelayStatus {
         let carries = answer.is_some_and(|answer| answer.away_ms.is_none() || answer.passes_on);
@@ -139,7 +139,7 @@ impl LanState {
     }
 
     /// The gateway that the session goes through, if it does.
-    pub(super) fn through(&self) -> Option<&Through> {
+    pub(super) fn through(&self) -> Option<&ProxyGateway> {
         self.last_through.as_ref().filter(|_| matches!(self.session, Some(SessionKind::Carried)))
     }
 
@@ -160,7 +160,7 @@ impl LanState {
     }
 
     /// The link on which others can go.
-    pub(super) fn carrier(&self) -> Option<&RelayLink> {
+    pub(super) fn carrier(&self) -> Option<&ProxyUplink> {
         match self.session.as_ref()? {
             SessionKind::Own(carrier) => Some(carrier).filter(|_| self.is_told),
             SessionKind::Carried => None,
@@ -174,7 +174,7 @@ impl LanState {
     }
 
     /// The gateway that carries those for whom this one has no link of its own.
-    pub(super) fn passes_on_to(&self) -> Option<&Through> {
+    pub(super) fn passes_on_to(&self) -> Option<&ProxyGateway> {
         let through = self.through().filter(|through| !through.is_passed_on)?;
         let is_holder = self.uplink.holder.as_ref() == Some(&through.name);
         let is_well = !is_holder || matches!(self.holder, HolderStatus::Linked | HolderStatus::Unasked);
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_session_leaves_a_gateway_whose_link_is_about_to_end_and_no_other() {
-        let through = |is_passed_on| Through {
+        let through = |is_passed_on| ProxyGateway {
             name: GatewayName::new("g1").unwrap(),
             address: ([10, 0, 0, 1], 1).into(),
             on_link: 2,

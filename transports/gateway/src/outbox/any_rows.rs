@@ -9,7 +9,7 @@ use twin_core::path::Path;
 use crate::outbox::body::{decode_body, encode_body};
 use crate::outbox::dead_letters::DeadLetter;
 use crate::outbox::dictionary::PathDictionary;
-use crate::outbox::format::{DeadLettersRow, FlashRow, Note, OutboxMeta, TwinRow, encode_record};
+use crate::outbox::format::{DeadLettersRow, FlashRow, MessageOutcomesRow, OutboxMeta, TwinRow, encode_record};
 use crate::outbox::row::{StoredStamp, decode_header, messages, push};
 
 /// The kinds of rows, in the order of their numbers.
@@ -46,7 +46,7 @@ pub fn outbox_rows_again(bytes: &[u8]) -> Option<Vec<u8>> {
         let again = match kind {
             RowKind::Path => continue,
             RowKind::Chunk => chunk_again(row, &mut dictionary)?,
-            RowKind::Note => record_again::<Note>(row)?,
+            RowKind::Note => record_again::<MessageOutcomesRow>(row)?,
             RowKind::Twin => record_again::<TwinRow>(row)?,
             RowKind::DeadLetter => record_again::<DeadLetter>(row)?,
             RowKind::Meta => record_again::<OutboxMeta>(row)?,

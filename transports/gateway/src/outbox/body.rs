@@ -17,7 +17,7 @@ use twin_core::value::Value;
 use twin_transports::codec::pack;
 use twin_transports::frames::batch::WireOp;
 
-use crate::outbox::dictionary::{INLINE, PathDictionary, PathsNeeded};
+use crate::outbox::dictionary::{DictionaryLengthNeeded, INLINE, PathDictionary};
 use crate::outbox::format::Class;
 
 /// The content of a message.
@@ -43,7 +43,7 @@ impl Body {
 }
 
 /// Appends the body in the form in which it is kept; new paths get their numbers.
-pub(crate) fn encode_body(body: &Body, dictionary: &mut PathDictionary, out: &mut Vec<u8>) -> PathsNeeded {
+pub(crate) fn encode_body(body: &Body, dictionary: &mut PathDictionary, out: &mut Vec<u8>) -> DictionaryLengthNeeded {
     let mut paths = PathInterner { dictionary, needed: 0 };
     match body {
         Body::State(StateBody::Report(ops)) => {
@@ -113,7 +113,7 @@ pub(crate) fn remove(out: &mut Vec<u8>) {
 
 struct PathInterner<'a> {
     dictionary: &'a mut PathDictionary,
-    needed: PathsNeeded,
+    needed: DictionaryLengthNeeded,
 }
 
 impl PathInterner<'_> {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::limits::{CHUNK_BYTES_MAX, CHUNK_MESSAGES_MAX, LINGER_CHUNKS, WINDOW_BYTES_MAX};
-use crate::outbox::format::{Note, encode_record};
+use crate::outbox::format::{MessageOutcomesRow, encode_record};
 use crate::outbox::queue::{DurabilityPromise, OutboxWrite, WriteQueue};
 use crate::outbox::row;
 
@@ -50,7 +50,7 @@ pub(crate) struct OutboxChunk {
 /// The outcomes of individual messages of a chunk.
 #[derive(Debug, Default)]
 struct MessageOutcomes {
-    note: Note,
+    note: MessageOutcomesRow,
     /// The note on disk is not this one.
     stale: bool,
     /// The note must be written with the next commit.
@@ -181,7 +181,7 @@ impl OutboxChunks {
     }
 
     /// A row found in the file; its messages follow by [`OutboxChunks::load_message`].
-    pub(crate) fn load(&mut self, key: u64, row_bytes: usize, note: Option<Note>) -> ChunkIndex {
+    pub(crate) fn load(&mut self, key: u64, row_bytes: usize, note: Option<MessageOutcomesRow>) -> ChunkIndex {
         let fates = note.map(|note| Box::new(MessageOutcomes { note, on_disk: true, ..MessageOutcomes::default() }));
         self.garbage_bytes += row_bytes as u64;
         self.file_bytes += row_bytes as u64;
@@ -382,7 +382,7 @@ impl OutboxChunks {
         }
     }
 
-    fn fate(&mut self, index: ChunkIndex, due: bool, durable: u64, change: impl FnOnce(&mut Note)) {
+    fn fate(&mut self, index: ChunkIndex, due: bool, durable: u64, change: impl FnOnce(&mut MessageOutcomesRow)) {
         let count = self.count;
         let Some(chunk) = self.slab.get_mut(index as usize).and_then(Option::as_mut) else { return };
         let fates = chunk.fates.get_or_insert_default();
@@ -497,6 +497,6 @@ impl OutboxChunks {
 }
 
 /// The code of the refusal of a message whose numbers are lost.
-pub(crate) fn lost_code(note: Option<&Note>, place: u32) -> Option<Arc<str>> {
+pub(crate) fn lost_code(note: Option<&MessageOutcomesRow>, place: u32) -> Option<Arc<str>> {
     note?.lost.iter().find(|(lost, _)| *lost == place).map(|(_, code)| code.as_str().into())
 }

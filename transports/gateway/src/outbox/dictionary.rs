@@ -15,9 +15,9 @@ use twin_transports::intern::path_weight_bytes;
 use crate::limits::{DICTIONARY_BYTES_MAX, DICTIONARY_PATHS_MAX};
 
 /// How much of the dictionary a body needs: all indexes in it are below.
-pub(crate) type PathsNeeded = u32;
+pub(crate) type DictionaryLengthNeeded = u32;
 /// The body has paths that are not in the dictionary.
-pub(crate) const INLINE: PathsNeeded = u32::MAX;
+pub(crate) const INLINE: DictionaryLengthNeeded = u32::MAX;
 /// Marks a node at which no path ends.
 const NONE: u32 = u32::MAX;
 

@@ -6,13 +6,13 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId, Seq, Stay};
 use twin_core::record;
 
-use crate::outbox::dictionary::PathsNeeded;
+use crate::outbox::dictionary::DictionaryLengthNeeded;
 
 /// `outbox` -> [`OutboxMeta`], `flash` -> [`FlashRow`], `dead_letters` -> [`DeadLettersRow`].
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Order of append -> messages that were appended together, see [`crate::outbox::row`].
 pub(crate) const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("chunks");
-/// Key of a chunk -> [`Note`] of what became of single messages in it.
+/// Key of a chunk -> [`MessageOutcomesRow`] of what became of single messages in it.
 pub(crate) const NOTES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("notes");
 /// A path's number in bodies -> its keys.
 pub(crate) const PATHS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("paths");
@@ -72,7 +72,7 @@ record! {
 record! {
     /// The fields needed to put a message in order; the body follows them in the row.
     #[derive(Clone, Debug, PartialEq)]
-    pub(crate) struct Header {
+    pub(crate) struct OutboxMessageHeader {
         /// The twin that the message is for.
         pub(crate) twin: TwinId,
         /// The stay that stamped the message; of an event only the boot counts.
@@ -84,14 +84,14 @@ record! {
         /// State, event or alarm.
         pub(crate) class: Class,
         /// How much of the dictionary of paths the body needs.
-        pub(crate) paths: PathsNeeded,
+        pub(crate) paths: DictionaryLengthNeeded,
     }
 }
 
 record! {
     /// The outcomes of individual messages of a chunk whose row still exists. Places are counted from the chunk's first message.
     #[derive(Clone, Debug, PartialEq, Default)]
-    pub(crate) struct Note {
+    pub(crate) struct MessageOutcomesRow {
         /// Places of the messages that are done: acked, coalesced into another, or dead letters.
         pub(crate) gone: Vec<u32>,
         /// Places of the messages whose content is a dead letter, with the refusal's code: in their stead goes word that their

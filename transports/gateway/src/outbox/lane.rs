@@ -9,7 +9,7 @@ use twin_core::numbers::{Seq, Stay};
 use crate::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::outbox::body::Body;
 use crate::outbox::chunks::ChunkIndex;
-use crate::outbox::dictionary::PathsNeeded;
+use crate::outbox::dictionary::DictionaryLengthNeeded;
 
 /// A message in the outbox.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct PendingMessage {
     /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
     /// How much of the dictionary of paths the body needs.
-    pub(crate) paths: PathsNeeded,
+    pub(crate) paths: DictionaryLengthNeeded,
     /// The batch that it is under way in; 0: in none.
     pub(crate) batch: u64,
     /// Was it ever sent? Then it is no more coalesced.

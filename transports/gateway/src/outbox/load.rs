@@ -10,8 +10,8 @@ use twin_core::ids::TwinId;
 use crate::outbox::dead_letters::{DeadLetter, DeadLetters};
 use crate::outbox::dictionary::PathDictionary;
 use crate::outbox::format::{
-    CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, DeadLettersRow, FLASH_KEY, FlashRow, Header, META, NOTES, Note, PATHS,
-    POSITIONS, TWINS, TwinRow,
+    CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, DeadLettersRow, FLASH_KEY, FlashRow, META, MessageOutcomesRow, NOTES,
+    OutboxMessageHeader, PATHS, POSITIONS, TWINS, TwinRow,
 };
 use crate::outbox::row::{RowError, RowMessage, decode_header, messages};
 
@@ -30,8 +30,8 @@ pub(crate) struct LoadedOutbox {
 pub(crate) struct OpenedChunk {
     pub(crate) key: u64,
     pub(crate) row_bytes: usize,
-    pub(crate) note: Option<Note>,
-    pub(crate) messages: Vec<(RowMessage, Header)>,
+    pub(crate) note: Option<MessageOutcomesRow>,
+    pub(crate) messages: Vec<(RowMessage, OutboxMessageHeader)>,
 }
 
 /// The reason why an outbox file could not be read.

@@ -1,6 +1,6 @@
 //! A row of messages that were appended together.
 //!
-//! Each message is a fixed prefix (length of the body, its place in the chunk, length of the header), the [`Header`], and the
+//! Each message is a fixed prefix (length of the body, its place in the chunk, length of the header), the [`OutboxMessageHeader`], and the
 //! body. A row that is rewritten without the messages that are done keeps the places of the others.
 
 use std::ops::Range;
@@ -9,8 +9,8 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::{Seq, Stay};
 use twin_transports::codec::pack;
 
-use crate::outbox::dictionary::PathsNeeded;
-use crate::outbox::format::{Class, Header};
+use crate::outbox::dictionary::DictionaryLengthNeeded;
+use crate::outbox::format::{Class, OutboxMessageHeader};
 
 /// Bytes before a header.
 const PREFIX_BYTES: usize = 8;
@@ -30,7 +30,7 @@ pub(crate) struct StoredStamp<'a> {
     pub(crate) first: Seq,
     pub(crate) last: Seq,
     pub(crate) class: Class,
-    pub(crate) paths: PathsNeeded,
+    pub(crate) paths: DictionaryLengthNeeded,
 }
 
 /// Appends a message; returns where its body begins and how many bytes it takes in all.
@@ -39,7 +39,7 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body:
     row.extend_from_slice(&(body.len() as u32).to_le_bytes());
     row.extend_from_slice(&place.to_le_bytes());
     row.extend_from_slice(&[0; 2]);
-    // A `Header`, by hand: it is written for every message.
+    // A `OutboxMessageHeader`, by hand: it is written for every message.
     pack::array(row, 6);
     pack::text(row, stamp.twin.as_str());
     pack::array(row, 2);
@@ -99,8 +99,9 @@ fn laid(row: &[u8], at: usize) -> Option<RowMessage> {
 }
 
 /// Reads a header. Its last number is one.
-pub(crate) fn decode_header(key: u64, bytes: &[u8]) -> Result<Header, RowError> {
-    let header: Header = rmp_serde::from_slice(bytes).map_err(|error| RowError { key, message: error.to_string() })?;
+pub(crate) fn decode_header(key: u64, bytes: &[u8]) -> Result<OutboxMessageHeader, RowError> {
+    let header: OutboxMessageHeader =
+        rmp_serde::from_slice(bytes).map_err(|error| RowError { key, message: error.to_string() })?;
     if header.first.get().checked_add(header.more).is_none() {
         let message = format!("number {} and {} more are no numbers", header.first.get(), header.more);
         return Err(RowError { key, message });
@@ -132,7 +133,7 @@ mod tests {
         assert_eq!(read.iter().map(|laid| laid.place).collect::<Vec<_>>(), [0, 300]);
         assert_eq!((&row[read[0].body.clone()], read[0].body.start), (&b"body"[..], at as usize));
         let header = decode_header(1, &row[read[1].header.clone()]).unwrap();
-        let expected = Header {
+        let expected = OutboxMessageHeader {
             twin: twin.clone(),
             stay: stamp(0).stay,
             first: Seq::new(9),

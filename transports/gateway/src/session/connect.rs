@@ -22,7 +22,7 @@ use crate::nodes::NodeList;
 use crate::options::Options;
 use crate::session::answers::ConnectOutcomes;
 use crate::session::end::SessionEnd;
-use crate::session::handshake::{ControlStream, RunIdentity, handshake};
+use crate::session::handshake::{ControlStream, GatewayBootIdentity, handshake};
 use crate::session::known_nodes::KnownNodes;
 use crate::session::names::NodeNameResolver;
 use crate::session::open::{SessionOutcome, run_session};
@@ -292,7 +292,7 @@ impl Connector {
     async fn greet(&self, reached: &FreshLink) -> Result<ControlStream, SessionEnd> {
         let run = {
             let core = self.shared.core.lock();
-            RunIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce }
+            GatewayBootIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce }
         };
         let patience = self.retry.lock().patience();
         let until = (reached.begun + patience).max(Instant::now() + WELCOME_TIMEOUT_MIN);

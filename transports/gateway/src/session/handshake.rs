@@ -12,7 +12,7 @@ use crate::session::end::SessionEnd;
 
 /// The identity of this run of the gateway.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RunIdentity {
+pub(crate) struct GatewayBootIdentity {
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) boot_nonce: [u8; 16],
@@ -29,7 +29,7 @@ pub(crate) struct ControlStream {
 pub(crate) async fn handshake(
     link: &Link,
     credentials: &Credentials,
-    run: RunIdentity,
+    run: GatewayBootIdentity,
     agent: &str,
     lan: Option<&str>,
     entropy: &dyn Entropy,

@@ -13,7 +13,7 @@ use twin_transports::endpoint::{EndpointError, client_endpoint, connect};
 use twin_transports::link::{HandshakeFailure, Link, LinkError};
 use twin_transports::refuse::RefusalCode;
 
-use crate::lan::Through;
+use crate::lan::ProxyGateway;
 use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
 use crate::session::end::SessionEnd;
 use crate::session::ways::TransportChoice;
@@ -25,7 +25,7 @@ pub(crate) struct FreshLink {
     pub(crate) link: Link,
     pub(crate) address: SocketAddr,
     /// The gateway that it goes through, if it does.
-    pub(crate) through: Option<Through>,
+    pub(crate) through: Option<ProxyGateway>,
     /// The credentials that the connection was made with.
     pub(crate) shown: Arc<Credentials>,
     /// When the attempt began.
@@ -36,7 +36,7 @@ pub(crate) struct FreshLink {
 
 impl FreshLink {
     /// A link that goes through another gateway.
-    pub(crate) fn carried(link: Link, through: Through, shown: Arc<Credentials>, begun: Instant) -> Self {
+    pub(crate) fn carried(link: Link, through: ProxyGateway, shown: Arc<Credentials>, begun: Instant) -> Self {
         let (address, took) = (through.address, begun.elapsed());
         Self { endpoint: None, link, address, through: Some(through), shown, begun, took }
     }

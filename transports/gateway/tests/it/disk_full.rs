@@ -44,10 +44,10 @@ fn offline(options: Options) -> Options {
     Options { node: "127.0.0.1:9".into(), ..options }
 }
 
-type Waiting = tokio::task::JoinHandle<Result<(), ReportError>>;
+type BlockedReportTask = tokio::task::JoinHandle<Result<(), ReportError>>;
 
 /// Reports until the outbox finds no room: how many were promised, and the one that waits for it.
-async fn fill(gateway: &Gateway) -> (u64, Waiting) {
+async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
     for promised in 0..10_000 {
         let reporting = gateway.clone();
         let mut report = tokio::spawn(async move {

@@ -25,8 +25,8 @@ use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::{Call, CallResult};
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::server::{
-    Downlink, GatewayCredential, GatewayServer, ServerHandle, ServerOptions, SessionBackend, SessionGrant, Submission,
-    VerifiedHello,
+    Downlink, GatewayCredential, GatewayServer, ServerHandle, ServerOptions, SessionBackend, SessionGrant,
+    SubmittedMessage, VerifiedHello,
 };
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
@@ -247,8 +247,8 @@ impl SessionBackend for World {
         reply.send(self.command(twin, command));
     }
 
-    fn submit_all(&self, batch: Vec<Submission>) {
-        for Submission { twin, command, bytes, reply } in batch {
+    fn submit_all(&self, batch: Vec<SubmittedMessage>) {
+        for SubmittedMessage { twin, command, bytes, reply } in batch {
             self.submit(&twin, command, bytes, reply);
         }
     }

@@ -2,7 +2,7 @@
 
 use twin_core::numbers::WallTime;
 use twin_core::recovery::short_version;
-use twin_core::section::{Node, Object, Stamp};
+use twin_core::section::{PropertyMetadata, SectionTreeNode, SectionTreeObject};
 use twin_core::value::{Members, Value};
 use twin_core::view::{TwinView, ViewError};
 
@@ -124,11 +124,11 @@ fn stamped(mut members: Members, token: Option<&str>, now: WallTime) -> Value {
 }
 
 /// When each leaf was set.
-fn times<S: Stamp>(section: &Object<S>) -> Value {
-    let member = |(key, node): (&str, &Node<S>)| {
+fn times<S: PropertyMetadata>(section: &SectionTreeObject<S>) -> Value {
+    let member = |(key, node): (&str, &SectionTreeNode<S>)| {
         let times = match node {
-            Node::Object(object) => times(object),
-            Node::Leaf { value, stamp } => times_of(value, seconds(stamp.changed_at().unwrap_or_default()))?,
+            SectionTreeNode::Object(object) => times(object),
+            SectionTreeNode::Leaf { value, stamp } => times_of(value, seconds(stamp.changed_at().unwrap_or_default()))?,
         };
         Some((key.into(), times))
     };

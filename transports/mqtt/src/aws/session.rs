@@ -13,7 +13,7 @@ use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_core::view::{Audience, TwinView, ViewError};
+use twin_core::view::{TwinView, ViewAudience, ViewError};
 use twin_transports::server::SessionBackend;
 
 use super::client::AwsClient;
@@ -152,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 
     pub(super) async fn view(&mut self, thing: &TwinId) -> Result<Result<TwinView, Refusal>, DisconnectReason> {
-        let audience = Audience::Site(self.client.site.clone());
+        let audience = ViewAudience::Site(self.client.site.clone());
         match self.asking(thing).ask(TwinCommand::View { audience }, 0).await? {
             Ok(CommandAnswer::View { view, .. }) => Ok(Ok(view)),
             Ok(other) => Err(DisconnectReason::NotTaken(unexpected(&other))),

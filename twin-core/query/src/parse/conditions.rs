@@ -4,7 +4,7 @@ use twin_core::time_text::parse_time;
 use twin_core::value::Value;
 
 use super::{QueryParser, is_word};
-use crate::condition::{Comparison, Condition, TextTest};
+use crate::condition::{Comparison, QueryCondition, StringPredicate};
 use crate::error::QueryParseError;
 use crate::limits::NESTING_MAX;
 use crate::list::ValueList;
@@ -12,23 +12,23 @@ use crate::operand::Operand;
 use crate::token::{FieldPathSegment, QueryToken};
 
 impl QueryParser {
-    pub(super) fn condition(&mut self) -> Result<Condition, QueryParseError> {
+    pub(super) fn condition(&mut self) -> Result<QueryCondition, QueryParseError> {
         let mut conditions = vec![self.all()?];
         while self.keyword("OR") {
             conditions.push(self.all()?);
         }
-        Ok(one_or(conditions, Condition::Any))
+        Ok(one_or(conditions, QueryCondition::Any))
     }
 
-    fn all(&mut self) -> Result<Condition, QueryParseError> {
+    fn all(&mut self) -> Result<QueryCondition, QueryParseError> {
         let mut conditions = vec![self.negated()?];
         while self.keyword("AND") {
             conditions.push(self.negated()?);
         }
-        Ok(one_or(conditions, Condition::All))
+        Ok(one_or(conditions, QueryCondition::All))
     }
 
-    fn negated(&mut self) -> Result<Condition, QueryParseError> {
+    fn negated(&mut self) -> Result<QueryCondition, QueryParseError> {
         let position = self.position();
         let is_negated = self.keyword("NOT");
         if !is_negated && !self.symbol("(") {
@@ -40,7 +40,7 @@ impl QueryParser {
         }
         self.depth += 1;
         let condition = if is_negated {
-            Condition::Not(Box::new(self.negated()?))
+            QueryCondition::Not(Box::new(self.negated()?))
         } else {
             let condition = self.condition()?;
             self.expect_symbol(")", "a bracket is not closed here, or AND or OR is missing")?;
@@ -50,7 +50,7 @@ impl QueryParser {
         Ok(condition)
     }
 
-    fn comparison(&mut self) -> Result<Condition, QueryParseError> {
+    fn comparison(&mut self) -> Result<QueryCondition, QueryParseError> {
         if let QueryToken::Name(segments) = self.peek().clone()
             && matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
         {
@@ -61,8 +61,8 @@ impl QueryParser {
         let is_in = self.is_keyword("IN");
         if is_in || self.is_keyword("NIN") {
             self.at += 1;
-            let condition = Condition::In { list: self.list(&left)?, operand: left };
-            return Ok(if is_in { condition } else { Condition::Not(Box::new(condition)) });
+            let condition = QueryCondition::In { list: self.list(&left)?, operand: left };
+            return Ok(if is_in { condition } else { QueryCondition::Not(Box::new(condition)) });
         }
         let comparison =
             match self.peek() {
@@ -89,7 +89,7 @@ impl QueryParser {
         let right_position = self.position();
         let right = self.operand()?;
         let left_timed = self.timed(left.clone(), &right, position)?;
-        Ok(Condition::Compare { left: left_timed, comparison, right: self.timed(right, &left, right_position)? })
+        Ok(QueryCondition::Compare { left: left_timed, comparison, right: self.timed(right, &left, right_position)? })
     }
 
     fn operand(&mut self) -> Result<Operand, QueryParseError> {
@@ -148,7 +148,7 @@ impl QueryParser {
         }
     }
 
-    fn function(&mut self, segments: &[FieldPathSegment]) -> Result<Condition, QueryParseError> {
+    fn function(&mut self, segments: &[FieldPathSegment]) -> Result<QueryCondition, QueryParseError> {
         let position = self.position();
         let name = match segments {
             [FieldPathSegment::Key(name)] => name.to_ascii_uppercase(),
@@ -157,9 +157,9 @@ impl QueryParser {
         // Azure writes them in both ways.
         let test = match name.as_str() {
             "IS_DEFINED" => None,
-            "STARTSWITH" | "STARTS_WITH" => Some(TextTest::StartsWith),
-            "ENDSWITH" | "ENDS_WITH" => Some(TextTest::EndsWith),
-            "CONTAINS" => Some(TextTest::Contains),
+            "STARTSWITH" | "STARTS_WITH" => Some(StringPredicate::StartsWith),
+            "ENDSWITH" | "ENDS_WITH" => Some(StringPredicate::EndsWith),
+            "CONTAINS" => Some(StringPredicate::Contains),
             _ => {
                 let why = format!(
                     "{name} is not served; in conditions there are IS_DEFINED, STARTSWITH, ENDSWITH and CONTAINS"
@@ -170,14 +170,14 @@ impl QueryParser {
         self.at += 2;
         let slot = self.field()?;
         let condition = match test {
-            None => Condition::IsDefined(slot),
+            None => QueryCondition::IsDefined(slot),
             Some(test) => {
                 self.expect_symbol(",", "behind the field stand a comma and a text: STARTSWITH(deviceId, 'shelf-')")?;
                 let QueryToken::Text(text) = self.peek().clone() else {
                     return Err(self.wrong("here stands a text in quotes"));
                 };
                 self.at += 1;
-                Condition::Text { operand: Operand::Field(slot), test, text }
+                QueryCondition::Text { operand: Operand::Field(slot), test, text }
             }
         };
         self.expect_symbol(")", "the function's bracket is not closed here")?;
@@ -185,7 +185,7 @@ impl QueryParser {
     }
 }
 
-fn one_or(mut conditions: Vec<Condition>, several: fn(Vec<Condition>) -> Condition) -> Condition {
+fn one_or(mut conditions: Vec<QueryCondition>, several: fn(Vec<QueryCondition>) -> QueryCondition) -> QueryCondition {
     match conditions.pop() {
         Some(only) if conditions.is_empty() => only,
         last => {

@@ -3,7 +3,7 @@
 use super::QueryParser;
 use crate::error::QueryParseError;
 use crate::field::field;
-use crate::question::{AggregateFunction, ColumnSource, SelectItem, Selection};
+use crate::question::{AggregateFunction, ColumnSource, SelectClause, SelectItem};
 use crate::token::{FieldPathSegment, QueryToken};
 
 /// The position of a selected item in the query text.
@@ -13,10 +13,10 @@ pub(super) struct ItemPosition {
 
 impl QueryParser {
     /// The selected items, and where each stands.
-    pub(super) fn selection(&mut self) -> Result<(Selection, Vec<ItemPosition>), QueryParseError> {
+    pub(super) fn selection(&mut self) -> Result<(SelectClause, Vec<ItemPosition>), QueryParseError> {
         let position = self.position();
         if self.symbol("*") {
-            return Ok((Selection::Whole, vec![ItemPosition { position }]));
+            return Ok((SelectClause::Whole, vec![ItemPosition { position }]));
         }
         let (mut items, mut named): (Vec<SelectItem>, Vec<ItemPosition>) = (Vec::new(), Vec::new());
         loop {
@@ -29,7 +29,7 @@ impl QueryParser {
             items.push(item);
             named.push(ItemPosition { position });
             if !self.symbol(",") {
-                return Ok((Selection::Items(items), named));
+                return Ok((SelectClause::Items(items), named));
             }
         }
     }

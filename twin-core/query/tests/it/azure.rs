@@ -1,6 +1,6 @@
 //! Questions of Azure's own tools, and its manual's examples.
 
-use twin_query::{Collection, ParsedQuery, ResultShape};
+use twin_query::{ParsedQuery, QueriedCollection, ResultShape};
 
 #[test]
 fn azures_tools_are_understood() {
@@ -35,17 +35,20 @@ fn azures_tools_are_understood() {
         ("SELECT * FROM devices WHERE properties.reported.$metadata.$lastUpdated > '2026-12-24'".to_owned(), ResultShape::Twins),
     ] {
         let question = ParsedQuery::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!((question.collection(), question.wants()), (Collection::Devices, wants), "{text}");
+        assert_eq!((question.collection(), question.wants()), (QueriedCollection::Devices, wants), "{text}");
     }
 }
 
 #[test]
 fn modules_and_jobs_are_collections_of_their_own() {
     for (text, collection) in [
-        ("select * from devices.modules where devices.deviceId = 'a' and moduleId='m'", Collection::Modules),
-        ("SELECT deviceId, moduleId FROM devices.modules WHERE devices.modules.tags.a = 1", Collection::Modules),
-        ("SELECT * FROM devices.jobs WHERE devices.jobs.jobId = 'j' AND devices.jobs.deviceId = 'a'", Collection::Jobs),
-        ("SELECT * FROM devices.jobs", Collection::Jobs),
+        ("select * from devices.modules where devices.deviceId = 'a' and moduleId='m'", QueriedCollection::Modules),
+        ("SELECT deviceId, moduleId FROM devices.modules WHERE devices.modules.tags.a = 1", QueriedCollection::Modules),
+        (
+            "SELECT * FROM devices.jobs WHERE devices.jobs.jobId = 'j' AND devices.jobs.deviceId = 'a'",
+            QueriedCollection::Jobs,
+        ),
+        ("SELECT * FROM devices.jobs", QueriedCollection::Jobs),
     ] {
         let question = ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert_eq!(question.collection(), collection, "{text}");

@@ -1,6 +1,6 @@
 //! Alarms: numbered per stay, taken whichever gateway serves the device, kept for reading.
 
-use twin_core::alarm::{Alarm, Severity, TakenAlarm};
+use twin_core::alarm::{Alarm, RecordedAlarm, Severity};
 use twin_core::command::{CommandAnswer, MessageSender, Precondition, TwinCommand};
 use twin_core::event::TwinEventKind;
 use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, ALARMS_BYTES_MAX, ALARMS_MAX};
@@ -29,7 +29,7 @@ impl Stored {
         self.step(TwinCommand::Alarm { sender: sender.clone(), first, last, alarm: None }).answer
     }
 
-    fn alarms(&mut self) -> Vec<TakenAlarm> {
+    fn alarms(&mut self) -> Vec<RecordedAlarm> {
         match self.step(TwinCommand::ReadAlarms).answer {
             Ok(CommandAnswer::Alarms(alarms)) => alarms,
             other => panic!("{other:?}"),

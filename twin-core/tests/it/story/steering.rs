@@ -7,7 +7,7 @@ use twin_core::numbers::Version;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::rows::RowKind;
-use twin_core::view::Audience;
+use twin_core::view::ViewAudience;
 
 use super::{Stored, gateway, json, path, sender, set};
 
@@ -57,7 +57,8 @@ fn what_a_device_listens_for_is_kept_with_its_twin() {
     let step = twin.step(listens(5, "bs1"));
     assert_eq!((step.changed.iter().collect::<Vec<_>>(), step.events.len()), (vec![RowKind::Head], 0));
     assert_eq!(twin.step(listens(5, "bs1")).answer, Ok(CommandAnswer::Duplicate));
-    let Ok(CommandAnswer::View { view, .. }) = twin.step(TwinCommand::View { audience: Audience::BackOffice }).answer
+    let Ok(CommandAnswer::View { view, .. }) =
+        twin.step(TwinCommand::View { audience: ViewAudience::BackOffice }).answer
     else {
         panic!("no view")
     };

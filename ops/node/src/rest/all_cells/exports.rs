@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
-use super::{Staleness, query, settled};
+use super::{OldestCopyAge, query, settled};
 use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAKS_MAX};
 use crate::rest::RestState;
 use crate::rest::request::body::NDJSON;
@@ -123,10 +123,10 @@ pub(crate) async fn export(
 }
 
 impl MergedExport {
-    async fn begin(&mut self) -> Result<Staleness, HttpProblem> {
+    async fn begin(&mut self) -> Result<OldestCopyAge, HttpProblem> {
         let Self { rest, request, wanted, cells, .. } = self;
         let (rest, request, wanted) = (&*rest, &*request, &*wanted);
-        let mut staleness = Staleness::default();
+        let mut staleness = OldestCopyAge::default();
         for begun in join_all(cells.iter_mut().map(|lines| lines.begin(rest, request, wanted))).await {
             staleness.add(begun?);
         }

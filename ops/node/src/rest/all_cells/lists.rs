@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::pages::{CellPage, merge};
-use super::{Staleness, ask_each, not_read, query};
+use super::{OldestCopyAge, ask_each, not_read, query};
 use crate::limits::SITES_PART;
 use crate::rest::RestState;
 use crate::rest::request::body::JSON;
@@ -137,7 +137,7 @@ async fn site_page(
     rest: &RestState,
     (limit, after): (usize, Option<&str>),
     is_stale: bool,
-) -> Result<(SitePage, Staleness), HttpProblem> {
+) -> Result<(SitePage, OldestCopyAge), HttpProblem> {
     let asked = get("/sites", &[("limit", Some(&limit.to_string())), ("cursor", after)], is_stale);
     let (answers, staleness) = ask_each(rest, request, &asked).await?;
     let mut pages = Vec::with_capacity(answers.len());

@@ -39,9 +39,9 @@ pub(crate) use questions::{CONDITION, CellQueryRequest, ask_all_cells, write_par
 
 /// Age of the oldest copy that an answer was read from.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Staleness(Option<u64>);
+pub(crate) struct OldestCopyAge(Option<u64>);
 
-impl Staleness {
+impl OldestCopyAge {
     fn add(&mut self, staleness_ms: Option<u64>) {
         self.0 = self.0.max(staleness_ms);
     }
@@ -99,7 +99,7 @@ async fn ask_each(
     rest: &RestState,
     request: &HttpRequest,
     asked: &CellRequest,
-) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), HttpProblem> {
+) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge), HttpProblem> {
     whole(rest, asked.is_stale, async || ask_each_once(rest, request, asked).await).await
 }
 
@@ -107,7 +107,7 @@ async fn ask_each_once(
     rest: &RestState,
     request: &HttpRequest,
     asked: &CellRequest,
-) -> Result<(Vec<(CellId, Vec<u8>)>, Staleness), HttpProblem> {
+) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge), HttpProblem> {
     let cells = rest.cluster.cell_ids()?;
     let ask = async |cell: CellId| {
         let answer = ask_cell(rest, request, cell, asked).await?;
@@ -115,7 +115,7 @@ async fn ask_each_once(
         let bytes = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         Ok::<_, HttpProblem>((cell, bytes, staleness_ms))
     };
-    let mut staleness = Staleness::default();
+    let mut staleness = OldestCopyAge::default();
     let answers = try_join_all(cells.into_iter().map(ask)).await?.into_iter().map(|(cell, bytes, staleness_ms)| {
         staleness.add(staleness_ms);
         (cell, bytes)

@@ -8,9 +8,9 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::json;
 use twin_cluster::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 use twin_core::numbers::CellId;
-use twin_query::{Collection, QueryResultError};
+use twin_query::{QueriedCollection, QueryResultError};
 
-use super::{Staleness, not_read, whole};
+use super::{OldestCopyAge, not_read, whole};
 use crate::rest::RestState;
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
@@ -74,7 +74,7 @@ impl<'a> CellQueryRequest<'a> {
 pub(crate) struct MergedQueryPage {
     pub(crate) rows: Vec<MergedRow>,
     pub(crate) next: Option<String>,
-    pub(crate) staleness: Staleness,
+    pub(crate) staleness: OldestCopyAge,
 }
 
 impl MergedQueryPage {
@@ -122,9 +122,9 @@ async fn ask_all_cells_once(
     asking: &CellQueryRequest<'_>,
     ask: &QueryRequest,
 ) -> Result<MergedQueryPage, HttpProblem> {
-    let mut staleness = Staleness::default();
+    let mut staleness = OldestCopyAge::default();
     // Devices have no modules, and nothing was planned for many of them.
-    if ask.question.collection() != Collection::Devices {
+    if ask.question.collection() != QueriedCollection::Devices {
         return Ok(MergedQueryPage { rows: Vec::new(), next: None, staleness });
     }
     let asked = asking.request(ask);

@@ -2,7 +2,7 @@
 //!
 //! A hub passes over members that it does not know, and takes those that are null for unset.
 
-use twin_cluster::{ChangeMethod, ChangePlan, ChangeTargets, Job, Rule};
+use twin_cluster::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};
@@ -49,8 +49,8 @@ pub(super) fn read(id: &ChangeId, body: Value) -> Result<ChangePlan, HttpProblem
         }
     };
     // Completed once every twin has the patch: a job does not wait for devices to follow.
-    let rule = Rule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
-    let job = Some(Job { condition, execution_max_ms });
+    let rule = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
+    let job = Some(AzureJobFields { condition, execution_max_ms });
     Ok(ChangePlan { targets, tags, desired, start_at, waves: Vec::new(), rule, method, job })
 }
 

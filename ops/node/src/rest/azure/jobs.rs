@@ -6,7 +6,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 use twin_cluster::tokens::AuthenticatedAdmin;
-use twin_cluster::{ChangeError, ChangeState, ChangeView, PauseReason, Tally};
+use twin_cluster::{ChangeError, ChangeState, ChangeTwinCounts, ChangeView, PauseReason};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
@@ -128,7 +128,7 @@ fn shown(job: &ChangeView) -> Value {
 
 /// Counts a job's devices by their progress. One has succeeded once its twin has the patch, or it has answered the call with
 /// whatever status.
-fn statistics(job: &ChangeView, tally: &Tally) -> Value {
+fn statistics(job: &ChangeView, tally: &ChangeTwinCounts) -> Value {
     let running = if job.plan.method.is_some() { tally.pending } else { 0 };
     let failed = tally.failed + tally.unknown + tally.unfit + tally.gone;
     let reached = tally.pending + tally.delivered + tally.applied + tally.rejected + tally.superseded;

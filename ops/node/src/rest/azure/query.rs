@@ -7,7 +7,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_cluster::{QueryRequest, QueryRow};
 use twin_core::value::Value;
-use twin_query::{Collection, ParsedQuery, ResultShape};
+use twin_query::{ParsedQuery, QueriedCollection, ResultShape};
 
 use super::document::{AzureDeviceFields, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
@@ -49,7 +49,7 @@ pub(super) async fn query(
         return write_part(part_of_answer(&request, &rest, None, ask).await?, render_row);
     }
     let mut body = Vec::new();
-    let next = if rest.is_for_all_cells && question.collection() != Collection::Jobs {
+    let next = if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
         let answer = ask_all_cells(&request, &rest, CellQueryRequest::azure(text), &ask).await?;
         answer.write_rows(&mut body)?;
         answer.next
@@ -67,7 +67,7 @@ pub(super) async fn query(
         answer.next
     };
     let kind = match (question.collection(), question.wants()) {
-        (Collection::Jobs, _) => "DeviceJob",
+        (QueriedCollection::Jobs, _) => "DeviceJob",
         (_, ResultShape::Twins) => "Twin",
         _ => "Raw",
     };

@@ -257,11 +257,11 @@ mod tests {
     use twin_core::op::Op;
     use twin_core::path::Path;
     use twin_core::twin::{StepContext, Twin};
-    use twin_core::view::Audience;
+    use twin_core::view::ViewAudience;
 
     fn check(twin: &Twin, connected: bool) {
         let document = twin.document().unwrap();
-        let view = twin.view(&Audience::BackOffice).unwrap();
+        let view = twin.view(&ViewAudience::BackOffice).unwrap();
         let is_connected = |gateway: &GatewayId| {
             assert_eq!(Some(gateway), document.gateway.as_ref());
             connected

@@ -4,7 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_core::alarm::TakenAlarm;
+use twin_core::alarm::RecordedAlarm;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -50,8 +50,8 @@ struct AlarmBody<'a> {
     payload: &'a Value,
 }
 
-impl<'a> From<&'a TakenAlarm> for AlarmBody<'a> {
-    fn from(taken: &'a TakenAlarm) -> Self {
+impl<'a> From<&'a RecordedAlarm> for AlarmBody<'a> {
+    fn from(taken: &'a RecordedAlarm) -> Self {
         Self {
             number: taken.number.get(),
             name: &taken.alarm.name,

@@ -15,7 +15,7 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
 use twin_core::view::TwinView;
-use twin_query::{Collection, ParsedQuery, QueryParseError};
+use twin_query::{ParsedQuery, QueriedCollection, QueryParseError};
 use utoipa::ToSchema;
 
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
@@ -140,7 +140,7 @@ pub(crate) async fn query(
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         response
     };
-    if rest.is_for_all_cells && question.collection() != Collection::Jobs {
+    if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
         let answer = ask_all_cells(&request, &rest, CellQueryRequest::question(&text, copy.is_some()), &ask).await?;
         answer.write_page("items", &mut body)?;
         return Ok(answer.staleness.tell(no_store(body)));
@@ -169,10 +169,10 @@ pub(crate) async fn ask_fleet(
 ) -> Result<QueryPage, HttpProblem> {
     check_cursor(&ask)?;
     match ask.question.collection() {
-        Collection::Devices => {}
-        Collection::Jobs => return ask_device_jobs(rest, &ask).await,
+        QueriedCollection::Devices => {}
+        QueriedCollection::Jobs => return ask_device_jobs(rest, &ask).await,
         // Devices have no modules.
-        Collection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
+        QueriedCollection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
     }
     let asked = async {
         match copy {

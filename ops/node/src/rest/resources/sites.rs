@@ -5,7 +5,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::{ConflictPolicy, EnrolmentPolicy, FIRST_CELL, Removal, SiteChange, SiteChangeOutcome};
+use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::path::Path;
@@ -217,7 +217,7 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
 }
 
 /// Waits for the end of a deletion, but not for long, and not for the next leader, which goes on with it.
-pub(crate) async fn removed(rest: &RestState, removal: Removal, id: &str) -> Result<HttpResponse, HttpProblem> {
+pub(crate) async fn removed(rest: &RestState, removal: DeletionHandle, id: &str) -> Result<HttpResponse, HttpProblem> {
     let is_gone = tokio::select! {
         done = removal.done() => done.is_ok(),
         () = sleep_until(Instant::now() + REMOVAL_WAIT) => false,

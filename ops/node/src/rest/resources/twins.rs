@@ -13,7 +13,7 @@ use twin_core::ids::TwinId;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_core::view::Audience;
+use twin_core::view::ViewAudience;
 use twin_query::ParsedQuery;
 use utoipa::ToSchema;
 
@@ -174,7 +174,7 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         let document = Box::pin(copy.twin(&twin)).await?;
         return answer_read(&request, &document, &copy.body(&document)).map(|answer| copy.tell(answer));
     }
-    let command = TwinCommand::View { audience: Audience::BackOffice };
+    let command = TwinCommand::View { audience: ViewAudience::BackOffice };
     let (view, last_activity) = match rest.cluster.call(&twin, command, REQUEST_BYTES).await? {
         CommandAnswer::View { view, last_activity } => (view, last_activity),
         other => return Err(HttpProblem::internal(format!("the twin answered {other:?} where a view was due"))),

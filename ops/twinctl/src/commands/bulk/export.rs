@@ -8,16 +8,16 @@ use serde::Deserialize;
 use serde_json::json;
 use twin_client::{ApiPath, Problem};
 
-use super::lines::{self, Line};
-use super::patience::Patience;
-use super::progress::Progress;
+use super::lines::{self, LineReadOutcome};
+use super::patience::RetryBudget;
+use super::progress::BulkProgressBar;
 use crate::cli::ExportArgs;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 
 /// The fields that are read from a line; the rest is passed through unchanged.
 #[derive(Deserialize)]
-struct Seen {
+struct ExportLineFields {
     id: Option<String>,
     site: Option<String>,
     end: Option<bool>,
@@ -27,7 +27,7 @@ struct Seen {
 
 /// The progress of an export.
 #[derive(Debug, Default, PartialEq)]
-struct SoFar {
+struct ExportProgress {
     twins: u64,
     bytes: u64,
     /// `<site>/<id>` of the last one.
@@ -35,15 +35,15 @@ struct SoFar {
 }
 
 /// How one answer ended.
-enum End {
+enum ExportStreamEnd {
     Whole,
-    Broken(Failure),
+    Broken(CommandError),
 }
 
 /// Carries out `twinctl export`.
-pub(crate) fn export(client: &Client, arguments: &ExportArgs) -> Result<(), Failure> {
-    let (mut so_far, mut sink): (SoFar, Box<dyn Write>) = match arguments.out.as_deref() {
-        None => (SoFar::default(), Box::new(io::stdout().lock())),
+pub(crate) fn export(client: &Client, arguments: &ExportArgs) -> Result<(), CommandError> {
+    let (mut so_far, mut sink): (ExportProgress, Box<dyn Write>) = match arguments.out.as_deref() {
+        None => (ExportProgress::default(), Box::new(io::stdout().lock())),
         Some(path) if arguments.resume => {
             let Some((so_far, file)) = take_up(path)? else {
                 eprintln!("{} is whole already", path.display());
@@ -51,17 +51,17 @@ pub(crate) fn export(client: &Client, arguments: &ExportArgs) -> Result<(), Fail
             };
             (so_far, Box::new(file))
         }
-        Some(path) => (SoFar::default(), Box::new(create(path)?)),
+        Some(path) => (ExportProgress::default(), Box::new(create(path)?)),
     };
     let mut sink = BufWriter::with_capacity(256 * 1024, &mut sink);
-    let progress = Progress::new(None);
-    let mut patience = Patience::new();
+    let progress = BulkProgressBar::new(None);
+    let mut patience = RetryBudget::new();
     loop {
         let answer = client.open_lines(path(arguments, so_far.cursor.as_deref()));
         let broken = match answer {
             Ok(answer) => match copy(client, answer, &mut sink, &mut so_far, &progress, &mut patience) {
-                Ok(End::Whole) => break,
-                Ok(End::Broken(failure)) => failure,
+                Ok(ExportStreamEnd::Whole) => break,
+                Ok(ExportStreamEnd::Broken(failure)) => failure,
                 Err(failure) => return Err(failure),
             },
             Err(failure) => failure,
@@ -92,16 +92,16 @@ fn path(arguments: &ExportArgs, cursor: Option<&str>) -> ApiPath {
     given.fold(ApiPath::new("exports"), |path, (key, value)| path.query(key, value))
 }
 
-fn create(path: &Path) -> Result<File, Failure> {
+fn create(path: &Path) -> Result<File, CommandError> {
     OpenOptions::new().write(true).create_new(true).open(path).map_err(|error| {
         let hint = if error.kind() == io::ErrorKind::AlreadyExists { " (--resume goes on with it)" } else { "" };
-        Failure::Usage(format!("{}: {error}{hint}", path.display()))
+        CommandError::Usage(format!("{}: {error}{hint}", path.display()))
     })
 }
 
 /// The whole lines of a file that an export began. `None`: it is whole.
-fn take_up(path: &Path) -> Result<Option<(SoFar, File)>, Failure> {
-    let wrong = |what: String| Failure::Usage(format!("{}: {what}", path.display()));
+fn take_up(path: &Path) -> Result<Option<(ExportProgress, File)>, CommandError> {
+    let wrong = |what: String| CommandError::Usage(format!("{}: {what}", path.display()));
     let mut file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -109,18 +109,18 @@ fn take_up(path: &Path) -> Result<Option<(SoFar, File)>, Failure> {
         .truncate(false)
         .open(path)
         .map_err(|error| wrong(error.to_string()))?;
-    let mut so_far = SoFar::default();
+    let mut so_far = ExportProgress::default();
     let mut reader = BufReader::with_capacity(256 * 1024, &mut file);
     let mut last = None;
-    while let Line::Whole(line) = lines::next(&mut reader).map_err(|error| wrong(error.to_string()))? {
+    while let LineReadOutcome::Whole(line) = lines::next(&mut reader).map_err(|error| wrong(error.to_string()))? {
         so_far.bytes += line.len() as u64;
         so_far.twins += 1;
         last = Some(line);
     }
     if let Some(line) = last {
-        match serde_json::from_slice::<Seen>(&line) {
-            Ok(Seen { end: Some(true), .. }) => return Ok(None),
-            Ok(Seen { id: Some(id), site: Some(site), .. }) => so_far.cursor = Some(format!("{site}/{id}")),
+        match serde_json::from_slice::<ExportLineFields>(&line) {
+            Ok(ExportLineFields { end: Some(true), .. }) => return Ok(None),
+            Ok(ExportLineFields { id: Some(id), site: Some(site), .. }) => so_far.cursor = Some(format!("{site}/{id}")),
             _ => return Err(wrong("its last line is not one of an export; nothing was changed".to_owned())),
         }
     }
@@ -136,38 +136,39 @@ fn copy(
     client: &Client,
     answer: impl Read,
     sink: &mut impl Write,
-    so_far: &mut SoFar,
-    progress: &Progress,
-    patience: &mut Patience,
-) -> Result<End, Failure> {
+    so_far: &mut ExportProgress,
+    progress: &BulkProgressBar,
+    patience: &mut RetryBudget,
+) -> Result<ExportStreamEnd, CommandError> {
     let broken = |reason: String| {
-        Ok(End::Broken(Failure::Unreachable { url: client.base().to_owned(), reason, was_sent: true }))
+        Ok(ExportStreamEnd::Broken(CommandError::Unreachable { url: client.base().to_owned(), reason, was_sent: true }))
     };
     let mut reader = BufReader::with_capacity(64 * 1024, answer);
     // That it answers is something.
     patience.reached();
     loop {
         let line = match lines::next(&mut reader) {
-            Ok(Line::Whole(line)) => line,
-            Ok(Line::Torn(_) | Line::End) => return broken("the export was cut off".to_owned()),
+            Ok(LineReadOutcome::Whole(line)) => line,
+            Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => return broken("the export was cut off".to_owned()),
             Err(error) => return broken(format!("the export broke off: {error}")),
         };
-        let not_understood = |reason: String| Failure::Answer { url: client.base().to_owned(), reason };
-        let seen: Seen = serde_json::from_slice(&line).map_err(|error| not_understood(error.to_string()))?;
+        let not_understood = |reason: String| CommandError::Answer { url: client.base().to_owned(), reason };
+        let seen: ExportLineFields =
+            serde_json::from_slice(&line).map_err(|error| not_understood(error.to_string()))?;
         match seen {
-            Seen { end: Some(true), cursor_site_missing, .. } => {
+            ExportLineFields { end: Some(true), cursor_site_missing, .. } => {
                 if cursor_site_missing {
                     progress
                         .say("note: the site of the last twin in the file is not there any more; went on behind it");
                 }
-                return Ok(End::Whole);
+                return Ok(ExportStreamEnd::Whole);
             }
-            Seen { end: Some(false), .. } => {
+            ExportLineFields { end: Some(false), .. } => {
                 let mut problem: Problem = serde_json::from_slice(&line).unwrap_or_default();
                 problem.retry_after_s = None;
-                return Ok(End::Broken(Failure::Refused(Box::new(problem))));
+                return Ok(ExportStreamEnd::Broken(CommandError::Refused(Box::new(problem))));
             }
-            Seen { id: Some(id), site: Some(site), .. } => {
+            ExportLineFields { id: Some(id), site: Some(site), .. } => {
                 sink.write_all(&line)?;
                 so_far.cursor = Some(format!("{site}/{id}"));
                 so_far.twins += 1;
@@ -191,7 +192,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("twins.ndjson");
         let (so_far, _) = take_up(&path).unwrap().unwrap();
-        assert_eq!(so_far, SoFar::default(), "there was none");
+        assert_eq!(so_far, ExportProgress::default(), "there was none");
         std::fs::write(&path, format!("{LINE}{{\"id\":\"b\",\"site\":\"s\"}}\n{{\"id\":\"c\",\"si")).unwrap();
         let (so_far, mut file) = take_up(&path).unwrap().unwrap();
         assert_eq!((so_far.twins, so_far.cursor.as_deref()), (2, Some("s/b")));

@@ -6,21 +6,21 @@ use std::thread;
 
 use indicatif::ProgressBar;
 
-use super::standing::Standing;
-use crate::signals::Signals;
+use super::standing::BulkResumeState;
+use crate::signals::TerminationSignals;
 
 /// Listens on a thread of its own, which ends the program at the first signal.
-pub(super) struct Interrupt(Arc<Mutex<Standing>>);
+pub(super) struct InterruptListener(Arc<Mutex<BulkResumeState>>);
 
-impl Interrupt {
+impl InterruptListener {
     /// Listens from now on. `bar` is cleared before anything is said.
-    pub(super) fn listen(begun: Standing, bar: ProgressBar) -> io::Result<Self> {
+    pub(super) fn listen(begun: BulkResumeState, bar: ProgressBar) -> io::Result<Self> {
         let standing = Arc::new(Mutex::new(begun));
         let told = Arc::clone(&standing);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let mut signals = {
             let _on_it = runtime.enter();
-            Signals::new()?
+            TerminationSignals::new()?
         };
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             let exit_code = runtime.block_on(signals.next());
@@ -35,7 +35,7 @@ impl Interrupt {
     }
 
     /// So far it came.
-    pub(super) fn at(&self, standing: Standing) {
+    pub(super) fn at(&self, standing: BulkResumeState) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = standing;
     }
 }

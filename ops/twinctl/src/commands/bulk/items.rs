@@ -4,8 +4,8 @@ use std::io::{self, BufRead, Chain, Cursor, Read as _};
 
 use serde::de::IgnoredAny;
 
-use super::lines::{self, Line};
-use super::values::Values;
+use super::lines::{self, LineReadOutcome};
+use super::values::JsonObjectSplitter;
 use crate::limits::BULK_LINE_BYTES_MAX;
 
 /// The mark that some editors and spreadsheets write before UTF-8.
@@ -13,7 +13,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// The position at which an item begins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FilePosition {
     /// The item's line, from 1.
     pub(super) line: u64,
     /// The position by which a part of the file is cut off, from 1: the line if each item has its own, otherwise the byte.
@@ -21,19 +21,19 @@ pub(super) struct Place {
 }
 
 /// The items of a file.
-pub(super) struct Items<R> {
+pub(super) struct BulkItemReader<R> {
     reader: Chain<Cursor<Vec<u8>>, R>,
-    layout: Layout,
+    layout: BulkFileLayout,
 }
 
-enum Layout {
+enum BulkFileLayout {
     /// An item a line. One that can't be read is an item all the same: the node says what is wrong with it.
     Lines { lines: u64, bytes: u64 },
     /// Anything else that is made of JSON objects.
-    Values(Values),
+    Values(JsonObjectSplitter),
 }
 
-impl<R: BufRead> Items<R> {
+impl<R: BufRead> BulkItemReader<R> {
     /// Finds out by the first line how the file is laid out.
     pub(super) fn of(mut reader: R) -> io::Result<Self> {
         let mut begin = Vec::new();
@@ -50,21 +50,24 @@ impl<R: BufRead> Items<R> {
         if matches!(begin[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "it is in UTF-16: save it as UTF-8"));
         }
-        let layout =
-            if is_line(&begin) { Layout::Lines { lines: 0, bytes } } else { Layout::Values(Values::behind(bytes)) };
+        let layout = if is_line(&begin) {
+            BulkFileLayout::Lines { lines: 0, bytes }
+        } else {
+            BulkFileLayout::Values(JsonObjectSplitter::behind(bytes))
+        };
         Ok(Self { reader: Cursor::new(begin).chain(reader), layout })
     }
 
     /// The next item, with a line end.
-    pub(super) fn next(&mut self) -> io::Result<Option<(Place, Vec<u8>)>> {
+    pub(super) fn next(&mut self) -> io::Result<Option<(FilePosition, Vec<u8>)>> {
         let (lines, bytes) = match &mut self.layout {
-            Layout::Lines { lines, bytes } => (lines, bytes),
-            Layout::Values(values) => return values.next(&mut self.reader),
+            BulkFileLayout::Lines { lines, bytes } => (lines, bytes),
+            BulkFileLayout::Values(values) => return values.next(&mut self.reader),
         };
         loop {
             let mut text = match lines::next(&mut self.reader)? {
-                Line::Whole(text) | Line::Torn(text) => text,
-                Line::End => return Ok(None),
+                LineReadOutcome::Whole(text) | LineReadOutcome::Torn(text) => text,
+                LineReadOutcome::End => return Ok(None),
             };
             if begins_further_lines(&text) {
                 let why =
@@ -80,28 +83,28 @@ impl<R: BufRead> Items<R> {
             if text.last() != Some(&b'\n') {
                 text.push(b'\n');
             }
-            return Ok(Some((Place { line: *lines, at: *lines }, text)));
+            return Ok(Some((FilePosition { line: *lines, at: *lines }, text)));
         }
     }
 
     /// The start of the next item, or of the one that can't be read.
-    pub(super) fn place(&self) -> Place {
+    pub(super) fn place(&self) -> FilePosition {
         match &self.layout {
-            Layout::Lines { lines, .. } => Place { line: lines + 1, at: lines + 1 },
-            Layout::Values(values) => values.place(),
+            BulkFileLayout::Lines { lines, .. } => FilePosition { line: lines + 1, at: lines + 1 },
+            BulkFileLayout::Values(values) => values.place(),
         }
     }
 
     /// Is a part of the file cut off by its first line, and not by its first byte?
     pub(super) fn has_lines(&self) -> bool {
-        matches!(self.layout, Layout::Lines { .. })
+        matches!(self.layout, BulkFileLayout::Lines { .. })
     }
 
     /// How much of the file was read.
     pub(super) fn bytes(&self) -> u64 {
         match &self.layout {
-            Layout::Lines { bytes, .. } => *bytes,
-            Layout::Values(values) => values.bytes(),
+            BulkFileLayout::Lines { bytes, .. } => *bytes,
+            BulkFileLayout::Values(values) => values.bytes(),
         }
     }
 }
@@ -129,8 +132,8 @@ fn begins_further_lines(text: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    fn read(text: &[u8]) -> (Vec<(Place, String)>, Option<String>) {
-        let mut items = Items::of(text).unwrap();
+    fn read(text: &[u8]) -> (Vec<(FilePosition, String)>, Option<String>) {
+        let mut items = BulkItemReader::of(text).unwrap();
         let mut read = Vec::new();
         loop {
             match items.next() {
@@ -157,8 +160,8 @@ mod tests {
             let found: Vec<&str> = items.iter().map(|(_, item)| item.trim_end()).collect();
             assert_eq!((found, error), (vec![a, b], None), "{text:?}");
             // What is left from an item on is read as well.
-            let (Place { at, .. }, _) = items[1];
-            let has_lines = Items::of(text.as_bytes()).unwrap().has_lines();
+            let (FilePosition { at, .. }, _) = items[1];
+            let has_lines = BulkItemReader::of(text.as_bytes()).unwrap().has_lines();
             let bytes = if has_lines {
                 text.split_inclusive('\n').take(at as usize - 1).map(str::len).sum()
             } else {
@@ -177,6 +180,6 @@ mod tests {
             let (items, error) = read(format!("{{\"id\":\"a\"}}\n{behind}\n").as_bytes());
             assert!(items.len() == 1 && error.as_ref().is_some_and(|why| why.starts_with("line 2: ")), "{error:?}");
         }
-        assert!(Items::of(&b"\xff\xfe{\0}\0\n\0"[..]).is_err());
+        assert!(BulkItemReader::of(&b"\xff\xfe{\0}\0\n\0"[..]).is_err());
     }
 }

@@ -19,6 +19,6 @@ mod standing;
 mod values;
 
 pub(crate) use export::export;
-pub(crate) use patience::Patience;
-pub(crate) use run::Run;
+pub(crate) use patience::RetryBudget;
+pub(crate) use run::ApplyRunId;
 pub(crate) use send::{apply, import};

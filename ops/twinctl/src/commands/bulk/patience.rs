@@ -3,11 +3,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{BULK_PATIENCE, RECONNECT_DELAY_FIRST, RECONNECT_DELAY_MAX};
 
 /// Patience: full again with everything that gets through.
-pub(crate) struct Patience {
+pub(crate) struct RetryBudget {
     delay: Duration,
     waiting_since: Option<Instant>,
     has_connected: bool,
@@ -15,7 +15,7 @@ pub(crate) struct Patience {
     told: Option<String>,
 }
 
-impl Patience {
+impl RetryBudget {
     pub(crate) fn new() -> Self {
         Self { delay: RECONNECT_DELAY_FIRST, waiting_since: None, has_connected: false, told: None }
     }
@@ -33,7 +33,7 @@ impl Patience {
     /// Waits before another try, or gives the failure back: where it is for good, where nothing ever got through, and where
     /// nothing did for long.
     #[allow(clippy::disallowed_methods, reason = "an operator waits here, and no decision rests on it")]
-    pub(crate) fn wait(&mut self, failure: Failure, say: impl FnOnce(&str)) -> Result<(), Failure> {
+    pub(crate) fn wait(&mut self, failure: CommandError, say: impl FnOnce(&str)) -> Result<(), CommandError> {
         let said = failure.to_string();
         let wait = self.pause(failure, Instant::now())?;
         say(&format!("twinctl: {said}; going on in {:.1} s", wait.as_secs_f64()));
@@ -43,13 +43,13 @@ impl Patience {
 
     /// How long to wait. **Invariant:** all pauses in which nothing gets through are together no longer than [`BULK_PATIENCE`], whatever the
     /// node asks for.
-    fn pause(&mut self, failure: Failure, now: Instant) -> Result<Duration, Failure> {
+    fn pause(&mut self, failure: CommandError, now: Instant) -> Result<Duration, CommandError> {
         let asked = match &failure {
-            Failure::Refused(problem) if problem.is_transient() => {
+            CommandError::Refused(problem) if problem.is_transient() => {
                 self.told = Some(problem.to_string());
                 Duration::from_secs(problem.retry_after_s.unwrap_or(0))
             }
-            Failure::Unreachable { .. } if self.has_connected => Duration::ZERO,
+            CommandError::Unreachable { .. } if self.has_connected => Duration::ZERO,
             _ => return Err(failure),
         };
         let waited = now.duration_since(*self.waiting_since.get_or_insert(now));
@@ -63,12 +63,12 @@ impl Patience {
     }
 
     /// That nobody is there any more says nothing about why.
-    fn given_up(&mut self, failure: Failure) -> Failure {
-        let Failure::Unreachable { url, reason, was_sent } = failure else { return failure };
+    fn given_up(&mut self, failure: CommandError) -> CommandError {
+        let CommandError::Unreachable { url, reason, was_sent } = failure else { return failure };
         let seconds = BULK_PATIENCE.as_secs();
         let told = self.told.take().map(|told| format!("; the last that it said was: {told}")).unwrap_or_default();
         let reason = format!("{reason}; nothing got through for {seconds} s{told}");
-        Failure::Unreachable { url, reason, was_sent }
+        CommandError::Unreachable { url, reason, was_sent }
     }
 }
 
@@ -79,17 +79,17 @@ mod tests {
 
     use super::*;
 
-    fn gone() -> Failure {
-        Failure::Unreachable { url: "http://node".to_owned(), reason: "refused".to_owned(), was_sent: false }
+    fn gone() -> CommandError {
+        CommandError::Unreachable { url: "http://node".to_owned(), reason: "refused".to_owned(), was_sent: false }
     }
 
-    fn refused(status: u16, code: &str, retry_after_s: Option<u64>) -> Failure {
+    fn refused(status: u16, code: &str, retry_after_s: Option<u64>) -> CommandError {
         let problem = Problem { status, code: Some(code.to_owned()), retry_after_s, ..Problem::default() };
-        Failure::Refused(Box::new(problem))
+        CommandError::Refused(Box::new(problem))
     }
 
     /// Tries without end; for how long, and why no longer.
-    fn given_up(patience: &mut Patience, mut failure: impl FnMut(Duration) -> Failure) -> (Duration, String) {
+    fn given_up(patience: &mut RetryBudget, mut failure: impl FnMut(Duration) -> CommandError) -> (Duration, String) {
         let begun = Instant::now();
         let mut waited = Duration::ZERO;
         loop {
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_node_that_does_not_come_back_is_given_up_with_what_it_said_last_and_one_that_restarts_is_waited_for() {
-        let mut patience = Patience::new();
+        let mut patience = RetryBudget::new();
         patience.reached();
         let (waited, why) =
             given_up(
@@ -117,14 +117,14 @@ mod tests {
             assert!(why.contains(text), "{text}: {why}");
         }
         // Whatever it asks for.
-        let mut patience = Patience::new();
+        let mut patience = RetryBudget::new();
         let (waited, _) = given_up(&mut patience, |_| refused(503, "not-ready", Some(100_000)));
         assert_eq!(waited, BULK_PATIENCE);
     }
 
     #[test]
     fn what_will_not_pass_is_not_waited_for() {
-        let mut patience = Patience::new();
+        let mut patience = RetryBudget::new();
         assert!(given_up(&mut patience, |_| gone()).0.is_zero(), "nobody was ever there");
         patience.refill();
         for failure in [(500, "storage-failed"), (503, "storage-failed")] {

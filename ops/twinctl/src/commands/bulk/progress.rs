@@ -8,13 +8,13 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 const ITEMS_A_MESSAGE: u64 = 64;
 
 /// A line that is drawn over and over.
-pub(super) struct Progress {
+pub(super) struct BulkProgressBar {
     bar: ProgressBar,
     /// Items in the message.
     told: Cell<u64>,
 }
 
-impl Progress {
+impl BulkProgressBar {
     /// Of so many bytes, if that is known. Bytes are the position, items the message.
     pub(super) fn new(total_bytes: Option<u64>) -> Self {
         let template = match total_bytes {
@@ -49,7 +49,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for BulkProgressBar {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

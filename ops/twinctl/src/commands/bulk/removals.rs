@@ -11,19 +11,19 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 
-use super::lines::{self, Line};
-use super::patience::Patience;
-use super::progress::Progress;
-use super::slices::{Item, Slices};
+use super::lines::{self, LineReadOutcome};
+use super::patience::RetryBudget;
+use super::progress::BulkProgressBar;
+use super::slices::{BulkBatchReader, PendingBulkItem};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::BULK_GET_ITEMS_MAX;
-use crate::output::Output;
+use crate::output::ResultPrinter;
 use crate::table::printable;
 
 /// Values that twins have and the lines of a file lack, in sections that the lines have.
 #[derive(Debug, Default, PartialEq)]
-struct Removals {
+struct ImportRemovals {
     values: u64,
     twins: u64,
     /// The first of them, such as `tags/aisle of label-1`.
@@ -32,21 +32,21 @@ struct Removals {
 
 /// A result line of `twins:batchGet`.
 #[derive(Deserialize)]
-struct Found {
+struct BatchGetResult {
     /// Absent where there is no such twin.
     twin: Option<Value>,
 }
 
 /// Asks whether to go on where an import of this file removes values. Asks nobody, and reads no twins, unless a person sits at a terminal and
 /// the file can be read twice.
-pub(super) fn confirm(client: &Client, output: Output, file: &Path) -> Result<(), Failure> {
+pub(super) fn confirm(client: &Client, output: ResultPrinter, file: &Path) -> Result<(), CommandError> {
     let is_attended = io::stdin().is_terminal() && io::stderr().is_terminal() && !output.json;
     if !is_attended || !file.is_file() {
         return Ok(());
     }
     // Whatever is wrong with the file is said by the import itself.
-    let Ok(removals) = Removals::of(client, file)? else { return Ok(()) };
-    let Removals { values, twins, first: Some(first) } = removals else { return Ok(()) };
+    let Ok(removals) = ImportRemovals::of(client, file)? else { return Ok(()) };
+    let ImportRemovals { values, twins, first: Some(first) } = removals else { return Ok(()) };
     let name = file.display();
     eprint!(
         "{name}: the import removes {values} values of {twins} twins, such as {first}, as their lines lack them.\n\
@@ -58,22 +58,22 @@ pub(super) fn confirm(client: &Client, output: Output, file: &Path) -> Result<()
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }
-    Err(Failure::Usage("nothing was imported".to_owned()))
+    Err(CommandError::Usage("nothing was imported".to_owned()))
 }
 
-impl Removals {
+impl ImportRemovals {
     /// Compares each line with its twin as it is.
-    fn of(client: &Client, file: &Path) -> Result<io::Result<Self>, Failure> {
+    fn of(client: &Client, file: &Path) -> Result<io::Result<Self>, CommandError> {
         let file = match File::open(file) {
             Ok(file) => file,
             Err(error) => return Ok(Err(error)),
         };
-        let progress = Progress::new(file.metadata().ok().map(|metadata| metadata.len()));
-        let mut slices = match Slices::of(BufReader::with_capacity(256 * 1024, file), None) {
+        let progress = BulkProgressBar::new(file.metadata().ok().map(|metadata| metadata.len()));
+        let mut slices = match BulkBatchReader::of(BufReader::with_capacity(256 * 1024, file), None) {
             Ok(slices) => slices,
             Err(error) => return Ok(Err(error)),
         };
-        let (mut removals, mut patience, mut items) = (Self::default(), Patience::new(), 0);
+        let (mut removals, mut patience, mut items) = (Self::default(), RetryBudget::new(), 0);
         loop {
             let (mut slice, unread) = slices.next();
             let is_last = slice.is_empty() || unread.is_some();
@@ -96,19 +96,21 @@ impl Removals {
     }
 
     /// These and those of further items.
-    fn with(&self, client: &Client, items: &[Item]) -> Result<Self, Failure> {
+    fn with(&self, client: &Client, items: &[PendingBulkItem]) -> Result<Self, CommandError> {
         let body: String = items.iter().map(|item| json!({"id": item.id}).to_string() + "\n").collect();
         let ask = Request::new(Method::POST, client.of_cell(ApiPath::new("twins:batchGet")));
         let answer = client.exchange_lines(ask.body("application/x-ndjson", body.into_bytes()))?;
-        let broken = |reason: String| Failure::Unreachable { url: client.base().to_owned(), reason, was_sent: true };
+        let broken =
+            |reason: String| CommandError::Unreachable { url: client.base().to_owned(), reason, was_sent: true };
         let mut reader = BufReader::with_capacity(64 * 1024, answer);
         let mut removals = Self { first: self.first.clone(), ..*self };
         for item in items {
-            let Line::Whole(result) = lines::next(&mut reader).map_err(|error| broken(error.to_string()))? else {
+            let LineReadOutcome::Whole(result) = lines::next(&mut reader).map_err(|error| broken(error.to_string()))?
+            else {
                 return Err(broken("the results were cut off".to_owned()));
             };
-            let found: Found = serde_json::from_slice(&result)
-                .map_err(|error| Failure::Answer { url: client.base().to_owned(), reason: error.to_string() })?;
+            let found: BatchGetResult = serde_json::from_slice(&result)
+                .map_err(|error| CommandError::Answer { url: client.base().to_owned(), reason: error.to_string() })?;
             if let (Some(twin), Ok(line)) = (found.twin, item.json()) {
                 removals.add(&item.id, &twin, &line);
             }
@@ -153,7 +155,7 @@ mod tests {
     use super::*;
 
     fn removals(twin: Value, line: Value) -> (u64, Option<String>) {
-        let mut removals = Removals::default();
+        let mut removals = ImportRemovals::default();
         removals.add("t", &twin, &line);
         assert_eq!(removals.twins, u64::from(removals.values > 0));
         (removals.values, removals.first)

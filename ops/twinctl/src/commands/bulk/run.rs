@@ -8,13 +8,13 @@ use std::str::FromStr;
 /// A run over a file, however often it was interrupted. Written as its name, a colon, and a place in that file: a line, or a byte where
 /// items have no lines of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct ApplyRunId {
     name: u64,
     /// The place in its file that is the first one here.
     first: NonZeroU64,
 }
 
-impl Run {
+impl ApplyRunId {
     /// A new one: its items are not those of any other run, also of the same file.
     pub(super) fn begin() -> Self {
         // The standard library draws its seeds from the system.
@@ -32,13 +32,13 @@ impl Run {
     }
 }
 
-impl fmt::Display for Run {
+impl fmt::Display for ApplyRunId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}:{}", self.name, self.first)
     }
 }
 
-impl FromStr for Run {
+impl FromStr for ApplyRunId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -60,16 +60,16 @@ mod tests {
 
     #[test]
     fn a_run_that_is_gone_on_with_gives_its_items_the_same_keys_and_another_run_does_not() {
-        let run = Run::begin();
-        let on: Run = run.from(4).to_string().parse().unwrap();
+        let run = ApplyRunId::begin();
+        let on: ApplyRunId = run.from(4).to_string().parse().unwrap();
         assert_eq!([on.key_of(1), on.key_of(9)], [run.key_of(4), run.key_of(12)]);
         assert_eq!(on.from(3), run.from(6));
-        assert_ne!(Run::begin().key_of(4), run.key_of(4));
+        assert_ne!(ApplyRunId::begin().key_of(4), run.key_of(4));
         // What the node takes as a key.
         assert!(run.from(u64::MAX).key_of(u64::MAX).len() <= 64);
         for wrong in ["", "1:1", "0123456789abcdef", "0123456789abcdef:0", "0123456789abcdeg:1", "0123456789abcdef:1:1"]
         {
-            assert!(wrong.parse::<Run>().is_err(), "{wrong}");
+            assert!(wrong.parse::<ApplyRunId>().is_err(), "{wrong}");
         }
     }
 }

@@ -20,31 +20,37 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use twin_client::{ApiPath, Method, Problem, Request};
 
-use super::interrupt::Interrupt;
-use super::items::{Items, Place};
-use super::lines::{self, Line};
-use super::patience::Patience;
-use super::progress::Progress;
+use super::interrupt::InterruptListener;
+use super::items::{BulkItemReader, FilePosition};
+use super::lines::{self, LineReadOutcome};
+use super::patience::RetryBudget;
+use super::progress::BulkProgressBar;
 use super::removals;
-use super::run::Run;
-use super::slices::{Item, Slices};
-use super::standing::Standing;
+use super::run::ApplyRunId;
+use super::slices::{BulkBatchReader, PendingBulkItem};
+use super::standing::BulkResumeState;
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::given::Given;
+use crate::failure::CommandError;
+use crate::given::InputReader;
 use crate::limits::BULK_FAILURES_SHOWN_MAX;
-use crate::output::{self, Output};
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// Carries out `twinctl import`.
-pub(crate) fn import(client: &Client, output: Output, file: &Path) -> Result<(), Failure> {
+pub(crate) fn import(client: &Client, output: ResultPrinter, file: &Path) -> Result<(), CommandError> {
     removals::confirm(client, output, file)?;
-    Sending::new(client, output, "imports", "imported", None).run(file)
+    BulkFileSender::new(client, output, "imports", "imported", None).run(file)
 }
 
 /// Carries out `twinctl apply`; of a run that stopped, what is left.
-pub(crate) fn apply(client: &Client, output: Output, file: &Path, run: Option<Run>) -> Result<(), Failure> {
-    Sending::new(client, output, "twins:batchUpdate", "applied", Some(run.unwrap_or_else(Run::begin))).run(file)
+pub(crate) fn apply(
+    client: &Client,
+    output: ResultPrinter,
+    file: &Path,
+    run: Option<ApplyRunId>,
+) -> Result<(), CommandError> {
+    BulkFileSender::new(client, output, "twins:batchUpdate", "applied", Some(run.unwrap_or_else(ApplyRunId::begin)))
+        .run(file)
 }
 
 /// The node's error code for a twin that remembers as many idempotency keys as it can.
@@ -53,7 +59,7 @@ const KEYS_USED_UP: &str = "idempotency-keys-used-up";
 /// The outcome of an item.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Outcome {
+struct BulkItemOutcome {
     status: u16,
     /// Members that the node did not take over.
     #[serde(default)]
@@ -63,14 +69,14 @@ struct Outcome {
     locked_out: Option<String>,
 }
 
-struct Sending<'a> {
+struct BulkFileSender<'a> {
     client: &'a Client,
-    output: Output,
+    output: ResultPrinter,
     path: &'static str,
     word: &'static str,
     /// Names items that must not be done twice.
-    run: Option<Run>,
-    patience: Patience,
+    run: Option<ApplyRunId>,
+    patience: RetryBudget,
     /// There was such an item.
     has_named: bool,
     items: u64,
@@ -83,15 +89,21 @@ struct Sending<'a> {
     shown: u64,
 }
 
-impl<'a> Sending<'a> {
-    fn new(client: &'a Client, output: Output, path: &'static str, word: &'static str, run: Option<Run>) -> Self {
+impl<'a> BulkFileSender<'a> {
+    fn new(
+        client: &'a Client,
+        output: ResultPrinter,
+        path: &'static str,
+        word: &'static str,
+        run: Option<ApplyRunId>,
+    ) -> Self {
         Self {
             client,
             output,
             path,
             word,
             run,
-            patience: Patience::new(),
+            patience: RetryBudget::new(),
             has_named: false,
             items: 0,
             created: 0,
@@ -102,18 +114,18 @@ impl<'a> Sending<'a> {
         }
     }
 
-    fn run(mut self, file: &Path) -> Result<(), Failure> {
-        let wrong = |error: io::Error| Failure::Usage(format!("{}: {error}", file.display()));
-        let given = Given::open(file).map_err(wrong)?;
+    fn run(mut self, file: &Path) -> Result<(), CommandError> {
+        let wrong = |error: io::Error| CommandError::Usage(format!("{}: {error}", file.display()));
+        let given = InputReader::open(file).map_err(wrong)?;
         if given.length().is_some() {
             whole(file).map_err(wrong)?;
         }
-        let progress = Progress::new(given.length());
-        let mut slices = Slices::of(BufReader::with_capacity(256 * 1024, given), self.run).map_err(wrong)?;
+        let progress = BulkProgressBar::new(given.length());
+        let mut slices = BulkBatchReader::of(BufReader::with_capacity(256 * 1024, given), self.run).map_err(wrong)?;
         let has_lines = slices.items.has_lines();
         let begun = self.standing(file, slices.items.place(), has_lines);
-        let interrupt = Interrupt::listen(begun, progress.bar())
-            .map_err(|error| Failure::Usage(format!("signals cannot be listened for: {error}")))?;
+        let interrupt = InterruptListener::listen(begun, progress.bar())
+            .map_err(|error| CommandError::Usage(format!("signals cannot be listened for: {error}")))?;
         let stopped = loop {
             let (slice, unread) = slices.next();
             let is_last = slice.is_empty();
@@ -128,7 +140,7 @@ impl<'a> Sending<'a> {
             progress.at(self.items, slices.items.bytes());
             interrupt.at(self.standing(file, slices.items.place(), has_lines));
             if let Some(error) = unread {
-                break Some(Stop { place: slices.items.place(), why: wrong(error) });
+                break Some(BulkSendAbort { place: slices.items.place(), why: wrong(error) });
             }
             if is_last {
                 break None;
@@ -146,7 +158,7 @@ impl<'a> Sending<'a> {
     }
 
     /// A command that is killed says nothing more, so how to go on is said before anything is sent.
-    fn name(&self, file: &Path, progress: &Progress) {
+    fn name(&self, file: &Path, progress: &BulkProgressBar) {
         if let Some(run) = self.run {
             let file = file.display();
             progress.say(&format!("if this is broken off, go on with `twinctl apply {file} --run {run}`"));
@@ -154,8 +166,8 @@ impl<'a> Sending<'a> {
     }
 
     /// Sends a slice until each of its items has an outcome.
-    fn send(&mut self, slice: Vec<Item>, progress: &Progress) -> Result<(), Stop> {
-        let mut waiting: VecDeque<Item> = slice.into();
+    fn send(&mut self, slice: Vec<PendingBulkItem>, progress: &BulkProgressBar) -> Result<(), BulkSendAbort> {
+        let mut waiting: VecDeque<PendingBulkItem> = slice.into();
         while !waiting.is_empty() {
             let mut body = Vec::new();
             for item in &waiting {
@@ -163,11 +175,11 @@ impl<'a> Sending<'a> {
             }
             let ask = Request::new(Method::POST, self.client.of_cell(ApiPath::new(self.path)))
                 .body("application/x-ndjson", body);
-            let mut again = Again::default();
+            let mut again = ItemsToRetry::default();
             let broken = match self.client.exchange_lines(ask) {
                 Ok(answer) => self.take_results(answer, &mut waiting, &mut again, progress),
                 Err(failure) => {
-                    if matches!(failure, Failure::Unreachable { was_sent: true, .. }) {
+                    if matches!(failure, CommandError::Unreachable { was_sent: true, .. }) {
                         // And may have done it: what came of it is to be learnt.
                         self.patience.reached();
                     }
@@ -180,7 +192,7 @@ impl<'a> Sending<'a> {
             if let Some(failure) = broken {
                 // Of two items of a twin the later one may wait for the earlier, so the first of them all stands in front.
                 let place = waiting.front().map(|item| item.place).unwrap_or_default();
-                self.patience.wait(failure, |line| progress.say(line)).map_err(|why| Stop { place, why })?;
+                self.patience.wait(failure, |line| progress.say(line)).map_err(|why| BulkSendAbort { place, why })?;
             }
         }
         Ok(())
@@ -190,24 +202,24 @@ impl<'a> Sending<'a> {
     fn take_results(
         &mut self,
         answer: impl io::Read,
-        waiting: &mut VecDeque<Item>,
-        again: &mut Again,
-        progress: &Progress,
-    ) -> Result<(), Failure> {
+        waiting: &mut VecDeque<PendingBulkItem>,
+        again: &mut ItemsToRetry,
+        progress: &BulkProgressBar,
+    ) -> Result<(), CommandError> {
         let url = || self.client.base().to_owned();
-        let broken = |reason: String| Failure::Unreachable { url: url(), reason, was_sent: true };
+        let broken = |reason: String| CommandError::Unreachable { url: url(), reason, was_sent: true };
         self.patience.reached();
         let mut reader = BufReader::with_capacity(64 * 1024, answer);
         while !waiting.is_empty() {
             let result = match lines::next(&mut reader) {
-                Ok(Line::Whole(result)) => result,
-                Ok(Line::Torn(_) | Line::End) => {
+                Ok(LineReadOutcome::Whole(result)) => result,
+                Ok(LineReadOutcome::Torn(_) | LineReadOutcome::End) => {
                     return Err(broken("the results were cut off".to_owned()));
                 }
                 Err(error) => return Err(broken(format!("the results broke off: {error}"))),
             };
-            let outcome: Outcome = serde_json::from_slice(&result)
-                .map_err(|error| Failure::Answer { url: url(), reason: error.to_string() })?;
+            let outcome: BulkItemOutcome = serde_json::from_slice(&result)
+                .map_err(|error| CommandError::Answer { url: url(), reason: error.to_string() })?;
             let Some(mut item) = waiting.pop_front() else { break };
             if again.takes(&mut item, outcome.status, &result) {
                 again.items.push(item);
@@ -229,7 +241,12 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    fn refused(&mut self, item: &Item, result: &[u8], progress: &Progress) -> Result<(), Failure> {
+    fn refused(
+        &mut self,
+        item: &PendingBulkItem,
+        result: &[u8],
+        progress: &BulkProgressBar,
+    ) -> Result<(), CommandError> {
         let problem: Problem = serde_json::from_slice(result).unwrap_or_default();
         let code = problem.code.clone().unwrap_or_else(|| problem.status.to_string());
         *self.failed.entry(code.clone()).or_default() += 1;
@@ -237,11 +254,19 @@ impl<'a> Sending<'a> {
     }
 
     /// Shows an item of which there is something to say.
-    fn show(&mut self, item: &Item, result: &[u8], said: &str, progress: &Progress) -> Result<(), Failure> {
+    fn show(
+        &mut self,
+        item: &PendingBulkItem,
+        result: &[u8],
+        said: &str,
+        progress: &BulkProgressBar,
+    ) -> Result<(), CommandError> {
         if self.output.json {
             // As it came, with its line in the file.
-            let result: &RawValue = serde_json::from_slice(result)
-                .map_err(|error| Failure::Answer { url: self.client.base().to_owned(), reason: error.to_string() })?;
+            let result: &RawValue = serde_json::from_slice(result).map_err(|error| CommandError::Answer {
+                url: self.client.base().to_owned(),
+                reason: error.to_string(),
+            })?;
             return output::line(&format!(r#"{{"line":{},"result":{}}}"#, item.place.line, result.get().trim()));
         }
         self.shown += 1;
@@ -253,21 +278,23 @@ impl<'a> Sending<'a> {
         Ok(())
     }
 
-    fn standing(&self, file: &Path, next: Place, has_lines: bool) -> Standing {
+    fn standing(&self, file: &Path, next: FilePosition, has_lines: bool) -> BulkResumeState {
         let failed: u64 = self.failed.values().sum();
         let run = self.run.filter(|_| self.has_named);
         let (word, items, done) = (self.word, self.items, self.items - failed);
-        Standing { file: file.to_owned(), word, items, done, next, has_lines, run }
+        BulkResumeState { file: file.to_owned(), word, items, done, next, has_lines, run }
     }
 
-    fn tell(self, file: &Path, stopped: Option<Stop>, has_lines: bool) -> Result<(), Failure> {
+    fn tell(self, file: &Path, stopped: Option<BulkSendAbort>, has_lines: bool) -> Result<(), CommandError> {
         let failed: u64 = self.failed.values().sum();
         let done = self.items - failed;
         // Nothing was done: what went wrong says it all.
         let stopped = match stopped {
-            Some(Stop { why, .. }) if self.items == 0 && !matches!(why, Failure::Usage(_)) => return Err(why),
+            Some(BulkSendAbort { why, .. }) if self.items == 0 && !matches!(why, CommandError::Usage(_)) => {
+                return Err(why);
+            }
             // The reader of the output is gone.
-            Some(Stop { why, .. }) if why.is_broken_pipe() => return Err(why),
+            Some(BulkSendAbort { why, .. }) if why.is_broken_pipe() => return Err(why),
             stopped => stopped,
         };
         if self.output.json {
@@ -292,21 +319,21 @@ impl<'a> Sending<'a> {
             };
             output::line(&format!("{done} of {} twins {}{made}{locked}", self.items, self.word))?;
         }
-        if let Some(Stop { place, why }) = stopped {
+        if let Some(BulkSendAbort { place, why }) = stopped {
             return Err(self.standing(file, place, has_lines).stopped(why));
         }
         if failed == 0 {
             return Ok(());
         }
         let by_code = self.failed.iter().map(|(code, count)| format!("{} {count}", printable(code)));
-        Err(Failure::Items { failed, items: self.items, by_code: by_code.collect::<Vec<_>>().join(", ") })
+        Err(CommandError::Items { failed, items: self.items, by_code: by_code.collect::<Vec<_>>().join(", ") })
     }
 }
 
 /// Refuses a file whose items are not in lines, such as an array, and whose end is missing: what is left of it would be taken for all. Holds an
 /// item at a time.
 fn whole(file: &Path) -> io::Result<()> {
-    let mut items = Items::of(BufReader::with_capacity(256 * 1024, File::open(file)?))?;
+    let mut items = BulkItemReader::of(BufReader::with_capacity(256 * 1024, File::open(file)?))?;
     while !items.has_lines() {
         match items.next() {
             Ok(Some(_)) => {}
@@ -321,23 +348,23 @@ fn whole(file: &Path) -> io::Result<()> {
 }
 
 /// Why a file was not sent to its end, and where the first item begins that has no outcome.
-struct Stop {
-    place: Place,
-    why: Failure,
+struct BulkSendAbort {
+    place: FilePosition,
+    why: CommandError,
 }
 
 /// Items that the node had no room or no leader for.
 #[derive(Default)]
-struct Again {
-    items: Vec<Item>,
+struct ItemsToRetry {
+    items: Vec<PendingBulkItem>,
     ids: HashSet<String>,
     /// Why, of the last.
-    why: Option<Failure>,
+    why: Option<CommandError>,
 }
 
-impl Again {
+impl ItemsToRetry {
     /// Must the item be sent again?
-    fn takes(&mut self, item: &mut Item, status: u16, result: &[u8]) -> bool {
+    fn takes(&mut self, item: &mut PendingBulkItem, status: u16, result: &[u8]) -> bool {
         if matches!(status, 429 | 503) {
             let problem: Problem = serde_json::from_slice(result).unwrap_or_default();
             self.ids.insert(item.id.clone());
@@ -345,7 +372,7 @@ impl Again {
                 // Nobody asked for it, and it is not worth minutes.
                 return true;
             }
-            self.why = Some(Failure::Refused(Box::new(problem)));
+            self.why = Some(CommandError::Refused(Box::new(problem)));
             return true;
         }
         // It came before one that has to come before it.
@@ -364,22 +391,25 @@ mod tests {
 
     #[test]
     fn behind_an_item_that_waits_the_later_ones_of_its_twin_are_sent_again() {
-        let mut again = Again::default();
-        assert!(!again.takes(&mut Item::of("a"), 200, b"{}"));
-        assert!(again.takes(&mut Item::of("a"), 429, b"{\"status\":429}"));
-        assert!(!again.takes(&mut Item::of("b"), 200, b"{}"));
-        assert!(again.takes(&mut Item::of("a"), 200, b"{}"));
-        assert!(matches!(again.why, Some(Failure::Refused(problem)) if problem.status == 429));
+        let mut again = ItemsToRetry::default();
+        assert!(!again.takes(&mut PendingBulkItem::of("a"), 200, b"{}"));
+        assert!(again.takes(&mut PendingBulkItem::of("a"), 429, b"{\"status\":429}"));
+        assert!(!again.takes(&mut PendingBulkItem::of("b"), 200, b"{}"));
+        assert!(again.takes(&mut PendingBulkItem::of("a"), 200, b"{}"));
+        assert!(matches!(again.why, Some(CommandError::Refused(problem)) if problem.status == 429));
     }
 
     #[test]
     fn a_key_that_nobody_asked_for_is_left_out_where_there_is_no_room_for_it() {
         let used_up = format!("{{\"status\":429,\"code\":\"{KEYS_USED_UP}\"}}");
-        let mut again = Again::default();
-        let mut keyed = Item::of("b");
+        let mut again = ItemsToRetry::default();
+        let mut keyed = PendingBulkItem::of("b");
         keyed.key = Some("k".to_owned());
         assert!(again.takes(&mut keyed, 429, used_up.as_bytes()) && again.why.is_none(), "at once");
         assert_eq!(keyed.key, None);
-        assert!(again.takes(&mut Item::of("c"), 429, used_up.as_bytes()) && again.why.is_some(), "its own key stays");
+        assert!(
+            again.takes(&mut PendingBulkItem::of("c"), 429, used_up.as_bytes()) && again.why.is_some(),
+            "its own key stays"
+        );
     }
 }

@@ -5,13 +5,13 @@ use std::io::{self, BufRead};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-use super::items::{Items, Place};
-use super::run::Run;
+use super::items::{BulkItemReader, FilePosition};
+use super::run::ApplyRunId;
 use crate::limits::{BULK_SLICE_BYTES_MAX, BULK_SLICE_ITEMS_MAX};
 
 /// An item of the file that is not answered yet.
-pub(super) struct Item {
-    pub(super) place: Place,
+pub(super) struct PendingBulkItem {
+    pub(super) place: FilePosition,
     text: Vec<u8>,
     /// Empty where it has none: the node says so.
     pub(super) id: String,
@@ -19,7 +19,7 @@ pub(super) struct Item {
     pub(super) key: Option<String>,
 }
 
-impl Item {
+impl PendingBulkItem {
     /// As it is sent.
     pub(super) fn write(&self, body: &mut Vec<u8>) {
         // Only an object with members has one, so it ends with a brace.
@@ -36,7 +36,7 @@ impl Item {
 
     #[cfg(test)]
     pub(super) fn of(id: &str) -> Self {
-        Self { place: Place::default(), text: Vec::new(), id: id.to_owned(), key: None }
+        Self { place: FilePosition::default(), text: Vec::new(), id: id.to_owned(), key: None }
     }
 }
 
@@ -44,7 +44,7 @@ impl Item {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 #[allow(clippy::struct_excessive_bools, reason = "which members there are")]
-struct Seen {
+struct BulkItemFields {
     #[serde(alias = "deviceId", alias = "thingName")]
     id: Option<String>,
     end: Option<bool>,
@@ -71,23 +71,23 @@ fn is_there<'de, D: Deserializer<'de>>(member: D) -> Result<bool, D::Error> {
 }
 
 /// A file, slice by slice.
-pub(super) struct Slices<R> {
-    pub(super) items: Items<R>,
+pub(super) struct BulkBatchReader<R> {
+    pub(super) items: BulkItemReader<R>,
     /// Names items that must not be done twice.
-    run: Option<Run>,
+    run: Option<ApplyRunId>,
     /// Twins of an export whose last line did not come yet.
     exported: u64,
     /// Twins that last lines counted and that were not there.
     missing: u64,
 }
 
-impl<R: BufRead> Slices<R> {
-    pub(super) fn of(reader: R, run: Option<Run>) -> io::Result<Self> {
-        Ok(Self { items: Items::of(reader)?, run, exported: 0, missing: 0 })
+impl<R: BufRead> BulkBatchReader<R> {
+    pub(super) fn of(reader: R, run: Option<ApplyRunId>) -> io::Result<Self> {
+        Ok(Self { items: BulkItemReader::of(reader)?, run, exported: 0, missing: 0 })
     }
 
     /// The next items, and what keeps the one behind them from being read. None are left once there are none.
-    pub(super) fn next(&mut self) -> (Vec<Item>, Option<io::Error>) {
+    pub(super) fn next(&mut self) -> (Vec<PendingBulkItem>, Option<io::Error>) {
         let (mut slice, mut slice_bytes) = (Vec::new(), 0);
         while slice.len() < BULK_SLICE_ITEMS_MAX && slice_bytes < BULK_SLICE_BYTES_MAX {
             let (place, text) = match self.items.next() {
@@ -99,8 +99,8 @@ impl<R: BufRead> Slices<R> {
                 }
             };
             // What cannot be read is sent all the same: the node says what is wrong with it.
-            let seen: Seen = serde_json::from_slice(&text).unwrap_or_default();
-            let Seen { id, end, has_condition, has_key, has_etag, is_shown, properties, twins } = seen;
+            let seen: BulkItemFields = serde_json::from_slice(&text).unwrap_or_default();
+            let BulkItemFields { id, end, has_condition, has_key, has_etag, is_shown, properties, twins } = seen;
             if end == Some(true) {
                 self.missing += twins.saturating_sub(std::mem::take(&mut self.exported));
                 continue;
@@ -109,7 +109,7 @@ impl<R: BufRead> Slices<R> {
             let has_condition = has_condition || (has_etag && is_shown);
             slice_bytes += text.len();
             let key = self.run.filter(|_| has_condition && !has_key).map(|run| run.key_of(place.at));
-            slice.push(Item { place, text, id: id.unwrap_or_default(), key });
+            slice.push(PendingBulkItem { place, text, id: id.unwrap_or_default(), key });
         }
         (slice, None)
     }
@@ -131,8 +131,8 @@ impl<R: BufRead> Slices<R> {
 mod tests {
     use super::*;
 
-    fn slices(text: &str, run: Option<Run>) -> Slices<&[u8]> {
-        Slices::of(text.as_bytes(), run).unwrap()
+    fn slices(text: &str, run: Option<ApplyRunId>) -> BulkBatchReader<&[u8]> {
+        BulkBatchReader::of(text.as_bytes(), run).unwrap()
     }
 
     #[test]
@@ -180,8 +180,8 @@ mod tests {
     fn only_items_with_a_condition_and_without_a_key_are_given_one() {
         let text = "{\"id\":\"a\"}\n{\"id\":\"b\",\"ifMatch\":\"1-1-1\" }\r\n{\"id\":\"c\",\"ifMatch\":\"*\",\"idempotencyKey\":\"k\"}\n\
                     {\"id\":\"d\",\"ifMatch\":\"*\",\"idempotencyKey\":null}\n[\"e\",false,1]\n";
-        let run = Run::begin();
-        let sent = |text: &str, run: Option<Run>| {
+        let run = ApplyRunId::begin();
+        let sent = |text: &str, run: Option<ApplyRunId>| {
             let mut body = Vec::new();
             for item in slices(text, run).next().0 {
                 item.write(&mut body);

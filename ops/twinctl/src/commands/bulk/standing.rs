@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use super::items::Place;
-use super::run::Run;
-use crate::failure::Failure;
+use super::items::FilePosition;
+use super::run::ApplyRunId;
+use crate::failure::CommandError;
 
 /// How far a file was sent.
 #[derive(Clone, Debug)]
-pub(super) struct Standing {
+pub(super) struct BulkResumeState {
     pub(super) file: PathBuf,
     /// Word for a finished item: `applied` or `imported`.
     pub(super) word: &'static str,
@@ -17,18 +17,18 @@ pub(super) struct Standing {
     /// Of these, how many went well.
     pub(super) done: u64,
     /// The first item without an outcome.
-    pub(super) next: Place,
+    pub(super) next: FilePosition,
     /// Each item has a line.
     pub(super) has_lines: bool,
     /// Names items that must not be done twice, if there are some.
-    pub(super) run: Option<Run>,
+    pub(super) run: Option<ApplyRunId>,
 }
 
-impl Standing {
+impl BulkResumeState {
     /// The failure of a command that stopped here.
-    pub(super) fn stopped(&self, why: Failure) -> Failure {
+    pub(super) fn stopped(&self, why: CommandError) -> CommandError {
         let Self { word, items, done, next, .. } = *self;
-        Failure::Stopped { why: Box::new(why), line: next.line, items, done, word, on: self.way_on() }
+        CommandError::Stopped { why: Box::new(why), line: next.line, items, done, word, on: self.way_on() }
     }
 
     /// Message for a signal that ends the command here.

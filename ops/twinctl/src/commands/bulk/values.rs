@@ -4,30 +4,30 @@ use std::io::{self, BufRead};
 
 use serde::de::IgnoredAny;
 
-use super::items::Place;
+use super::items::FilePosition;
 use crate::limits::BULK_LINE_BYTES_MAX;
 
 /// Cuts a stream into its objects. What separates them is looked at no closer than needed, so that the rest of an array is read as well.
 ///
 /// **Invariant:** it holds one object at most, and of white space a single character.
 #[derive(Debug, Default)]
-pub(super) struct Values {
+pub(super) struct JsonObjectSplitter {
     bytes: u64,
     line_ends: u64,
     /// The array that the objects stand in has no end yet.
     is_in_array: bool,
     object: Vec<u8>,
-    begins: Place,
+    begins: FilePosition,
     /// The object's further lines: how many of its bytes stand before each, and its number. Of blank lines the last.
     lines: Vec<(usize, u64)>,
     /// Braces and brackets open in it.
     depth: u32,
-    string: Text,
+    string: JsonStringState,
 }
 
 /// Is this a text in quotes?
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Text {
+enum JsonStringState {
     #[default]
     No,
     Yes,
@@ -35,7 +35,7 @@ enum Text {
     Escaped,
 }
 
-impl Values {
+impl JsonObjectSplitter {
     /// So many bytes stand before them.
     pub(super) fn behind(bytes: u64) -> Self {
         Self { bytes, ..Self::default() }
@@ -47,12 +47,12 @@ impl Values {
     }
 
     /// The start of the next object, or of the one that can't be read.
-    pub(super) fn place(&self) -> Place {
-        if self.object.is_empty() { Place { line: self.line_ends + 1, at: self.bytes + 1 } } else { self.begins }
+    pub(super) fn place(&self) -> FilePosition {
+        if self.object.is_empty() { FilePosition { line: self.line_ends + 1, at: self.bytes + 1 } } else { self.begins }
     }
 
     /// The next object, in one line.
-    pub(super) fn next(&mut self, reader: &mut impl BufRead) -> io::Result<Option<(Place, Vec<u8>)>> {
+    pub(super) fn next(&mut self, reader: &mut impl BufRead) -> io::Result<Option<(FilePosition, Vec<u8>)>> {
         loop {
             let buffer = reader.fill_buf()?;
             if buffer.is_empty() {
@@ -107,7 +107,7 @@ impl Values {
             return Ok(false);
         }
         match (self.string, byte) {
-            (Text::No, b' ' | b'\t' | b'\r' | b'\n') => {
+            (JsonStringState::No, b' ' | b'\t' | b'\r' | b'\n') => {
                 if self.object.last() != Some(&b' ') {
                     self.object.push(b' ');
                 }
@@ -117,15 +117,15 @@ impl Values {
                 }
                 return Ok(false);
             }
-            (Text::No, b'{' | b'[') => self.depth += 1,
-            (Text::No, b'}' | b']') => self.depth -= 1,
-            (Text::No, b'"') => self.string = Text::Yes,
-            (Text::No, _) => {}
+            (JsonStringState::No, b'{' | b'[') => self.depth += 1,
+            (JsonStringState::No, b'}' | b']') => self.depth -= 1,
+            (JsonStringState::No, b'"') => self.string = JsonStringState::Yes,
+            (JsonStringState::No, _) => {}
             (_, b'\n') => return Err("a text in quotes has no end in its line".to_owned()),
-            (Text::Escaped, _) => self.string = Text::Yes,
-            (Text::Yes, b'\\') => self.string = Text::Escaped,
-            (Text::Yes, b'"') => self.string = Text::No,
-            (Text::Yes, _) => {}
+            (JsonStringState::Escaped, _) => self.string = JsonStringState::Yes,
+            (JsonStringState::Yes, b'\\') => self.string = JsonStringState::Escaped,
+            (JsonStringState::Yes, b'"') => self.string = JsonStringState::No,
+            (JsonStringState::Yes, _) => {}
         }
         self.object.push(byte);
         if self.object.len() as u64 > BULK_LINE_BYTES_MAX {
@@ -178,12 +178,12 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> (Vec<(u64, u64, String)>, Option<String>) {
-        let (mut values, mut items) = (Values::default(), Vec::new());
+        let (mut values, mut items) = (JsonObjectSplitter::default(), Vec::new());
         // A buffer of a few bytes cuts everywhere.
         let mut reader = io::BufReader::with_capacity(3, text.as_bytes());
         loop {
             match values.next(&mut reader) {
-                Ok(Some((Place { line, at }, text))) => items.push((line, at, String::from_utf8(text).unwrap())),
+                Ok(Some((FilePosition { line, at }, text))) => items.push((line, at, String::from_utf8(text).unwrap())),
                 Ok(None) => return (items, None),
                 Err(error) => return (items, Some(format!("{}:{} {error}", values.place().line, values.place().at))),
             }

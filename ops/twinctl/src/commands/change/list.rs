@@ -14,21 +14,21 @@ use twin_table_file::{DecimalSeparator, NumberSpelling, TableRows, TableStart, T
 use super::path_of;
 use super::view::ChangeView;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{BULK_FAILURES_SHOWN_MAX, QUESTION_TIMEOUT};
-use crate::output::{self, Output};
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// A table that was read.
 pub(super) struct PriceList {
-    finds: Finds,
+    finds: TwinKeyColumns,
     /// Places of the values in a twin: `desired/price`.
     places: Vec<Vec<String>>,
-    rows: Vec<Row>,
+    rows: Vec<PriceListRow>,
 }
 
 /// Columns that find the twins.
-enum Finds {
+enum TwinKeyColumns {
     Id,
     /// Tags, and maybe the site before them.
     Tags {
@@ -37,7 +37,7 @@ enum Finds {
     },
 }
 
-struct Row {
+struct PriceListRow {
     /// Line in the file.
     line: u64,
     key: Vec<String>,
@@ -45,21 +45,21 @@ struct Row {
 }
 
 /// A line for the node, and where it stands in the file.
-struct Listed {
+struct ChangeListItem {
     line: u64,
     item: Value,
 }
 
 /// A line of the file that changes no twin.
-struct Fault {
+struct PriceListFault {
     line: u64,
     why: String,
 }
 
 impl PriceList {
     /// Reads a file in whatever encoding and with whatever separator.
-    pub(super) fn read(file: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, Failure> {
-        let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
+    pub(super) fn read(file: &Path, decimal: Option<DecimalSeparator>) -> Result<Self, CommandError> {
+        let wrong = |why: String| CommandError::Usage(format!("{}: {why}", file.display()));
         let text = TableText::open(file).map_err(|error| wrong(error.to_string()))?;
         Self::of_text(&text, decimal).map_err(wrong)
     }
@@ -99,10 +99,10 @@ impl PriceList {
         }
         let finds = match by_id {
             Some(_) if keys.len() > 1 => return Err("two columns are named as ids are".into()),
-            Some(_) => Finds::Id,
+            Some(_) => TwinKeyColumns::Id,
             None => {
                 let tags = keys.iter().map(|at| names[*at]).filter(|name| *name != "site").map(str::to_owned).collect();
-                Finds::Tags { has_site: names.contains(&"site"), tags }
+                TwinKeyColumns::Tags { has_site: names.contains(&"site"), tags }
             }
         };
         // The site before the tags.
@@ -138,7 +138,7 @@ impl PriceList {
             if let Some(wrong) = key.iter().chain(&values).find(|cell| cell::is_error(cell) || cell::is_rounded_id(cell)) {
                 return Err(format!("line {line}: {wrong:?} is what a spreadsheet shows in the place of a value: mend it there, and save anew"));
             }
-            Ok(Row { line, key, values: values.iter().map(|cell| value_of(cell, decimal)).collect() })
+            Ok(PriceListRow { line, key, values: values.iter().map(|cell| value_of(cell, decimal)).collect() })
         });
         // A twin whose cells are all empty stays as it is.
         let rows = rows.filter(|row| row.as_ref().map_or(true, |row| row.values.iter().any(Option::is_some)));
@@ -146,10 +146,10 @@ impl PriceList {
     }
 
     /// Gives the list to a change that waits for it. Lines that change no twin are named, and then the change waits for somebody.
-    pub(super) fn send(self, client: &Client, output: Output, id: &str) -> Result<(), Failure> {
+    pub(super) fn send(self, client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
         let (listed, mut faults) = self.resolve(client)?;
         let mut body = Vec::new();
-        for Listed { item, .. } in &listed {
+        for ChangeListItem { item, .. } in &listed {
             body.extend_from_slice(item.to_string().as_bytes());
             body.push(b'\n');
         }
@@ -157,14 +157,14 @@ impl PriceList {
         let path = path_of(id)?.segment("twins")?.query("begin", begins);
         let ask = Request::new(Method::PUT, path).body("application/x-ndjson", body).wait_longer(QUESTION_TIMEOUT);
         let answer = client.ask(ask)?;
-        let Answered { change, refused, faults: named } = answer.read()?;
+        let ChangeListResponse { change, refused, faults: named } = answer.read()?;
         let refused = refused + faults.len() as u64;
-        faults.extend(named.into_iter().filter_map(|FaultView { line, device_id, detail }| {
+        faults.extend(named.into_iter().filter_map(|LineFaultView { line, device_id, detail }| {
             let listed = listed.get(usize::try_from(line).ok()?.checked_sub(1)?)?;
-            Some(Fault { line: listed.line, why: format!("{}: {detail}", device_id.unwrap_or_default()) })
+            Some(PriceListFault { line: listed.line, why: format!("{}: {detail}", device_id.unwrap_or_default()) })
         }));
         faults.sort_by_key(|fault| fault.line);
-        for Fault { line, why } in faults.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
+        for PriceListFault { line, why } in faults.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
             eprintln!("line {line}: {}", printable(why));
         }
         if output.json {
@@ -176,13 +176,13 @@ impl PriceList {
                 "{refused} lines change no twin, and change {id} waits: `twinctl change resume {id}` has it begin without them, or start it \
                  again with a better list"
             );
-            return Err(Failure::ChangeStopped { change });
+            return Err(CommandError::ChangeStopped { change });
         }
         if output.json { Ok(()) } else { output::line(&format!("{change}; `twinctl change watch {id}` follows it")) }
     }
 
     /// Finds the twins of the lines that name none, and makes a line for the node of each.
-    fn resolve(self, client: &Client) -> Result<(Vec<Listed>, Vec<Fault>), Failure> {
+    fn resolve(self, client: &Client) -> Result<(Vec<ChangeListItem>, Vec<PriceListFault>), CommandError> {
         let Self { finds, places, rows } = self;
         let item = |id: &str, values: &[Option<Value>]| {
             let mut item = Map::from_iter([("id".to_owned(), id.into())]);
@@ -193,14 +193,14 @@ impl PriceList {
             }
             Value::Object(item)
         };
-        let Finds::Tags { has_site, tags } = finds else {
-            let listed = rows.iter().map(|row| Listed { line: row.line, item: item(&row.key[0], &row.values) });
+        let TwinKeyColumns::Tags { has_site, tags } = finds else {
+            let listed = rows.iter().map(|row| ChangeListItem { line: row.line, item: item(&row.key[0], &row.values) });
             return Ok((listed.collect(), Vec::new()));
         };
-        let (mut by_key, mut faults) = (HashMap::<&[String], (&Row, bool)>::new(), Vec::new());
+        let (mut by_key, mut faults) = (HashMap::<&[String], (&PriceListRow, bool)>::new(), Vec::new());
         for row in &rows {
             if let Some((first, _)) = by_key.get(&row.key[..]) {
-                faults.push(Fault {
+                faults.push(PriceListFault {
                     line: row.line,
                     why: format!("line {} has the same {}", first.line, row.key.join(" ")),
                 });
@@ -212,14 +212,14 @@ impl PriceList {
         each_twin(client, has_site, &tags, |id, key| {
             if let Some((row, is_found)) = by_key.get_mut(key) {
                 *is_found = true;
-                listed.push(Listed { line: row.line, item: item(id, &row.values) });
+                listed.push(ChangeListItem { line: row.line, item: item(id, &row.values) });
             }
         })?;
         let without = by_key.into_values().filter(|(_, is_found)| !is_found);
-        faults.extend(
-            without
-                .map(|(row, _)| Fault { line: row.line, why: format!("there is no twin with {}", row.key.join(" ")) }),
-        );
+        faults.extend(without.map(|(row, _)| PriceListFault {
+            line: row.line,
+            why: format!("there is no twin with {}", row.key.join(" ")),
+        }));
         faults.sort_by_key(|fault| fault.line);
         Ok((listed, faults))
     }
@@ -227,16 +227,16 @@ impl PriceList {
 
 /// Answer of the node to a list.
 #[derive(Deserialize)]
-struct Answered {
+struct ChangeListResponse {
     change: ChangeView,
     refused: u64,
-    faults: Vec<FaultView>,
+    faults: Vec<LineFaultView>,
 }
 
 /// A line that changes no twin, by its number in what was sent.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct FaultView {
+struct LineFaultView {
     line: u64,
     device_id: Option<String>,
     detail: String,
@@ -244,7 +244,7 @@ struct FaultView {
 
 /// A page of an answer.
 #[derive(Deserialize)]
-struct Page {
+struct QueryResultPage {
     items: Vec<Map<String, Value>>,
     next: Option<String>,
 }
@@ -255,7 +255,7 @@ fn each_twin(
     has_site: bool,
     tags: &[String],
     mut each: impl FnMut(&str, &[String]),
-) -> Result<(), Failure> {
+) -> Result<(), CommandError> {
     let named: Vec<String> = (0..tags.len()).map(|at| format!("key{at}")).collect();
     let items: Vec<String> = tags.iter().zip(&named).map(|(tag, name)| format!(", {tag} AS {name}")).collect();
     let items = items.concat();
@@ -266,7 +266,7 @@ fn each_twin(
         let body = json!({ "query": question, "cursor": cursor }).to_string();
         let ask =
             Request::new(Method::POST, ApiPath::new("query")).json(body).only_reads().wait_longer(QUESTION_TIMEOUT);
-        let page: Page = client.ask(ask)?.read()?;
+        let page: QueryResultPage = client.ask(ask)?.read()?;
         for twin in &page.items {
             let text = |name: &str| match twin.get(name) {
                 Some(Value::String(text)) => text.clone(),
@@ -377,7 +377,7 @@ mod tests {
     #[test]
     fn a_list_is_read_as_spreadsheets_save_it() {
         let list = read("Prices of Monday\n\nsite;tags.sku;price;unit.per;new\ns-1;0412;2,49;kg;WAHR\ns-2;0412;1.000,5;;TRUE\n;;;;\n", None).unwrap();
-        assert!(matches!(&list.finds, Finds::Tags { has_site: true, tags } if *tags == ["tags.sku"]));
+        assert!(matches!(&list.finds, TwinKeyColumns::Tags { has_site: true, tags } if *tags == ["tags.sku"]));
         let places: Vec<String> = list.places.iter().map(|place| place.join("/")).collect();
         assert_eq!(places, ["desired/price", "desired/unit/per", "desired/new"]);
         let rows: Vec<_> = list.rows.iter().map(|row| (row.line, row.key.join(" "), row.values.clone())).collect();

@@ -6,32 +6,32 @@ mod start;
 mod view;
 mod watch;
 
-use crate::cli::Change;
+use crate::cli::ChangeCommand;
 use crate::client::Client;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use twin_client::{ApiPath, Method, Request};
 use view::ChangeView;
 
 /// Carries out `twinctl change ...`.
-pub(crate) fn run(client: &Client, output: Output, command: Change) -> Result<(), Failure> {
+pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand) -> Result<(), CommandError> {
     match command {
-        Change::Start(start) => start::run(client, output, &start),
-        Change::Ls => show::list(client, output),
-        Change::Show { id, by_site } => show::one(client, output, &id, by_site),
-        Change::Watch { id } => watch::run(client, output, &id),
-        Change::Pause { id } => steer(client, output, &id, "pause"),
-        Change::Resume { id } => steer(client, output, &id, "resume"),
-        Change::Cancel { id } => steer(client, output, &id, "cancel"),
-        Change::Revert { id } => steer(client, output, &id, "revert"),
+        ChangeCommand::Start(start) => start::run(client, output, &start),
+        ChangeCommand::Ls => show::list(client, output),
+        ChangeCommand::Show { id, by_site } => show::one(client, output, &id, by_site),
+        ChangeCommand::Watch { id } => watch::run(client, output, &id),
+        ChangeCommand::Pause { id } => steer(client, output, &id, "pause"),
+        ChangeCommand::Resume { id } => steer(client, output, &id, "resume"),
+        ChangeCommand::Cancel { id } => steer(client, output, &id, "cancel"),
+        ChangeCommand::Revert { id } => steer(client, output, &id, "revert"),
     }
 }
 
-fn path_of(id: &str) -> Result<ApiPath, Failure> {
+fn path_of(id: &str) -> Result<ApiPath, CommandError> {
     Ok(ApiPath::new("changes").segment(id)?)
 }
 
-fn steer(client: &Client, output: Output, id: &str, what: &str) -> Result<(), Failure> {
+fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result<(), CommandError> {
     let answer = client.ask(Request::new(Method::POST, path_of(id)?.segment(what)?))?;
     let change: ChangeView = answer.read()?;
     if output.json { output::line(&answer.body) } else { output::line(&change.to_string()) }

@@ -7,25 +7,25 @@ use twin_client::{ApiPath, Request};
 use super::path_of;
 use super::view::ChangeView;
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::QUESTION_TIMEOUT;
-use crate::output::{self, Output};
-use crate::table::Table;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
 
 /// All changes, each as it was sent.
 #[derive(Deserialize)]
-struct Changes {
+struct FleetChangesResponse {
     changes: Vec<Box<RawValue>>,
 }
 
 /// Lists all.
-pub(super) fn list(client: &Client, output: Output) -> Result<(), Failure> {
+pub(super) fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
     let answer = client.get(ApiPath::new("changes"))?;
-    let Changes { changes } = answer.read()?;
+    let FleetChangesResponse { changes } = answer.read()?;
     if output.json {
         return changes.iter().try_for_each(|change| output::line(change.get()));
     }
-    let mut table = Table::new(&["CHANGE", "STATE", "WAVE", "TWINS", "BY", "SINCE"]);
+    let mut table = TextTable::new(&["CHANGE", "STATE", "WAVE", "TWINS", "BY", "SINCE"]);
     for change in &changes {
         let change: ChangeView =
             serde_json::from_str(change.get()).map_err(|error| answer.not_understood(error.to_string()))?;
@@ -36,7 +36,7 @@ pub(super) fn list(client: &Client, output: Output) -> Result<(), Failure> {
 }
 
 /// Shows one, with its counts.
-pub(super) fn one(client: &Client, output: Output, id: &str, by_site: bool) -> Result<(), Failure> {
+pub(super) fn one(client: &Client, output: ResultPrinter, id: &str, by_site: bool) -> Result<(), CommandError> {
     let path = if by_site { path_of(id)?.query("by", "site") } else { path_of(id)? };
     let answer = client.ask(Request::get(path).wait_longer(QUESTION_TIMEOUT))?;
     let change: ChangeView = answer.read()?;
@@ -48,7 +48,7 @@ pub(super) fn one(client: &Client, output: Output, id: &str, by_site: bool) -> R
     let heading = [if by_site { "SITE" } else { "WAVE" }]
         .into_iter()
         .chain(total.columns().into_iter().map(|(heading, _)| heading));
-    let mut counts = Table::new(&heading.collect::<Vec<_>>());
+    let mut counts = TextTable::new(&heading.collect::<Vec<_>>());
     let name = if by_site { "all".to_owned() } else { change.progress_of_waves() };
     counts.row([name].into_iter().chain(total.cells()));
     for site in &change.sites {
@@ -59,7 +59,7 @@ pub(super) fn one(client: &Client, output: Output, id: &str, by_site: bool) -> R
     if change.late.is_empty() {
         return Ok(());
     }
-    let mut late = Table::new(&["LATE", "SITE", "GATEWAY", "STATE", "REASON"]);
+    let mut late = TextTable::new(&["LATE", "SITE", "GATEWAY", "STATE", "REASON"]);
     for twin in change.late {
         let gateway = twin.gateway.unwrap_or_else(|| "-".to_owned());
         late.row([twin.device_id, twin.site, gateway, twin.state, twin.reason]);

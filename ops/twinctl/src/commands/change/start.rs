@@ -7,17 +7,17 @@ use twin_client::{ApiPath, Method, Request};
 
 use super::list::PriceList;
 use super::view::ChangeView;
-use crate::cli::ChangeStart;
+use crate::cli::ChangeStartArgs;
 use crate::client::Client;
 use crate::commands::body;
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// The request's body. Patches go out as they were typed.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Body<'a> {
+struct StartChangeRequest<'a> {
     id: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     r#where: Option<&'a str>,
@@ -28,7 +28,7 @@ struct Body<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    method: Option<MethodBody<'a>>,
+    method: Option<MethodCallBody<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     start_at: Option<&'a str>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -46,7 +46,7 @@ struct Body<'a> {
 /// The method of a request's body.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct MethodBody<'a> {
+struct MethodCallBody<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     payload: Option<Box<RawValue>>,
@@ -55,7 +55,7 @@ struct MethodBody<'a> {
 }
 
 /// Begins a change.
-pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Result<(), Failure> {
+pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArgs) -> Result<(), CommandError> {
     let patch = |given: &Option<String>| given.as_deref().map(json_text).transpose();
     let mut waves = start.waves.iter().map(|wave| read_wave(wave)).collect::<Result<Vec<_>, _>>()?;
     let rest = json!({"percent": 100});
@@ -63,13 +63,17 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
         waves.push(rest);
     }
     let payload = patch(&start.payload)?;
-    let body = Body {
+    let body = StartChangeRequest {
         id: &start.id,
         r#where: start.condition.as_deref(),
         list: start.from.as_ref().map(|_| true),
         desired: patch(&start.desired)?,
         tags: patch(&start.tags)?,
-        method: start.method.as_deref().map(|name| MethodBody { name, payload, timeout_seconds: start.method_timeout }),
+        method: start.method.as_deref().map(|name| MethodCallBody {
+            name,
+            payload,
+            timeout_seconds: start.method_timeout,
+        }),
         start_at: start.at.as_deref(),
         waves,
         next: start.next.map(|percent| json!({"appliedPercent": percent})),
@@ -79,7 +83,7 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
     };
     // Before anything is asked: a table that cannot be read begins nothing.
     let prices = start.from.as_deref().map(|file| PriceList::read(file, start.decimal.map(Into::into))).transpose()?;
-    let body = serde_json::to_string(&body).map_err(|error| Failure::Usage(error.to_string()))?;
+    let body = serde_json::to_string(&body).map_err(|error| CommandError::Usage(error.to_string()))?;
     // Sent again it is the same change.
     let answer = client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body))?;
     let change: ChangeView = answer.read()?;
@@ -97,7 +101,7 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
              list, `twinctl change watch {id}` follows it; another list needs another id",
             change.twins
         );
-        return Err(Failure::ChangeStopped { change });
+        return Err(CommandError::ChangeStopped { change });
     }
     if output.json {
         return output::line(&answer.body);
@@ -108,16 +112,16 @@ pub(super) fn run(client: &Client, output: Output, start: &ChangeStart) -> Resul
     output::line(&format!("{change}; `twinctl change watch {id}` follows it"))
 }
 
-fn json_text(given: &str) -> Result<Box<RawValue>, Failure> {
+fn json_text(given: &str) -> Result<Box<RawValue>, CommandError> {
     let text = body::read(given)?;
     RawValue::from_string(text.trim().to_owned())
-        .map_err(|error| Failure::Usage(format!("the body is not JSON: {error}")))
+        .map_err(|error| CommandError::Usage(format!("the body is not JSON: {error}")))
 }
 
 /// `store-1,store-2` or `10%`.
-fn read_wave(text: &str) -> Result<Value, Failure> {
+fn read_wave(text: &str) -> Result<Value, CommandError> {
     if let Some(percent) = text.strip_suffix('%') {
-        let wrong = |_| Failure::Usage(format!("--wave {text}: a part of all twins is a number such as 10%"));
+        let wrong = |_| CommandError::Usage(format!("--wave {text}: a part of all twins is a number such as 10%"));
         return Ok(json!({"percent": percent.trim().parse::<f64>().map_err(wrong)?}));
     }
     let sites: Vec<&str> = text.split(',').map(str::trim).filter(|site| !site.is_empty()).collect();

@@ -21,17 +21,17 @@ pub(super) struct ChangeView {
     pub(super) waves: Vec<serde::de::IgnoredAny>,
     pub(super) twins: u64,
     #[serde(default)]
-    pub(super) counts: Option<Counts>,
+    pub(super) counts: Option<ChangeTwinCounts>,
     #[serde(default)]
-    pub(super) sites: Vec<SiteView>,
+    pub(super) sites: Vec<SiteProgressView>,
     #[serde(default)]
-    pub(super) late: Vec<LateView>,
+    pub(super) late: Vec<LateTwinView>,
 }
 
 /// Twins by how far they are.
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Counts {
+pub(super) struct ChangeTwinCounts {
     pub(super) waiting: u64,
     pub(super) pending: u64,
     pub(super) delivered: u64,
@@ -46,15 +46,15 @@ pub(super) struct Counts {
 }
 
 #[derive(Deserialize)]
-pub(super) struct SiteView {
+pub(super) struct SiteProgressView {
     pub(super) site: String,
     pub(super) wave: u32,
-    pub(super) counts: Counts,
+    pub(super) counts: ChangeTwinCounts,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct LateView {
+pub(super) struct LateTwinView {
     pub(super) device_id: String,
     pub(super) site: String,
     pub(super) gateway: Option<String>,
@@ -63,7 +63,7 @@ pub(super) struct LateView {
     pub(super) reason: String,
 }
 
-impl Counts {
+impl ChangeTwinCounts {
     /// Heading and number of each column of a table.
     pub(super) fn columns(&self) -> Vec<(&'static str, u64)> {
         let Self { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown } = *self;

@@ -8,18 +8,18 @@ use twin_client::Request;
 use super::path_of;
 use super::view::ChangeView;
 use crate::client::Client;
-use crate::commands::bulk::Patience;
-use crate::failure::Failure;
+use crate::commands::bulk::RetryBudget;
+use crate::failure::CommandError;
 use crate::limits::{CHANGE_LOOK_INTERVAL, QUESTION_TIMEOUT};
-use crate::output::{self, Output};
+use crate::output::{self, ResultPrinter};
 
 /// Follows a change until it has ended, or waits for somebody.
-pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failure> {
+pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     if let Ok(style) = ProgressStyle::with_template("{bar:30} {percent:>3}% of {len} twins {msg} {elapsed}") {
         bar.set_style(style);
     }
-    let (mut patience, mut told) = (Patience::new(), String::new());
+    let (mut patience, mut told) = (RetryBudget::new(), String::new());
     loop {
         let ask = Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT);
         let answer = match client.ask(ask) {
@@ -57,7 +57,7 @@ pub(super) fn run(client: &Client, output: Output, id: &str) -> Result<(), Failu
             }
             "paused" | "cancelled" | "listing" => {
                 bar.finish_and_clear();
-                return Err(Failure::ChangeStopped { change: change.to_string() });
+                return Err(CommandError::ChangeStopped { change: change.to_string() });
             }
             _ => thread::sleep(CHANGE_LOOK_INTERVAL),
         }

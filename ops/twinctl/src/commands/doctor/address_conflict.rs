@@ -2,28 +2,30 @@
 
 use serde::Deserialize;
 
-use super::finding::{Findings, Level};
-use crate::failure::Failure;
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::failure::CommandError;
 
 /// The answer of `/readyz`, as far as that goes.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Ready {
-    address_conflict: Option<Conflict>,
+struct ReadinessResponse {
+    address_conflict: Option<AddressConflict>,
 }
 
 #[derive(Deserialize)]
-struct Conflict {
+struct AddressConflict {
     nodes: Vec<String>,
     detail: String,
     remedy: String,
 }
 
 /// Looks at the answer of a node that is ready. Members that another node stands in for are found among the nodes.
-pub(super) fn look(findings: &mut Findings, ready: &str) -> Result<(), Failure> {
+pub(super) fn look(findings: &mut DoctorFindings, ready: &str) -> Result<(), CommandError> {
     match serde_json::from_str(ready) {
-        Ok(Ready { address_conflict: Some(Conflict { nodes, detail, remedy }) }) if nodes.is_empty() => {
-            findings.add(Level::Warning, "cluster", &detail, &remedy)
+        Ok(ReadinessResponse { address_conflict: Some(AddressConflict { nodes, detail, remedy }) })
+            if nodes.is_empty() =>
+        {
+            findings.add(FindingSeverity::Warning, "cluster", &detail, &remedy)
         }
         _ => Ok(()),
     }

@@ -6,19 +6,19 @@ use serde::Deserialize;
 use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
-use super::finding::{Findings, Level};
-use super::survey::{Address, runs};
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::survey::{NodeRestAddress, runs};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 
 #[derive(Deserialize)]
-struct Cells {
-    cells: Vec<Cell>,
+struct CellListResponse {
+    cells: Vec<CellHealth>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Cell {
+struct CellHealth {
     name: String,
     leader: Option<String>,
     nodes: Vec<String>,
@@ -35,26 +35,32 @@ struct Readiness {
 }
 
 /// Looks for stalled cells in `ready`, the `/readyz` answer of the node at `base`. Only a cell's leader knows that it commits nothing.
-pub(super) fn look_for_stalls(findings: &mut Findings, base: &str, ready: &str) -> Result<(), Failure> {
+pub(super) fn look_for_stalls(findings: &mut DoctorFindings, base: &str, ready: &str) -> Result<(), CommandError> {
     let Ok(Readiness { stalled_cells: Some(stalls) }) = serde_json::from_str(ready) else { return Ok(()) };
     let remedy = "that node's log says why no other one can lead: bring one back or resume it, or restart this one";
-    findings.add(Level::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
+    findings.add(FindingSeverity::Wrong, "cells", &format!("{base}: {stalls}"), remedy)
 }
 
 /// Looks at the list of cells. An earlier release has none.
 ///
 /// **Invariant:** recovery is advised only where no majority of a cell's nodes answers, be it the active node or, at their `addresses`, this
 /// program.
-pub(super) fn look(findings: &mut Findings, client: &Client, addresses: &[Address]) -> Result<(), Failure> {
+pub(super) fn look(
+    findings: &mut DoctorFindings,
+    client: &Client,
+    addresses: &[NodeRestAddress],
+) -> Result<(), CommandError> {
     let seen = client.look(ApiPath::new("cells")).ok().filter(|seen| seen.status == StatusCode::OK);
-    let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else { return Ok(()) };
+    let Some(CellListResponse { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else {
+        return Ok(());
+    };
     // Each is asked once: one that is gone takes its time.
     let mut asked = BTreeMap::new();
     let mut is_running = |name: &str| {
         let address = addresses.iter().find(|address| address.name == name && !address.is_displaced);
         address.is_some_and(|address| *asked.entry(name.to_owned()).or_insert_with(|| runs(client, &address.http)))
     };
-    for Cell { name, leader, nodes, away, recovering_from, sites } in cells.into_iter().skip(1) {
+    for CellHealth { name, leader, nodes, away, recovering_from, sites } in cells.into_iter().skip(1) {
         let present: Vec<&String> = nodes.iter().filter(|node| !away.contains(node)).collect();
         let seems_lost = present.len() <= nodes.len() / 2;
         let cut_off: Vec<&str> =
@@ -62,31 +68,31 @@ pub(super) fn look(findings: &mut Findings, client: &Client, addresses: &[Addres
         let lost = format!("cell {name} has lost its majority: {} do not answer", away.join(", "));
         let (level, found, remedy) = match (recovering_from, present.first()) {
             (Some(from), _) => (
-                Level::Warning,
+                FindingSeverity::Warning,
                 format!("cell {name} is being recovered from {from}"),
                 format!("its sites wait until that is over; the log of {from} says what it waits for"),
             ),
             (None, _) if present.len() > nodes.len() / 2 && leader.is_some() => continue,
             (None, _) if present.len() > nodes.len() / 2 => (
-                Level::Warning,
+                FindingSeverity::Warning,
                 format!("no node leads cell {name}"),
                 "its nodes are choosing one: run it again in some seconds. If it stays so, look at the network between them, and at their disks"
                     .to_owned(),
             ),
             (None, _) if present.len() + cut_off.len() > nodes.len() / 2 => (
-                Level::Warning,
+                FindingSeverity::Warning,
                 format!("a majority of cell {name} runs, but the active node does not hear {}", cut_off.join(", ")),
                 "look at the network between them (UDP, the addresses of --peer), and at their logs".to_owned(),
             ),
             (None, _) if sites == 0 => {
-                (Level::Wrong, lost, format!("start them again with their disks, or `twinctl cell remove {name}`, as it has no sites"))
+                (FindingSeverity::Wrong, lost, format!("start them again with their disks, or `twinctl cell remove {name}`, as it has no sites"))
             }
             (None, Some(left)) => (
-                Level::Wrong,
+                FindingSeverity::Wrong,
                 lost,
                 format!("start them again with their disks; if those are lost for good, `twinctl cell recover {name} --from {left}`"),
             ),
-            (None, None) => (Level::Wrong, lost, "start one of them again with its disk; if all are lost for good, restore a backup".to_owned()),
+            (None, None) => (FindingSeverity::Wrong, lost, "start one of them again with its disk; if all are lost for good, restore a backup".to_owned()),
         };
         findings.add(level, "cells", &found, &remedy)?;
     }

@@ -10,15 +10,20 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use twin_client::http::Uri;
 
-use super::finding::{Findings, Level};
-use super::moment::Moment;
-use crate::failure::Failure;
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::moment::UnixSeconds;
+use crate::failure::CommandError;
 use crate::limits::{CERTIFICATE_DAYS_MIN, CONNECT_TIMEOUT};
 
 const DAY_S: i64 = 24 * 3600;
 
 /// Only where there is TLS. What is wrong with it otherwise was found before.
-pub(super) fn look(findings: &mut Findings, base: &str, ca: Option<&Path>, here: Moment) -> Result<(), Failure> {
+pub(super) fn look(
+    findings: &mut DoctorFindings,
+    base: &str,
+    ca: Option<&Path>,
+    here: UnixSeconds,
+) -> Result<(), CommandError> {
     let Some(ca) = ca.filter(|_| base.starts_with("https:")) else { return Ok(()) };
     let roots: Vec<CertificateDer<'static>> = match CertificateDer::pem_file_iter(ca) {
         Ok(certificates) => certificates.filter_map(Result::ok).collect(),
@@ -29,14 +34,14 @@ pub(super) fn look(findings: &mut Findings, base: &str, ca: Option<&Path>, here:
     let first = ends.filter_map(|(whose, der)| Some((not_after(der)?, whose))).min_by_key(|(end, _)| *end);
     let Some((end, whose)) = first else {
         let remedy = "look at it with `openssl s_client`";
-        return findings.add(Level::Warning, "certificate", "its end can't be read", remedy);
+        return findings.add(FindingSeverity::Warning, "certificate", "its end can't be read", remedy);
     };
     let days = end.since(here) / DAY_S;
     if days >= CERTIFICATE_DAYS_MIN {
         return findings.fine("certificate", &format!("{whose} is the first to end, in {days} days"));
     }
     let remedy = "make a new one, hand its CA to clients and gateways first, and restart the node";
-    findings.add(Level::Warning, "certificate", &format!("{whose} ends in {days} days"), remedy)
+    findings.add(FindingSeverity::Warning, "certificate", &format!("{whose} ends in {days} days"), remedy)
 }
 
 /// The certificate that the node shows.
@@ -64,7 +69,7 @@ fn served(base: &str, roots: &[CertificateDer<'static>]) -> Option<CertificateDe
 }
 
 /// The end of a certificate's validity. Takes apart no more of X.509 than leads there.
-fn not_after(certificate: &[u8]) -> Option<Moment> {
+fn not_after(certificate: &[u8]) -> Option<UnixSeconds> {
     const SEQUENCE: u8 = 0x30;
     const VERSION: u8 = 0xa0;
     let (_, certificate, _) = element(certificate).filter(|(tag, ..)| *tag == SEQUENCE)?;
@@ -100,7 +105,7 @@ fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
 }
 
 /// `YYMMDDHHMMSSZ` (of 1950 to 2049) or `YYYYMMDDHHMMSSZ`.
-fn time(tag: u8, text: &str) -> Option<Moment> {
+fn time(tag: u8, text: &str) -> Option<UnixSeconds> {
     const UTC_TIME: u8 = 0x17;
     const GENERALIZED_TIME: u8 = 0x18;
     let digits = text.strip_suffix('Z').filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
@@ -113,7 +118,7 @@ fn time(tag: u8, text: &str) -> Option<Moment> {
         _ => return None,
     };
     let part = |at: usize| rest[at..at + 2].parse::<i64>().ok();
-    Moment::of(year, part(0)?, part(2)?, part(4)?, part(6)?, part(8)?)
+    UnixSeconds::of(year, part(0)?, part(2)?, part(4)?, part(6)?, part(8)?)
 }
 
 #[cfg(test)]
@@ -122,7 +127,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_certificate_is_read() {
-        for (year, end) in [(2030, Moment::of(2030, 5, 6, 0, 0, 0)), (9999, Moment::of(9999, 5, 6, 0, 0, 0))] {
+        for (year, end) in [(2030, UnixSeconds::of(2030, 5, 6, 0, 0, 0)), (9999, UnixSeconds::of(9999, 5, 6, 0, 0, 0))]
+        {
             let mut params = rcgen::CertificateParams::new(vec!["node".to_owned()]).unwrap();
             params.not_after = rcgen::date_time_ymd(year, 5, 6);
             let der = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().der().to_vec();

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::address_conflict;
-use super::finding::{Findings, Level};
-use super::survey::{Address, Copy, runs};
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::survey::{NodeRestAddress, StaleNodeList, runs};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Nodes {
-    nodes: Vec<Node>,
+struct NodeListResponse {
+    nodes: Vec<NodeHealth>,
     losses_survived: u64,
 }
 
 #[derive(Deserialize)]
-struct Node {
+struct NodeHealth {
     name: String,
     state: String,
     http: Option<String>,
@@ -32,7 +32,7 @@ struct Node {
 ///
 /// **Invariant:** recovery is advised only where no majority of the voters answers anybody. It makes another cluster of one disk, and the nodes of
 /// the old one must never run again.
-pub(super) fn look_at_copies(findings: &mut Findings, copies: &[Copy]) -> Result<(), Failure> {
+pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeList]) -> Result<(), CommandError> {
     let freshest = copies.iter().min_by_key(|copy| copy.staleness_ms.unwrap_or(u64::MAX));
     let Some(freshest) = freshest else { return Ok(()) };
     let present: BTreeSet<&str> = copies
@@ -58,22 +58,26 @@ pub(super) fn look_at_copies(findings: &mut Findings, copies: &[Copy]) -> Result
         );
         let remedy = "they are choosing one: run it again in some seconds. If it stays so, they do not reach each other: look at the network between them, \
                       and at their disks";
-        return findings.add(Level::Wrong, "cluster", &found, remedy);
+        return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
     let found =
         format!("no node leads: {} do not answer those that are left, whose newest copy is {age}", away.join(", "));
     let remedy = "start them again with their disks; if those are lost for good, make a cluster of one of a disk that is left, by \
                   `twind recover`. That takes in further cells, and names those for which it needs another disk";
-    findings.add(Level::Wrong, "cluster", &found, remedy)
+    findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
 
 /// Looks at the answer of `GET /nodes`, and gives where the REST of each node is. A release without clusters says nothing of them.
-pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Result<Vec<Address>, Failure> {
-    let Ok(Nodes { nodes, losses_survived }) = serde_json::from_str(answer) else { return Ok(Vec::new()) };
+pub(super) fn look(
+    findings: &mut DoctorFindings,
+    client: &Client,
+    answer: &str,
+) -> Result<Vec<NodeRestAddress>, CommandError> {
+    let Ok(NodeListResponse { nodes, losses_survived }) = serde_json::from_str(answer) else { return Ok(Vec::new()) };
     if nodes.len() < 2 {
         return Ok(Vec::new());
     }
-    for Node { name, state, http, disk, is_displaced } in &nodes {
+    for NodeHealth { name, state, http, disk, is_displaced } in &nodes {
         let (found, remedy) = match (&**state, disk.as_deref()) {
             ("away", _) if *is_displaced => address_conflict::displaced(name),
             (_, Some("full")) => (format!("node {name} has no room on its disk"), super::MAKE_ROOM.to_owned()),
@@ -94,7 +98,7 @@ pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Re
             ),
             _ => continue,
         };
-        findings.add(Level::Warning, "cluster", &found, &remedy)?;
+        findings.add(FindingSeverity::Warning, "cluster", &found, &remedy)?;
     }
     if losses_survived > 0 {
         findings.fine("cluster", &format!("{} nodes, and any one may be lost", nodes.len()))?;
@@ -104,8 +108,9 @@ pub(super) fn look(findings: &mut Findings, client: &Client, answer: &str) -> Re
         } else {
             "bring back the nodes that do not answer, lag, or have a disk that takes no writes"
         };
-        findings.add(Level::Warning, "cluster", "writes stop with the loss of one more node", remedy)?;
+        findings.add(FindingSeverity::Warning, "cluster", "writes stop with the loss of one more node", remedy)?;
     }
-    let address = |Node { name, http, is_displaced, .. }| Some(Address { name, http: http?, is_displaced });
+    let address =
+        |NodeHealth { name, http, is_displaced, .. }| Some(NodeRestAddress { name, http: http?, is_displaced });
     Ok(nodes.into_iter().filter_map(address).collect())
 }

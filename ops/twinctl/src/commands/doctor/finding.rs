@@ -2,19 +2,19 @@
 
 use serde_json::json;
 
-use crate::failure::Failure;
-use crate::output::{self, Output};
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
 /// How bad it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Level {
+pub(super) enum FindingSeverity {
     Fine,
     Warning,
     Wrong,
 }
 
-impl Level {
+impl FindingSeverity {
     fn word(self) -> &'static str {
         match self {
             Self::Fine => "ok",
@@ -25,27 +25,33 @@ impl Level {
 }
 
 /// The findings so far; each is printed at once.
-pub(super) struct Findings {
-    output: Output,
+pub(super) struct DoctorFindings {
+    output: ResultPrinter,
     wrong: usize,
     warnings: usize,
 }
 
-impl Findings {
-    pub(super) fn new(output: Output) -> Self {
+impl DoctorFindings {
+    pub(super) fn new(output: ResultPrinter) -> Self {
         Self { output, wrong: 0, warnings: 0 }
     }
 
-    pub(super) fn fine(&mut self, check: &str, found: &str) -> Result<(), Failure> {
-        self.add(Level::Fine, check, found, "")
+    pub(super) fn fine(&mut self, check: &str, found: &str) -> Result<(), CommandError> {
+        self.add(FindingSeverity::Fine, check, found, "")
     }
 
     /// `remedy` is what to do.
-    pub(super) fn add(&mut self, level: Level, check: &str, found: &str, remedy: &str) -> Result<(), Failure> {
+    pub(super) fn add(
+        &mut self,
+        level: FindingSeverity,
+        check: &str,
+        found: &str,
+        remedy: &str,
+    ) -> Result<(), CommandError> {
         match level {
-            Level::Fine => {}
-            Level::Warning => self.warnings += 1,
-            Level::Wrong => self.wrong += 1,
+            FindingSeverity::Fine => {}
+            FindingSeverity::Warning => self.warnings += 1,
+            FindingSeverity::Wrong => self.wrong += 1,
         }
         if self.output.json {
             let line =
@@ -58,10 +64,10 @@ impl Findings {
     }
 
     /// The exit code: warnings alone are no failure.
-    pub(super) fn end(self, unreachable: bool) -> Result<(), Failure> {
+    pub(super) fn end(self, unreachable: bool) -> Result<(), CommandError> {
         if self.wrong == 0 {
             return Ok(());
         }
-        Err(Failure::Unwell { wrong: self.wrong, warnings: self.warnings, unreachable })
+        Err(CommandError::Unwell { wrong: self.wrong, warnings: self.warnings, unreachable })
     }
 }

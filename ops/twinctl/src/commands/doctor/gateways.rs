@@ -4,37 +4,37 @@ use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
-use super::finding::{Findings, Level};
-use super::load::Metrics;
-use super::moment::{Moment, from_date_header, from_rfc3339};
-use crate::client::{Client, Seen};
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::load::MetricSums;
+use super::moment::{UnixSeconds, from_date_header, from_rfc3339};
+use crate::client::{Client, RawResponse};
 use crate::commands::site_list::{page_path, sends_no_pages};
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{
     BACKLOG_AGE_MS_MAX, BATTERY_PERCENT_MIN, BUDGET_SHARE_MAX, CERTIFICATE_DAYS_MIN, FLAP_CONNECTED_S_MAX,
     FLAP_SESSIONS_PER_HOUR_MAX, FLAP_UPTIME_MS_MIN, LOSS_SHARE_MAX, NAMES_LISTED_MAX, PACKETS_SENT_MIN,
 };
 
 #[derive(Deserialize)]
-struct Sites {
-    sites: Vec<Site>,
+struct SitePage {
+    sites: Vec<SiteGateways>,
     next: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Site {
+struct SiteGateways {
     id: String,
-    gateways: Vec<Gateway>,
+    gateways: Vec<GatewayHealth>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Gateway {
+struct GatewayHealth {
     name: String,
     connected: bool,
     connected_at: Option<String>,
     certificate_ends_at: Option<String>,
-    status: Option<Status>,
+    status: Option<GatewayHealthStatus>,
     /// Missing: the node is of an earlier release.
     #[serde(default)]
     left_for_later_lineage: bool,
@@ -42,7 +42,7 @@ struct Gateway {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Status {
+struct GatewayHealthStatus {
     uptime_ms: u64,
     backlog_bytes: u64,
     backlog_bytes_max: u64,
@@ -56,7 +56,7 @@ struct Status {
     devices_unregistered: Option<u64>,
 }
 
-impl Status {
+impl GatewayHealthStatus {
     /// Is it lost more often than a link that works?
     fn loses_packets(&self) -> bool {
         let (Some(sent), Some(lost)) = (self.packets_sent, self.packets_lost) else { return false };
@@ -64,45 +64,52 @@ impl Status {
     }
 }
 
-impl Gateway {
+impl GatewayHealth {
     /// Has it a young session though it runs for long?
-    fn came_back(&self, now: Option<Moment>) -> bool {
+    fn came_back(&self, now: Option<UnixSeconds>) -> bool {
         let connected_at = self.connected_at.as_deref().and_then(from_rfc3339);
         let (Some(now), Some(at), Some(status)) = (now, connected_at, &self.status) else { return false };
         self.connected && now.since(at) <= FLAP_CONNECTED_S_MAX && status.uptime_ms >= FLAP_UPTIME_MS_MIN
     }
 
-    fn says(&self, what: impl Fn(&Status) -> bool) -> bool {
+    fn says(&self, what: impl Fn(&GatewayHealthStatus) -> bool) -> bool {
         self.connected && self.status.as_ref().is_some_and(what)
     }
 
-    fn certificate_ends_soon(&self, now: Option<Moment>) -> bool {
+    fn certificate_ends_soon(&self, now: Option<UnixSeconds>) -> bool {
         let ends_at = self.certificate_ends_at.as_deref().and_then(from_rfc3339);
         let (Some(now), Some(ends_at)) = (now, ends_at) else { return false };
         ends_at.since(now) < CERTIFICATE_DAYS_MIN * 24 * 3600
     }
 
     fn is_full(&self) -> bool {
-        let of = |status: &Status| status.backlog_bytes as f64 > BUDGET_SHARE_MAX * status.backlog_bytes_max as f64;
+        let of = |status: &GatewayHealthStatus| {
+            status.backlog_bytes as f64 > BUDGET_SHARE_MAX * status.backlog_bytes_max as f64
+        };
         self.status.as_ref().is_some_and(of)
     }
 }
 
-pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) -> Result<(), Failure> {
-    let (mut sites, mut cursor): (Vec<Site>, Option<String>) = (Vec::new(), None);
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &MetricSums) -> Result<(), CommandError> {
+    let (mut sites, mut cursor): (Vec<SiteGateways>, Option<String>) = (Vec::new(), None);
     let now = loop {
         let seen = match look_at_page(client, cursor.as_deref()) {
             Ok(seen) if seen.status == StatusCode::OK => seen,
             Ok(seen) if seen.status == StatusCode::CONFLICT => {
                 let remedy = "`twinctl site show SITE` shows those of a site";
-                return findings.add(Level::Warning, "gateways", "not looked at, as there are several cells", remedy);
+                return findings.add(
+                    FindingSeverity::Warning,
+                    "gateways",
+                    "not looked at, as there are several cells",
+                    remedy,
+                );
             }
             // Said already where the node is not ready.
             _ => return Ok(()),
         };
-        let Ok(page) = serde_json::from_str::<Sites>(&seen.body) else {
+        let Ok(page) = serde_json::from_str::<SitePage>(&seen.body) else {
             let remedy = "use the twinctl of the node's release";
-            return findings.add(Level::Warning, "gateways", "the list of sites is not understood", remedy);
+            return findings.add(FindingSeverity::Warning, "gateways", "the list of sites is not understood", remedy);
         };
         sites.extend(page.sites);
         // The same cursor twice would never end.
@@ -111,7 +118,7 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
         }
         cursor = page.next;
     };
-    let all: Vec<(&Site, &Gateway)> =
+    let all: Vec<(&SiteGateways, &GatewayHealth)> =
         sites.iter().flat_map(|site| site.gateways.iter().map(move |gateway| (site, gateway))).collect();
     let connected = all.iter().filter(|(_, gateway)| gateway.connected).count();
     let mut quiet = true;
@@ -119,67 +126,71 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
         (
             "not connected",
             // `mqtt` is the node itself, which has a session once a device of the site speaks MQTT.
-            &(|gateway: &Gateway| !gateway.connected && !gateway.left_for_later_lineage && gateway.name != "mqtt")
-                as &dyn Fn(&Gateway) -> bool,
+            &(|gateway: &GatewayHealth| !gateway.connected && !gateway.left_for_later_lineage && gateway.name != "mqtt")
+                as &dyn Fn(&GatewayHealth) -> bool,
             "look at the box and its WAN; one that is gone for good is removed by `twinctl gateway rm`",
         ),
         (
             "that report nothing here, as they have met a later lineage of this cluster, such as a backup that was tried out",
-            &|gateway: &Gateway| gateway.left_for_later_lineage,
+            &|gateway: &GatewayHealth| gateway.left_for_later_lineage,
             "see `Trying out a backup` in the manual: give the box an empty data directory, or recover this cluster with a higher lineage",
         ),
         (
             "connected again within the last minute though running for long",
-            &|gateway: &Gateway| gateway.came_back(now) && !gateway.left_for_later_lineage,
+            &|gateway: &GatewayHealth| gateway.came_back(now) && !gateway.left_for_later_lineage,
             "if it goes on: a bad link, or two boxes with one credential",
         ),
         (
             "with an outbox that is nearly full",
-            &Gateway::is_full,
+            &GatewayHealth::is_full,
             "its reports wait for the node or for the link; at the cap the oldest state is merged and callers wait",
         ),
         (
             "with a backlog whose oldest message is older than a minute",
-            &|gateway: &Gateway| {
+            &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.oldest_message_ms.is_some_and(|ms| ms >= BACKLOG_AGE_MS_MAX))
             },
             "if it grows (`twinctl site show`): a slow or lossy link, a node that is busy, or a device that waits to be registered",
         ),
         (
             "on battery",
-            &|gateway: &Gateway| gateway.says(|status| status.on_battery == Some(true)),
+            &|gateway: &GatewayHealth| gateway.says(|status| status.on_battery == Some(true)),
             "its power is gone: see to it before its charge is",
         ),
         (
             "with a battery that is nearly empty",
-            &|gateway: &Gateway| {
+            &|gateway: &GatewayHealth| {
                 gateway.says(|status| status.battery_percent.is_some_and(|percent| percent < BATTERY_PERCENT_MIN))
             },
             "it ends soon if it runs on it; what it holds stays in its outbox",
         ),
         (
             "whose links lose packets",
-            &|gateway: &Gateway| gateway.says(Status::loses_packets),
+            &|gateway: &GatewayHealth| gateway.says(GatewayHealthStatus::loses_packets),
             "look at its uplink's signal (`twinctl site show`) and its WAN",
         ),
         (
             "with certificates that end within 30 days",
-            &|gateway: &Gateway| gateway.certificate_ends_soon(now),
+            &|gateway: &GatewayHealth| gateway.certificate_ends_soon(now),
             "renew them; for the same key nothing needs to be told to the node, another one is registered by `twinctl gateway rotate`",
         ),
         (
             "with devices that another gateway serves",
-            &|gateway: &Gateway| gateway.says(|status| status.devices_elsewhere.is_some_and(|devices| devices > 0)),
+            &|gateway: &GatewayHealth| {
+                gateway.says(|status| status.devices_elsewhere.is_some_and(|devices| devices > 0))
+            },
             "its log names them; they come over when they are heard there, or when the other gateway has been away for a minute or two",
         ),
         (
             "with devices that are not registered",
-            &|gateway: &Gateway| gateway.says(|status| status.devices_unregistered.is_some_and(|devices| devices > 0)),
+            &|gateway: &GatewayHealth| {
+                gateway.says(|status| status.devices_unregistered.is_some_and(|devices| devices > 0))
+            },
             "its log names them; register them, or open the site's enrolment (`twinctl site set`)",
         ),
         (
             "with dead letters",
-            &|gateway: &Gateway| gateway.status.as_ref().is_some_and(|status| status.dead_letters > 0),
+            &|gateway: &GatewayHealth| gateway.status.as_ref().is_some_and(|status| status.dead_letters > 0),
             "the gateway's owner sees there what was refused for good, and why",
         ),
     ] {
@@ -190,7 +201,12 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
             .collect();
         if !names.is_empty() {
             quiet = false;
-            findings.add(Level::Warning, "gateways", &format!("{} {what}: {}", names.len(), listed(&names)), remedy)?;
+            findings.add(
+                FindingSeverity::Warning,
+                "gateways",
+                &format!("{} {what}: {}", names.len(), listed(&names)),
+                remedy,
+            )?;
         }
     }
     if let Some(an_hour) = sessions_an_hour(metrics, all.len())
@@ -199,7 +215,7 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
         quiet = false;
         let found = format!("each came again {an_hour:.0} times an hour: new sessions, one after the other");
         findings.add(
-            Level::Warning,
+            FindingSeverity::Warning,
             "gateways",
             &found,
             "gateways come and go: a bad link, or two boxes with one credential",
@@ -212,7 +228,7 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
             if addresses < 2.0 { "address" } else { "addresses" }
         );
         findings.add(
-            Level::Warning,
+            FindingSeverity::Warning,
             "gateways",
             &found,
             "give them the present ca.pem, which new credentials carry (`twinctl gateway rotate`); `twinctl audit --kind security` says where \
@@ -222,7 +238,7 @@ pub(super) fn look(findings: &mut Findings, client: &Client, metrics: &Metrics) 
     if quiet { findings.fine("gateways", &format!("{connected} connected")) } else { Ok(()) }
 }
 
-fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<Seen, Failure> {
+fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<RawResponse, CommandError> {
     let seen = client.look(page_path(cursor))?;
     let status = seen.status.as_u16();
     if sends_no_pages(status, Problem::read(status, None, seen.body.as_bytes()).code.as_deref()) {
@@ -232,7 +248,7 @@ fn look_at_page(client: &Client, cursor: Option<&str>) -> Result<Seen, Failure> 
 }
 
 /// The average number of reconnections per gateway and hour.
-fn sessions_an_hour(metrics: &Metrics, gateways: usize) -> Option<f64> {
+fn sessions_an_hour(metrics: &MetricSums, gateways: usize) -> Option<f64> {
     let opened = metrics.get("twinmesh_quic_sessions_total")?;
     // Each comes once after a start of the node; those that are away now did, too.
     let again = opened - gateways as f64;
@@ -257,7 +273,7 @@ mod tests {
     fn a_rate_is_told_only_of_an_hour_or_more_and_of_all_gateways() {
         let rate = |uptime_s: u64, opened: u64, gateways| {
             let text = format!("twinmesh_uptime_seconds {uptime_s}\ntwinmesh_quic_sessions_total {opened}\n");
-            sessions_an_hour(&Metrics::read(&text), gateways).unwrap()
+            sessions_an_hour(&MetricSums::read(&text), gateways).unwrap()
         };
         // A short run with a restart or two of each gateway, or one whose gateways have gone again.
         assert!(rate(60, 30, 10) <= FLAP_SESSIONS_PER_HOUR_MAX);

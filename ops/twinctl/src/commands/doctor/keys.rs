@@ -6,19 +6,19 @@ use serde::Deserialize;
 use twin_client::ApiPath;
 use twin_client::http::StatusCode;
 
-use super::finding::{Findings, Level};
+use super::finding::{DoctorFindings, FindingSeverity};
 use super::moment::{from_date_header, from_rfc3339};
 use crate::client::Client;
-use crate::failure::Failure;
+use crate::failure::CommandError;
 use crate::limits::{KEYS_REFUSED_MIN, KEYS_REFUSED_WITHIN_S};
 
 #[derive(Deserialize)]
-struct Page {
-    entries: Vec<Entry>,
+struct AuditLogPage {
+    entries: Vec<AuditLogEntry>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct AuditLogEntry {
     at: String,
     what: String,
     from: Option<String>,
@@ -27,15 +27,15 @@ struct Entry {
 }
 
 /// Looks at the newest entries. A token of a lower scope may not read them, which is no finding.
-pub(super) fn look(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     let Ok(seen) = client.look(ApiPath::new("audit").query("kind", "security").query("limit", "1000")) else {
         return Ok(());
     };
     let page = Some(&seen).filter(|seen| seen.status == StatusCode::OK);
-    let page = page.and_then(|seen| serde_json::from_str::<Page>(&seen.body).ok());
+    let page = page.and_then(|seen| serde_json::from_str::<AuditLogPage>(&seen.body).ok());
     let (Some(page), Some(now)) = (page, seen.date.as_deref().and_then(from_date_header)) else { return Ok(()) };
     let mut sources: BTreeMap<String, u64> = BTreeMap::new();
-    for Entry { at, what, from, count } in page.entries {
+    for AuditLogEntry { at, what, from, count } in page.entries {
         let is_recent = from_rfc3339(&at).is_some_and(|at| now.since(at) <= KEYS_REFUSED_WITHIN_S);
         if is_recent && matches!(&*what, "credential-refused" | "token-refused") {
             *sources.entry(from.unwrap_or_default()).or_default() += count.unwrap_or(1);
@@ -48,5 +48,5 @@ pub(super) fn look(findings: &mut Findings, client: &Client) -> Result<(), Failu
     };
     let found = format!("{all} wrong keys or tokens within the last hour, {of_most} of them from {most}");
     let remedy = "`twinctl audit --kind security` says whose: a box or program with old ones, or somebody who tries";
-    findings.add(Level::Warning, "keys", &found, remedy)
+    findings.add(FindingSeverity::Warning, "keys", &found, remedy)
 }

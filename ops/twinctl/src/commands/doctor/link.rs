@@ -1,7 +1,7 @@
 //! Why there was no answer.
 
-use super::finding::{Findings, Level};
-use crate::failure::Failure;
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::failure::CommandError;
 
 /// Known causes of a failed connection: the words in its error, what they mean, and what to do. The words are those of rustls and of the system.
 const CAUSES: [(&[&str], &str, &str, &str); 7] = [
@@ -57,12 +57,12 @@ pub(crate) fn meaning_of_tls(said: &str) -> Option<String> {
     Some(format!("{meaning}: {remedy}"))
 }
 
-pub(super) fn unreachable(findings: &mut Findings, failure: &Failure) -> Result<(), Failure> {
+pub(super) fn unreachable(findings: &mut DoctorFindings, failure: &CommandError) -> Result<(), CommandError> {
     let said = failure.to_string();
     let cause = CAUSES.iter().find(|(words, ..)| words.iter().any(|word| said.contains(word)));
     if let Some((_, check, meaning, remedy)) = cause {
-        return findings.add(Level::Wrong, check, &format!("{meaning} ({said})"), remedy);
+        return findings.add(FindingSeverity::Wrong, check, &format!("{meaning} ({said})"), remedy);
     }
     let remedy = "check the address in --url; a node beyond loopback is served over https only";
-    findings.add(Level::Wrong, "reachable", &said, remedy)
+    findings.add(FindingSeverity::Wrong, "reachable", &said, remedy)
 }

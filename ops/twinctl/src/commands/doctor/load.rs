@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::finding::{Findings, Level};
-use crate::failure::Failure;
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::failure::CommandError;
 use crate::limits::{BUDGET_SHARE_MAX, BUSY_SHARE_MAX, DISK_FREE_BYTES_MIN, UPTIME_S_MIN};
 
 /// Sums of the samples, by name.
 #[derive(Debug, Default)]
-pub(super) struct Metrics(BTreeMap<String, f64>);
+pub(super) struct MetricSums(BTreeMap<String, f64>);
 
-impl Metrics {
+impl MetricSums {
     pub(super) fn read(text: &str) -> Self {
         let mut sums = BTreeMap::new();
         for line in text.lines().filter(|line| !line.starts_with('#')) {
@@ -28,10 +28,10 @@ impl Metrics {
     }
 }
 
-pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Failure> {
+pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
     let Some(uptime_s) = metrics.get("twinmesh_uptime_seconds") else {
         return findings.add(
-            Level::Warning,
+            FindingSeverity::Warning,
             "metrics",
             "there are none",
             "is a proxy in between? /metrics must reach the node",
@@ -39,7 +39,7 @@ pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Fai
     };
     if uptime_s < UPTIME_S_MIN {
         let remedy = "if nobody did that, `journalctl -u twind` says why it ended before";
-        findings.add(Level::Warning, "uptime", &format!("started {uptime_s:.0} s ago"), remedy)?;
+        findings.add(FindingSeverity::Warning, "uptime", &format!("started {uptime_s:.0} s ago"), remedy)?;
     } else {
         findings.fine("uptime", &format!("{:.1} h", uptime_s / 3600.0))?;
     }
@@ -69,7 +69,7 @@ pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Fai
         if budget > 0.0 && used > BUDGET_SHARE_MAX * budget {
             pressed = true;
             let found = format!("{what}: {used:.0} bytes of a budget of {budget:.0}");
-            findings.add(Level::Warning, "pressure", &found, remedy)?;
+            findings.add(FindingSeverity::Warning, "pressure", &found, remedy)?;
         }
     }
     let busy = metrics.get("twinmesh_commands_busy_total").unwrap_or(0.0);
@@ -79,7 +79,7 @@ pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Fai
         let found =
             format!("{busy:.0} of {:.0} commands since its start were refused for want of budget", busy + taken);
         findings.add(
-            Level::Warning,
+            FindingSeverity::Warning,
             "pressure",
             &found,
             "their senders try again; spread the load, or give it a faster disk",
@@ -92,7 +92,7 @@ pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Fai
         Some(times) if times > 0.0 => {
             let found = format!("the chain broke {times:.0} times since its start");
             findings.add(
-                Level::Warning,
+                FindingSeverity::Warning,
                 "chain",
                 &found,
                 "nothing acknowledged is lost; the node's log says which entry, and why",
@@ -102,16 +102,16 @@ pub(super) fn look(findings: &mut Findings, metrics: &Metrics) -> Result<(), Fai
     }
 }
 
-fn disk(findings: &mut Findings, metrics: &Metrics) -> Result<(), Failure> {
+fn disk(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
     let free = metrics.get("twinmesh_disk_free_bytes");
     if metrics.get("twinmesh_disk_full") == Some(1.0) {
         let found = format!("no room, so writes are refused ({:.0} bytes free)", free.unwrap_or(0.0));
-        return findings.add(Level::Wrong, "disk", &found, super::MAKE_ROOM);
+        return findings.add(FindingSeverity::Wrong, "disk", &found, super::MAKE_ROOM);
     }
     match free {
         Some(free) if free < DISK_FREE_BYTES_MIN => {
             let remedy = "make room on the disk of the data directory before writes are refused";
-            findings.add(Level::Warning, "disk", &format!("{free:.0} bytes free"), remedy)
+            findings.add(FindingSeverity::Warning, "disk", &format!("{free:.0} bytes free"), remedy)
         }
         Some(free) => findings.fine("disk", &format!("{:.1} GB free", free / 1e9)),
         // The node does not say.

@@ -16,17 +16,17 @@ use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
-use self::finding::{Findings, Level};
+use self::finding::{DoctorFindings, FindingSeverity};
 use self::moment::from_date_header;
-use self::survey::{Address, Copy, Found};
-use crate::cli::Connection;
-use crate::client::{Client, Seen};
-use crate::failure::Failure;
+use self::survey::{NodeRestAddress, NodeSearchOutcome, StaleNodeList};
+use crate::cli::ConnectionArgs;
+use crate::client::{Client, RawResponse};
+use crate::failure::CommandError;
 use crate::limits::CLOCK_SKEW_S_MAX;
-use crate::output::Output;
+use crate::output::ResultPrinter;
 
 pub(crate) use self::link::meaning_of_tls;
-pub(crate) use self::moment::Moment;
+pub(crate) use self::moment::UnixSeconds;
 
 /// The remedy for a node without room on its disk.
 const MAKE_ROOM: &str =
@@ -34,18 +34,18 @@ const MAKE_ROOM: &str =
 
 /// As far as the version goes.
 #[derive(Deserialize)]
-struct Description {
-    info: Info,
+struct OpenApiDocument {
+    info: OpenApiInfo,
 }
 
 #[derive(Deserialize)]
-struct Info {
+struct OpenApiInfo {
     version: String,
 }
 
 /// Carries out `twinctl doctor`.
-pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> Result<(), Failure> {
-    let mut findings = Findings::new(output);
+pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPrinter) -> Result<(), CommandError> {
+    let mut findings = DoctorFindings::new(output);
     // One that is cut off is looked at as well, later.
     let (given, speaker) = (client, survey::first_speaker(client));
     let client = speaker.as_ref().unwrap_or(client);
@@ -54,7 +54,7 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
         Ok(seen) => {
             let found = format!("{} answers {} at /healthz", client.base(), seen.status.as_u16());
             findings.add(
-                Level::Wrong,
+                FindingSeverity::Wrong,
                 "reachable",
                 &found,
                 "this is not a node, or a proxy stands before it: correct --url",
@@ -71,8 +71,8 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
     certificate::look(&mut findings, client.base(), connection.ca.as_deref(), seen.here)?;
     version(&mut findings, client)?;
     let metrics = match client.look(ApiPath::root("metrics")) {
-        Ok(seen) if seen.status == StatusCode::OK => load::Metrics::read(&seen.body),
-        _ => load::Metrics::default(),
+        Ok(seen) if seen.status == StatusCode::OK => load::MetricSums::read(&seen.body),
+        _ => load::MetricSums::default(),
     };
     ready(&mut findings, client)?;
     load::look(&mut findings, &metrics)?;
@@ -86,10 +86,10 @@ pub(crate) fn run(client: &Client, connection: &Connection, output: Output) -> R
 }
 
 /// Nothing rests on clocks, but people read the timestamps. `whose` is said before what is found.
-fn clock(findings: &mut Findings, whose: &str, seen: &Seen) -> Result<(), Failure> {
+fn clock(findings: &mut DoctorFindings, whose: &str, seen: &RawResponse) -> Result<(), CommandError> {
     let Some(there) = seen.date.as_deref().and_then(from_date_header) else {
         return findings.add(
-            Level::Warning,
+            FindingSeverity::Warning,
             "clock",
             &format!("{whose}the node does not tell its time"),
             "is a proxy in between?",
@@ -101,24 +101,34 @@ fn clock(findings: &mut Findings, whose: &str, seen: &Seen) -> Result<(), Failur
     }
     let found =
         format!("{whose}{} s {} the one here", ahead_s.unsigned_abs(), if ahead_s > 0 { "ahead of" } else { "behind" });
-    findings.add(Level::Warning, "clock", &found, "timestamps will mislead: look at `timedatectl` on both machines")
+    findings.add(
+        FindingSeverity::Warning,
+        "clock",
+        &found,
+        "timestamps will mislead: look at `timedatectl` on both machines",
+    )
 }
 
-fn version(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
+fn version(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     let ours = env!("CARGO_PKG_VERSION");
     let described = client.look(ApiPath::root("openapi.json")).ok();
-    let theirs = described.and_then(|seen| serde_json::from_str::<Description>(&seen.body).ok());
+    let theirs = described.and_then(|seen| serde_json::from_str::<OpenApiDocument>(&seen.body).ok());
     match theirs.map(|description| description.info.version) {
         Some(version) if version == ours => findings.fine("version", &version),
         Some(version) => {
             let found = format!("the node is {version}, this twinctl {ours}");
-            findings.add(Level::Warning, "version", &found, "use the twinctl of the node's release")
+            findings.add(FindingSeverity::Warning, "version", &found, "use the twinctl of the node's release")
         }
-        None => findings.add(Level::Warning, "version", "the node does not tell its version", "is a proxy in between?"),
+        None => findings.add(
+            FindingSeverity::Warning,
+            "version",
+            "the node does not tell its version",
+            "is a proxy in between?",
+        ),
     }
 }
 
-fn ready(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
+fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     let remedy =
         "wait if it was just started; else its log says why, and `systemctl restart twind` loses nothing acknowledged";
     match client.look(ApiPath::root("readyz")) {
@@ -136,17 +146,17 @@ fn ready(findings: &mut Findings, client: &Client) -> Result<(), Failure> {
                 Some("storage-failed") => "do what it says; the node stops, and met again it stops again",
                 _ => remedy,
             };
-            findings.add(Level::Wrong, "ready", &found, remedy)
+            findings.add(FindingSeverity::Wrong, "ready", &found, remedy)
         }
-        Err(failure) => findings.add(Level::Wrong, "ready", &failure.to_string(), remedy),
+        Err(failure) => findings.add(FindingSeverity::Wrong, "ready", &failure.to_string(), remedy),
     }
 }
 
 /// A node that answers for the cluster, and where the REST of all nodes is.
-type Speaker = Option<(Client, Vec<Address>)>;
+type AnsweringNode = Option<(Client, Vec<NodeRestAddress>)>;
 
 /// The token is not taken.
-fn refused(findings: &mut Findings, seen: &Seen) -> Result<Speaker, Failure> {
+fn refused(findings: &mut DoctorFindings, seen: &RawResponse) -> Result<AnsweringNode, CommandError> {
     let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
     let (found, remedy) = match (problem.code.as_deref(), problem.detail) {
         (Some("token-expired"), Some(detail)) => {
@@ -154,28 +164,28 @@ fn refused(findings: &mut Findings, seen: &Seen) -> Result<Speaker, Failure> {
         }
         _ => ("the node refuses it".to_owned(), "give --token-file the `admin.token` of this node's data directory"),
     };
-    findings.add(Level::Wrong, "token", &found, remedy)?;
+    findings.add(FindingSeverity::Wrong, "token", &found, remedy)?;
     Ok(None)
 }
 
 /// The node knows of no active one. Another may, and otherwise the token and the nodes are looked at by the copies of those that answer. Gateways
 /// have no sessions then.
-fn by_copy(findings: &mut Findings, client: &Client, given: &[String]) -> Result<Speaker, Failure> {
+fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Result<AnsweringNode, CommandError> {
     match client.look(ApiPath::new("nodes").query("consistency", "stale")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
         Ok(seen) if seen.status == StatusCode::OK => {
             findings.fine("token", "taken")?;
-            let Some(copy) = Copy::read(&seen) else { return Ok(None) };
+            let Some(copy) = StaleNodeList::read(&seen) else { return Ok(None) };
             match survey::speaker_beside(client, given, copy) {
-                Found::Speaker(speaker, seen) => {
+                NodeSearchOutcome::Speaker(speaker, seen) => {
                     let found =
                         format!("{} is cut off from the others, which work: {} says so", client.base(), speaker.base());
                     let remedy = "look at the network between them (UDP, the addresses of --peer)";
-                    findings.add(Level::Warning, "cluster", &found, remedy)?;
+                    findings.add(FindingSeverity::Warning, "cluster", &found, remedy)?;
                     let known = cluster::look(findings, &speaker, &seen.body)?;
                     Ok(Some((speaker, known)))
                 }
-                Found::Copies(copies) => {
+                NodeSearchOutcome::Copies(copies) => {
                     cluster::look_at_copies(findings, &copies)?;
                     Ok(None)
                 }
@@ -183,14 +193,14 @@ fn by_copy(findings: &mut Findings, client: &Client, given: &[String]) -> Result
         }
         _ => {
             let remedy = "run it again once the node is ready";
-            findings.add(Level::Warning, "token", "not looked at: the node answers 503", remedy)?;
+            findings.add(FindingSeverity::Warning, "token", "not looked at: the node answers 503", remedy)?;
             Ok(None)
         }
     }
 }
 
 /// Is the token taken?
-fn token(findings: &mut Findings, client: &Client, given: &[String]) -> Result<Speaker, Failure> {
+fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Result<AnsweringNode, CommandError> {
     match client.look(ApiPath::new("nodes")) {
         Ok(seen) if seen.status == StatusCode::UNAUTHORIZED => refused(findings, &seen),
         Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => by_copy(findings, client, given),
@@ -200,7 +210,12 @@ fn token(findings: &mut Findings, client: &Client, given: &[String]) -> Result<S
             Ok(Some((client.at(client.base())?, known)))
         }
         Err(failure) => {
-            findings.add(Level::Wrong, "token", &failure.to_string(), "run it again; then look at the node's log")?;
+            findings.add(
+                FindingSeverity::Wrong,
+                "token",
+                &failure.to_string(),
+                "run it again; then look at the node's log",
+            )?;
             Ok(None)
         }
     }

@@ -2,9 +2,9 @@
 
 /// Seconds since 1970, UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(pub(crate) i64);
+pub(crate) struct UnixSeconds(pub(crate) i64);
 
-impl Moment {
+impl UnixSeconds {
     /// By the clock here.
     pub(crate) fn here() -> Self {
         #[allow(clippy::disallowed_methods, reason = "this clock is compared with others, and decides nothing")]
@@ -39,24 +39,24 @@ impl Moment {
 }
 
 /// `Sat, 21 Nov 2026 14:29:38 GMT`.
-pub(crate) fn from_date_header(text: &str) -> Option<Moment> {
+pub(crate) fn from_date_header(text: &str) -> Option<UnixSeconds> {
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let words: Vec<&str> = text.split(' ').collect();
     let [_, day, month, year, time, "GMT"] = words[..] else { return None };
     let (month, _) = (1..).zip(MONTHS).find(|(_, name)| *name == month)?;
     let clock: Vec<i64> = time.split(':').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     let [hour, minute, second] = clock[..] else { return None };
-    Moment::of(year.parse().ok()?, month, day.parse().ok()?, hour, minute, second)
+    UnixSeconds::of(year.parse().ok()?, month, day.parse().ok()?, hour, minute, second)
 }
 
 /// `2026-11-21T14:29:38.123Z`.
-pub(super) fn from_rfc3339(text: &str) -> Option<Moment> {
+pub(super) fn from_rfc3339(text: &str) -> Option<UnixSeconds> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
     let number = |part: &str| part.parse::<i64>().ok();
     let date: Vec<i64> = date.split('-').map(number).collect::<Option<_>>()?;
     let time: Vec<i64> = time.split('.').next()?.split(':').map(number).collect::<Option<_>>()?;
     let ([year, month, day], [hour, minute, second]) = (&date[..], &time[..]) else { return None };
-    Moment::of(*year, *month, *day, *hour, *minute, *second)
+    UnixSeconds::of(*year, *month, *day, *hour, *minute, *second)
 }
 
 #[cfg(test)]
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn both_spellings_say_the_same() {
-        let moment = Some(Moment(1_795_271_378));
+        let moment = Some(UnixSeconds(1_795_271_378));
         assert_eq!(from_date_header("Sat, 21 Nov 2026 14:29:38 GMT"), moment);
         assert_eq!(from_rfc3339("2026-11-21T14:29:38.5Z"), moment);
-        assert_eq!(from_rfc3339("1970-01-01T00:00:00Z"), Some(Moment(0)));
-        assert_eq!(from_rfc3339("2000-02-29T00:00:00Z"), Some(Moment(951_782_400)));
+        assert_eq!(from_rfc3339("1970-01-01T00:00:00Z"), Some(UnixSeconds(0)));
+        assert_eq!(from_rfc3339("2000-02-29T00:00:00Z"), Some(UnixSeconds(951_782_400)));
     }
 
     #[test]

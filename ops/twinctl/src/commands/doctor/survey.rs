@@ -6,22 +6,22 @@ use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
-use super::finding::{Findings, Level};
-use crate::client::{Client, Seen};
-use crate::failure::Failure;
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::client::{Client, RawResponse};
+use crate::failure::CommandError;
 use crate::limits::NODES_MAX;
 
 /// A cluster, as one of its nodes has it that knows of no active one.
 #[derive(Debug, Deserialize)]
-pub(super) struct Copy {
-    pub(super) nodes: Vec<Known>,
+pub(super) struct StaleNodeList {
+    pub(super) nodes: Vec<StaleNodeEntry>,
     #[serde(skip)]
     pub(super) staleness_ms: Option<u64>,
 }
 
 /// A node in such a copy.
 #[derive(Debug, Deserialize)]
-pub(super) struct Known {
+pub(super) struct StaleNodeEntry {
     pub(super) name: String,
     pub(super) state: String,
     /// Missing: the node is of an earlier release.
@@ -29,8 +29,8 @@ pub(super) struct Known {
     http: Option<String>,
 }
 
-impl Copy {
-    pub(super) fn read(seen: &Seen) -> Option<Self> {
+impl StaleNodeList {
+    pub(super) fn read(seen: &RawResponse) -> Option<Self> {
         let copy: Self = serde_json::from_str(&seen.body).ok()?;
         Some(Self { staleness_ms: seen.staleness_ms, ..copy })
     }
@@ -38,7 +38,7 @@ impl Copy {
 
 /// The address of a node's REST, by the active node's list.
 #[derive(Debug)]
-pub(super) struct Address {
+pub(super) struct NodeRestAddress {
     pub(super) name: String,
     pub(super) http: String,
     /// A node of another cluster answers there.
@@ -46,11 +46,11 @@ pub(super) struct Address {
 }
 
 /// Outcome of the search for nodes.
-pub(super) enum Found {
+pub(super) enum NodeSearchOutcome {
     /// A node that answers for the cluster, and its list of the nodes.
-    Speaker(Client, Seen),
+    Speaker(Client, RawResponse),
     /// None: the copies of those that answer.
-    Copies(Vec<Copy>),
+    Copies(Vec<StaleNodeList>),
 }
 
 /// The first of several given nodes that answers for the cluster, or else the one whose answer comes nearest to that.
@@ -73,7 +73,7 @@ pub(super) fn first_speaker(client: &Client) -> Option<Client> {
 
 /// Looks for a node that answers for the cluster, where the current one of `client` does not: among the other addresses that were `given`, and among
 /// those in the copy of each that answers.
-pub(super) fn speaker_beside(client: &Client, given: &[String], copy: Copy) -> Found {
+pub(super) fn speaker_beside(client: &Client, given: &[String], copy: StaleNodeList) -> NodeSearchOutcome {
     let mut asked = BTreeSet::from([client.base().to_owned()]);
     let known = copy.nodes.iter().filter_map(|node| node.http.clone());
     let mut addresses: VecDeque<String> = given.iter().cloned().chain(known).collect();
@@ -84,18 +84,20 @@ pub(super) fn speaker_beside(client: &Client, given: &[String], copy: Copy) -> F
         }
         let Ok(node) = client.at(&base) else { continue };
         match node.look(ApiPath::new("nodes")) {
-            Ok(seen) if seen.status == StatusCode::OK => return Found::Speaker(node, seen),
+            Ok(seen) if seen.status == StatusCode::OK => return NodeSearchOutcome::Speaker(node, seen),
             Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => {}
             // It is not there, or is no node of this cluster.
             _ => continue,
         }
         let copy = node.look(ApiPath::new("nodes").query("consistency", "stale"));
-        if let Some(copy) = copy.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(Copy::read) {
+        if let Some(copy) =
+            copy.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(StaleNodeList::read)
+        {
             addresses.extend(copy.nodes.iter().filter_map(|node| node.http.clone()));
             copies.push(copy);
         }
     }
-    Found::Copies(copies)
+    NodeSearchOutcome::Copies(copies)
 }
 
 /// Does a process answer at this address?
@@ -107,11 +109,11 @@ pub(super) fn runs(client: &Client, base: &str) -> bool {
 /// Looks at the clocks of the other nodes, and whether they would answer: those that were given, and those that are `known`, which may not be reachable
 /// from here.
 pub(super) fn look_at_others(
-    findings: &mut Findings,
+    findings: &mut DoctorFindings,
     client: &Client,
     given: &[String],
-    known: Vec<Address>,
-) -> Result<(), Failure> {
+    known: Vec<NodeRestAddress>,
+) -> Result<(), CommandError> {
     let mut asked = BTreeSet::from([client.base().to_owned()]);
     let given = given.iter().map(|base| (base.clone(), true));
     for (base, is_given) in given.chain(known.into_iter().map(|node| (node.http, false))) {
@@ -123,7 +125,7 @@ pub(super) fn look_at_others(
             Ok(seen) => super::clock(findings, &format!("{base}: "), &seen)?,
             Err(failure) if is_given => {
                 let remedy = "the list of nodes says whether it is away, or only out of reach from here";
-                findings.add(Level::Warning, "reachable", &failure.to_string(), remedy)?;
+                findings.add(FindingSeverity::Warning, "reachable", &failure.to_string(), remedy)?;
                 continue;
             }
             Err(_) => continue,
@@ -134,7 +136,7 @@ pub(super) fn look_at_others(
         } else {
             let detail = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes()).detail.unwrap_or_default();
             let remedy = "requests to it fail until it hears the active node: look at the network between the two, and at its log";
-            findings.add(Level::Warning, "ready", &format!("{base}: {detail}"), remedy)?;
+            findings.add(FindingSeverity::Warning, "ready", &format!("{base}: {detail}"), remedy)?;
         }
     }
     Ok(())

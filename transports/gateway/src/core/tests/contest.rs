@@ -12,7 +12,7 @@ use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_faulty_disk::FaultyDisk;
 use twin_transports::frames::device::{AttachItem, RoamedTwin};
 
-use super::harness::{Bench, Taken};
+use super::harness::{Bench, TakenBatch};
 use crate::outbox::body::Body;
 use crate::outbox::format::Class;
 
@@ -62,7 +62,7 @@ impl Site {
         }
     }
 
-    fn take(&mut self, gateway: usize, taken: Taken) {
+    fn take(&mut self, gateway: usize, taken: TakenBatch) {
         let mut refused = Vec::new();
         let outbox = self.gateways[gateway].core.outbox;
         for (place, (message, body)) in (0..).zip(taken.messages.iter().zip(taken.bodies)) {

@@ -5,7 +5,7 @@ use twin_transports::credit::cost;
 use twin_transports::frames::session::FirstCredit;
 use twin_transports::limits::{CREDIT_WINDOW_BYTES_MAX, MESSAGE_CREDIT_BYTES};
 
-use super::harness::{Bench, NaiveNode, Taken};
+use super::harness::{Bench, NaiveNode, TakenBatch};
 use crate::core::SessionState;
 use crate::outbox::format::Class;
 
@@ -15,7 +15,7 @@ fn session(state: u64) -> SessionState {
 }
 
 /// As the stream's writer does.
-fn charge(bench: &mut Bench, class: Class, taken: &Taken) -> u64 {
+fn charge(bench: &mut Bench, class: Class, taken: &TakenBatch) -> u64 {
     let bodies: usize = taken.messages.iter().map(|message| message.body.as_ref().unwrap().len() + 40).sum();
     let cost = cost(bodies, taken.messages.len());
     bench.core.charged(class, taken.batch, cost);

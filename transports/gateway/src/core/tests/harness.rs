@@ -43,7 +43,7 @@ pub(super) struct Bench {
 }
 
 /// A batch that was taken.
-pub(super) struct Taken {
+pub(super) struct TakenBatch {
     pub(super) class: Class,
     pub(super) batch: u64,
     pub(super) messages: Vec<OutgoingMessage>,
@@ -189,12 +189,12 @@ impl Bench {
     }
 
     /// The next batch, with its bodies as they are on the wire, read.
-    pub(super) fn take(&mut self) -> Option<Taken> {
+    pub(super) fn take(&mut self) -> Option<TakenBatch> {
         self.take_of(Class::State)
     }
 
     /// Takes the next batch of `class`, with its bodies decoded from the wire format.
-    pub(super) fn take_of(&mut self, class: Class) -> Option<Taken> {
+    pub(super) fn take_of(&mut self, class: Class) -> Option<TakenBatch> {
         let OutgoingBatch { batch, mut messages } = self.core.take_batch(class, self.now)?;
         let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
         let db = self.core.db.clone().unwrap();
@@ -208,7 +208,7 @@ impl Bench {
         let bodies =
             messages.iter().map(|message| decode_body(class, message.body.as_ref().unwrap(), &dictionary).unwrap());
         let bodies = bodies.collect();
-        Some(Taken { class, batch, messages, bodies })
+        Some(TakenBatch { class, batch, messages, bodies })
     }
 
     /// Sends a batch of each class and brings back the answers; says whether there was any.
@@ -311,7 +311,7 @@ impl NaiveNode {
         Ok(last.next())
     }
 
-    pub(super) fn take(&mut self, batch: &Taken) -> Vec<(u32, Refusal)> {
+    pub(super) fn take(&mut self, batch: &TakenBatch) -> Vec<(u32, Refusal)> {
         let mut refused = Vec::new();
         for (place, (message, body)) in batch.messages.iter().zip(&batch.bodies).enumerate() {
             let body = body.clone();

@@ -9,11 +9,11 @@ use twin_cluster::Cluster;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
-use twin_core::view::{Audience, TwinView};
+use twin_core::view::{TwinView, ViewAudience};
 use utoipa::ToSchema;
 
 use super::item::{of_twin, parse};
-use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
+use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
 use super::result::BatchRefused;
 use crate::limits::{GET_LINE_BYTES_MAX, GET_VIEW_BYTES_MAX};
@@ -90,8 +90,8 @@ impl BatchOperation for BatchGet {
 
     fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem> {
         let (twin, _) = of_twin(parse(line)?, &["id"], "an item")?;
-        let command = TwinCommand::View { audience: Audience::BackOffice };
-        Ok(Some(ParsedItem { twin, command, remarks: ItemRemarks::default() }))
+        let command = TwinCommand::View { audience: ViewAudience::BackOffice };
+        Ok(Some(ParsedItem { twin, command, remarks: BatchItemRemarks::default() }))
     }
 
     fn settle(&self, answer: CommandAnswer) -> Result<FetchedTwin, HttpProblem> {
@@ -109,7 +109,7 @@ impl BatchOperation for BatchGet {
         &self,
         twin: &TwinId,
         FetchedTwin { view, last_activity }: &FetchedTwin,
-        _: &ItemRemarks,
+        _: &BatchItemRemarks,
         out: &mut Vec<u8>,
     ) -> Result<(), HttpProblem> {
         let is_connected = |gateway: &_| self.cluster.is_connected_through(gateway, twin);

@@ -17,7 +17,7 @@ use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
 use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
-use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
+use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
 use super::result::ChangedVersions;
 use super::take_over::CredentialImportAudit;
@@ -160,7 +160,7 @@ impl BatchOperation for BatchImport {
         &self,
         twin: &TwinId,
         outcome: &ChangedVersions,
-        remarks: &ItemRemarks,
+        remarks: &BatchItemRemarks,
         out: &mut Vec<u8>,
     ) -> Result<(), HttpProblem> {
         outcome.write(twin, remarks, out)
@@ -221,7 +221,7 @@ fn read(
     };
     let registers = credentials.is_some();
     let command = put(given, credentials.map(Box::new)).map_err(|problem| bad(&twin, problem))?;
-    let remarks = ItemRemarks { ignored, locked_out: locked_out.map(Into::into), registers };
+    let remarks = BatchItemRemarks { ignored, locked_out: locked_out.map(Into::into), registers };
     Ok(Some(ParsedItem { twin, command: once(command, key), remarks }))
 }
 

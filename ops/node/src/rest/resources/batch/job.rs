@@ -14,7 +14,7 @@ use crate::rest::request::problem::HttpProblem;
 pub(super) struct ParsedItem {
     pub(super) twin: TwinId,
     pub(super) command: TwinCommand,
-    pub(super) remarks: ItemRemarks,
+    pub(super) remarks: BatchItemRemarks,
 }
 
 impl ParsedItem {
@@ -26,7 +26,7 @@ impl ParsedItem {
 
 /// Remarks added to the result of an item that was carried out.
 #[derive(Debug, Default)]
-pub(super) struct ItemRemarks {
+pub(super) struct BatchItemRemarks {
     /// Members that are not taken over. Each is named once in an answer.
     pub(super) ignored: Vec<&'static str>,
     /// Why the device cannot sign in, where it could elsewhere.
@@ -84,7 +84,7 @@ pub(super) trait BatchOperation: Send + Sized + 'static {
         &self,
         twin: &TwinId,
         outcome: &Self::Outcome,
-        remarks: &ItemRemarks,
+        remarks: &BatchItemRemarks,
         out: &mut Vec<u8>,
     ) -> Result<(), HttpProblem>;
 }

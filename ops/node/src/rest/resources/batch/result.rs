@@ -6,7 +6,7 @@ use twin_core::ids::TwinId;
 use twin_core::once::IdempotentOutcome;
 use utoipa::ToSchema;
 
-use super::job::{BatchOperation, ItemRemarks};
+use super::job::{BatchItemRemarks, BatchOperation};
 use super::window::{FinishedLine, ResultSubject};
 use crate::rest::request::problem::{HttpProblem, ItemProblem};
 
@@ -79,7 +79,12 @@ impl ChangedVersions {
         }
     }
 
-    pub(super) fn write(&self, twin: &TwinId, remarks: &ItemRemarks, out: &mut Vec<u8>) -> Result<(), HttpProblem> {
+    pub(super) fn write(
+        &self,
+        twin: &TwinId,
+        remarks: &BatchItemRemarks,
+        out: &mut Vec<u8>,
+    ) -> Result<(), HttpProblem> {
         let Self { created, version, desired_version, ref etag, replayed } = *self;
         let status = if created { 201 } else { 200 };
         let (ignored, locked_out) = (&remarks.ignored[..], remarks.locked_out.as_deref());

@@ -37,7 +37,7 @@ use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::forward::{CellAnswer, CellFailure, CellRequest, ask_cell_once};
 
 /// The lines of a round, each with the cell that carries it out. The cell of a refused line means nothing.
-type RoundLines = Vec<(CellId, QueuedLine)>;
+type BatchLinesByCell = Vec<(CellId, QueuedLine)>;
 
 /// A cell's answer to its part, as it arrives.
 struct CellBatchResponse {
@@ -96,7 +96,7 @@ impl MultiCellBatch {
         }
     }
 
-    async fn carry_out(&mut self, round: RoundLines) -> Result<(), ClientReadTimeout> {
+    async fn carry_out(&mut self, round: BatchLinesByCell) -> Result<(), ClientReadTimeout> {
         let mut bodies: BTreeMap<CellId, Vec<u8>> = BTreeMap::new();
         for (cell, queued) in &round {
             if let Ok(item) = &queued.item {
@@ -222,7 +222,7 @@ impl MultiCellBatch {
 }
 
 /// Takes lines off the front, up to the first one whose twin is in another cell's part already. Blocks.
-fn next_round(cluster: &Cluster, waiting: &mut VecDeque<QueuedLine>) -> RoundLines {
+fn next_round(cluster: &Cluster, waiting: &mut VecDeque<QueuedLine>) -> BatchLinesByCell {
     let (mut round, mut cells) = (Vec::new(), HashMap::new());
     while let Some(mut queued) = waiting.pop_front() {
         let mut cell = FIRST_CELL;

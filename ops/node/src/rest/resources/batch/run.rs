@@ -16,7 +16,7 @@ use twin_core::command::CommandAnswer;
 use twin_core::grain::ReplyHandle;
 use twin_core::refusal::Refusal;
 use twin_storage::StorageBudgets;
-use twin_transports::server::Submission;
+use twin_transports::server::SubmittedMessage;
 
 use super::answers::{BatchAnswerQueue, BatchItemAnswer, ItemChunk};
 use super::feed::BodyFeedEvent;
@@ -302,7 +302,7 @@ impl<J: BatchOperation> BatchRun<J> {
         let submissions = given.into_iter().zip(0..).map(|(ReadyItem { item, read, line_bytes }, index)| {
             self.window.given(item);
             let ParsedItem { twin, command, .. } = read;
-            Submission {
+            SubmittedMessage {
                 twin,
                 command,
                 bytes: REQUEST_BYTES + line_bytes,

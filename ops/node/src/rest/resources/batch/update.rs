@@ -13,7 +13,7 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::item::{bad, key_of, of_twin, parse};
-use super::job::{BadItem, BatchOperation, ItemRemarks, ParsedItem};
+use super::job::{BadItem, BatchItemRemarks, BatchOperation, ParsedItem};
 use super::open::open;
 use super::result::{BatchDone, BatchRefused, ChangedVersions};
 use crate::limits::BATCH_LINE_BYTES_MAX;
@@ -98,7 +98,7 @@ impl BatchOperation for BatchUpdate {
         &self,
         twin: &TwinId,
         outcome: &ChangedVersions,
-        remarks: &ItemRemarks,
+        remarks: &BatchItemRemarks,
         out: &mut Vec<u8>,
     ) -> Result<(), HttpProblem> {
         outcome.write(twin, remarks, out)
@@ -124,7 +124,7 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
         })
     };
     let (tags, desired) = (change("tags"), change("desired"));
-    let remarks = ItemRemarks { ignored, ..ItemRemarks::default() };
+    let remarks = BatchItemRemarks { ignored, ..BatchItemRemarks::default() };
     Ok(ParsedItem { twin, command: once(TwinCommand::SteerBriefly { tags, desired, precondition }, key), remarks })
 }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use prometheus_client::metrics::gauge::Gauge;
 use twin_core::ids::TwinId;
 
-use super::job::ItemRemarks;
+use super::job::BatchItemRemarks;
 use crate::limits::{BATCH_ITEM_BYTES, BATCH_WINDOW_BYTES_MAX, BATCH_WINDOW_ITEMS_MAX};
 use crate::rest::request::problem::HttpProblem;
 
@@ -45,7 +45,7 @@ enum LineState<T> {
 struct PendingLine<T> {
     line: u64,
     named: ResultSubject,
-    remarks: ItemRemarks,
+    remarks: BatchItemRemarks,
     bytes: usize,
     state: LineState<T>,
 }
@@ -55,7 +55,7 @@ struct PendingLine<T> {
 pub(super) struct FinishedLine<T> {
     pub(super) line: u64,
     pub(super) named: ResultSubject,
-    pub(super) remarks: ItemRemarks,
+    pub(super) remarks: BatchItemRemarks,
     pub(super) outcome: Result<T, HttpProblem>,
 }
 
@@ -91,7 +91,7 @@ impl<T> BatchWindow<T> {
     }
 
     /// Attaches remarks for the item's result.
-    pub(super) fn remark(&mut self, item: u64, remarks: ItemRemarks) {
+    pub(super) fn remark(&mut self, item: u64, remarks: BatchItemRemarks) {
         if let Some(slot) = self.slot(item) {
             slot.remarks = remarks;
         }
@@ -123,7 +123,7 @@ impl<T> BatchWindow<T> {
     fn add(&mut self, line: u64, named: ResultSubject, bytes: usize, state: LineState<T>) -> u64 {
         let bytes = bytes + BATCH_ITEM_BYTES;
         self.bytes += bytes;
-        self.slots.push_back(PendingLine { line, named, remarks: ItemRemarks::default(), bytes, state });
+        self.slots.push_back(PendingLine { line, named, remarks: BatchItemRemarks::default(), bytes, state });
         self.in_flight.inc();
         self.first + (self.slots.len() - 1) as u64
     }

@@ -1,7 +1,7 @@
 //! The body that begins a change.
 
 use twin_cluster::limits::CHANGE_SETTLE_DEFAULT;
-use twin_cluster::{ChangePlan, ChangeTargets, RolloutWave, Rule};
+use twin_cluster::{ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::path::Path;
 use twin_core::time_text::parse_time;
@@ -165,7 +165,7 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
             })?
         }
     };
-    let rule = Rule { next_applied, halt_rejected, at_least, settle_ms };
+    let rule = WaveAdvanceRule { next_applied, halt_rejected, at_least, settle_ms };
     Ok((id, ChangePlan { targets, tags, desired, start_at, waves, rule, method, job: None }))
 }
 
@@ -299,7 +299,8 @@ mod tests {
             read.waves,
             [RolloutWave::Sites(vec![store]), RolloutWave::Percent(1250), RolloutWave::Percent(10_000)]
         );
-        let rule = Rule { next_applied: Some(9800), halt_rejected: Some(200), at_least: 50, settle_ms: 1_800_000 };
+        let rule =
+            WaveAdvanceRule { next_applied: Some(9800), halt_rejected: Some(200), at_least: 50, settle_ms: 1_800_000 };
         assert_eq!((read.rule, read.start_at.is_some()), (rule, true));
     }
 

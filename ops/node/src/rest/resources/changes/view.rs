@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 use twin_cluster::{
-    ChangeCounts, ChangeSample, ChangeState, ChangeTargets, ChangeView, PauseReason, RolloutWave, Share, Tally,
+    ChangeCounts, ChangeSample, ChangeState, ChangeTargets, ChangeTwinCounts, ChangeView, PauseReason, RolloutWave,
+    SiteChangeShare,
 };
 use twin_core::ids::SiteId;
 use twin_core::time_text::rfc3339;
@@ -221,8 +222,8 @@ pub(crate) struct LateTwinBody {
 
 impl TallyBody {
     /// `calls`: the change calls a method.
-    fn new(tally: &Tally, calls: bool) -> Self {
-        let Tally { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
+    fn new(tally: &ChangeTwinCounts, calls: bool) -> Self {
+        let ChangeTwinCounts { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
         let (failed, unknown) = (calls.then_some(tally.failed), calls.then_some(tally.unknown));
         Self { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown }
     }
@@ -293,7 +294,7 @@ impl ChangeBody {
             reason: late.reason.clone(),
         });
         let calls = self.method.is_some();
-        let site = |(site, share, tally): &(SiteId, Share, Tally)| SiteBody {
+        let site = |(site, share, tally): &(SiteId, SiteChangeShare, ChangeTwinCounts)| SiteBody {
             site: site.to_string(),
             wave: share.wave + 1,
             twins: share.twins,
