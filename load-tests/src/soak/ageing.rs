@@ -2,16 +2,18 @@
 //!
 //! Seeded twins lie in the state file as closely as they can. Changes take them apart, and each checkpoint needs the room of what it replaces once more:
 //! the file, which grows by doubling, reaches its size only once most twins were changed. So does the page cache, once most were read.
+//! Each change also lengthens its twin's history, until that is full.
 
 use anyhow::{Context as _, ensure};
 use http::Method;
+use twin_core::limits::HISTORY_ENTRIES_MAX;
 
 use crate::ndjson::batch;
 use crate::rest::NodeRestClient;
 use crate::seeded::seeded_id;
 
-/// Number of times that each twin is changed.
-const ROUNDS: u64 = 2;
+/// Number of times that each twin is changed: until its history is full, and twice more.
+const ROUNDS: usize = HISTORY_ENTRIES_MAX + 2;
 /// Items of a batch.
 const ITEMS: u64 = 5_000;
 
