@@ -151,9 +151,8 @@ fn a_released_cluster_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateway
         three.any().request("POST", "nodes/n1/prefer", None);
         three.any().request("POST", "cells", Some(json!({"name": "berlin"})))
     };
-    let names_release = |problem: &Value| problem["detail"].as_str().is_some_and(|detail| detail.contains("upgrade"));
-    let (status, problem) = until("the cell is refused", add, |(_, problem)| names_release(problem));
-    assert!(status == 400 && problem["detail"].as_str().unwrap().contains("node n3"), "{problem}");
+    let names_old_node = |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 has a release");
+    assert_eq!(until("the cell is refused", add, names_old_node).0, 400);
     restart_as(&mut three, 0, &released.join("twind"));
     goes_on(&three);
 
