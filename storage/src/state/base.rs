@@ -1,8 +1,7 @@
 //! The file as of one checkpoint.
 
 use std::borrow::Cow;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use redb::{AccessGuard, Database, ReadOnlyTable, ReadableDatabase, ReadableTableMetadata};
@@ -30,8 +29,8 @@ pub(crate) struct CheckpointView {
     groups: ReadOnlyTable<u32, &'static [u8]>,
     seal: Option<Arc<ValueCipher>>,
     failure: FailureFlag,
-    /// Whether a read of the view has failed.
-    is_broken: AtomicBool,
+    /// The cause of the first read that failed: later reads give it again, and leave the file alone.
+    first_error: OnceLock<String>,
 }
 
 impl CheckpointView {
@@ -44,21 +43,18 @@ impl CheckpointView {
         let opened: Result<Vec<ReadOnlyRowTable>, redb::TableError> =
             Family::ALL.into_iter().map(|family| read.open_table(rows(family))).collect();
         let Ok(families) = opened?.try_into() else { unreachable!("as many tables as families") };
-        Ok(Self { families, groups: read.open_table(GROUPS)?, seal, failure, is_broken: AtomicBool::new(false) })
+        Ok(Self { families, groups: read.open_table(GROUPS)?, seal, failure, first_error: OnceLock::new() })
     }
 
     /// Reads the file: what redb says of it, or panics with, ends the storage.
     fn read<T>(&self, work: impl FnOnce() -> Result<T, redb::StorageError>) -> Result<T, redb::StorageError> {
-        if self.is_broken.load(Ordering::Relaxed) {
-            return Err(redb::StorageError::Corrupted(
-                "it could not be read before, and is not read any more".to_owned(),
-            ));
+        if let Some(cause) = self.first_error.get() {
+            return Err(redb::StorageError::Corrupted(cause.clone()));
         }
         guarded(work).map_err(|error: redb::StorageError| {
-            self.is_broken.store(true, Ordering::Relaxed);
             let error = redb::Error::from(error);
             let failure = self.failure.set_error(DataFileKind::State, &error);
-            redb::StorageError::Corrupted(failure.cause)
+            redb::StorageError::Corrupted(self.first_error.get_or_init(|| failure.cause).clone())
         })
     }
 
