@@ -378,6 +378,8 @@ impl GatewayCore {
             twin.queued = [false; LANES];
             twin.attach_queued = false;
             twin.desired.confirming = false;
+            // A pause was that node's wish: the next one may have room.
+            twin.not_before = [Duration::ZERO; LANES];
             twin.stays.disconnected();
             for lane in &mut twin.lanes {
                 lane.rewind(0);

@@ -12,6 +12,7 @@ mod eager;
 mod flash;
 mod harness;
 mod history;
+mod pauses;
 mod power;
 mod promises;
 mod told;

@@ -1,0 +1,25 @@
+//! Pauses that a node asks for.
+
+use twin_core::refusal::Refusal;
+
+use super::harness::{Bench, NaiveNode};
+
+#[test]
+fn a_pause_holds_for_its_session_and_not_for_the_next_node() {
+    let mut bench = Bench::new(16 << 20, true);
+    let mut node = NaiveNode::refusing(|_, _| Some(Refusal::Busy { what: "disk".into(), retry_after_ms: 2_000 }));
+    bench.report("d1", "v", 1).unwrap();
+    bench.commit();
+    bench.connect();
+    bench.attach(&mut node);
+    assert!(bench.exchange(&mut node));
+    node.refuse = None;
+    assert!(!bench.exchange(&mut node), "the report waits");
+
+    // No time passes.
+    bench.core.disconnected();
+    bench.connect();
+    bench.attach(&mut node);
+    assert!(bench.exchange(&mut node), "the next node gets it at once");
+    assert_eq!(bench.core.messages(), 0);
+}
