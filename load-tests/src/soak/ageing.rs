@@ -22,7 +22,10 @@ pub(super) async fn age(rest: NodeRestClient, http: std::net::SocketAddr, regist
     for round in 0..ROUNDS {
         for begin in (0..registered).step_by(ITEMS as usize) {
             let twins = begin..registered.min(begin + ITEMS);
-            let line = |twin| format!("{{\"id\":\"{}\",\"desired\":{{\"price\":{round}}}}}", seeded_id(twin));
+            // Changes of the sizes that come later: most set a price of three digits, and some a page as well.
+            let page = if round % 4 == 0 { format!(",\"page\":{}", round / 4 % 4) } else { String::new() };
+            let desired = format!("{{\"price\":{}{page}}}", 500 + round);
+            let line = |twin| format!("{{\"id\":\"{}\",\"desired\":{desired}}}", seeded_id(twin));
             let wanted = twins.end - twins.start;
             let done = batch(http, rest.token(), "/api/v1/twins:batchUpdate", twins.map(line)).await;
             let done = done.context("changing all twins")?;

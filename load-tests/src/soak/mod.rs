@@ -8,7 +8,7 @@
 //! - [`batches`]: changes up, twins and exports down, over twins that are used now and then: grains activate and passivate.
 //!
 //! First [`ageing`] brings the node's files to how they stay. A [`spell`] is a node and all of them for a while: a short one with more reports than it takes says what half of its capacity is, the
-//! long one is judged. [`samples`] looks at the node each second, [`trend`] judges what it saw, [`report`] shows it. **Invariant:** the
+//! long one is judged. [`samples`] looks at the node each second and [`used_space`] into its state file now and then, [`trend`] judges what it saw, [`report`] shows it. **Invariant:** the
 //! node that is judged was started for it: what finding out its capacity left in its memory could hide a leak.
 
 mod ageing;
@@ -23,5 +23,6 @@ mod scene;
 mod spell;
 mod stores;
 mod trend;
+mod used_space;
 
 pub(crate) use run::run;

@@ -106,9 +106,13 @@ fn judged(bench: &mut BenchmarkContext, samples: &ResourceSamples) {
             highest / by
         )
     };
-    for what in
-        [SampledQuantity::Resident, SampledQuantity::Anonymous, SampledQuantity::StateFile, SampledQuantity::LogFile]
-    {
+    for what in [
+        SampledQuantity::Resident,
+        SampledQuantity::Anonymous,
+        SampledQuantity::StateFile,
+        SampledQuantity::StateTables,
+        SampledQuantity::LogFile,
+    ] {
         let trend = samples.trend(what);
         let off = trend.map(|trend| trend.off_share() * 100.0);
         let figure = MeasuredFigure::new("soak", format!("{}, off by", what.name()), "%", off.into_iter().collect());
@@ -217,12 +221,13 @@ fn plots(samples: &ResourceSamples) -> [Plot; 2] {
     [
         Plot {
             file: "soak-memory",
-            title: "A node at half of its capacity, clients coming and going".into(),
+            title: "A node under steady load, clients coming and going".into(),
             x: PlotAxis::linear("minutes"),
             y: PlotAxis::linear("MB"),
             series: vec![
                 series("resident", SampledQuantity::Resident, MB),
                 series("state file", SampledQuantity::StateFile, MB),
+                series("its tables", SampledQuantity::StateTables, MB),
                 series("log file", SampledQuantity::LogFile, MB),
             ],
         },

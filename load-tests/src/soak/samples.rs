@@ -8,8 +8,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::trend::CurveTrend;
+use super::used_space::table_bytes;
 use crate::measure::procfs::{anonymous_bytes, open_files, resident_bytes};
 use crate::rest::{MetricsSnapshot, NodeRestClient};
+
+/// Interval at which the state file's tables are measured; the looks in between repeat the last value.
+const TABLES_INTERVAL: Duration = Duration::from_secs(180);
 
 /// The sampled quantities, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +21,7 @@ pub(super) enum SampledQuantity {
     Resident,
     Anonymous,
     StateFile,
+    StateTables,
     LogFile,
     Directory,
     OpenFiles,
@@ -30,10 +35,11 @@ pub(super) enum SampledQuantity {
 }
 
 impl SampledQuantity {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Resident,
         Self::Anonymous,
         Self::StateFile,
+        Self::StateTables,
         Self::LogFile,
         Self::Directory,
         Self::OpenFiles,
@@ -52,6 +58,7 @@ impl SampledQuantity {
             Self::Resident => "resident bytes",
             Self::Anonymous => "anonymous resident bytes",
             Self::StateFile => "state file bytes",
+            Self::StateTables => "state table bytes",
             Self::LogFile => "log file bytes",
             Self::Directory => "data directory bytes",
             Self::OpenFiles => "open files",
@@ -109,12 +116,13 @@ impl ResourceSamples {
 }
 
 /// Samples a node; a process that is gone yields no numbers.
-fn look(pid: u32, data_dir: &Path, metrics: &MetricsSnapshot) -> [f64; SampledQuantity::ALL.len()] {
+fn look(pid: u32, data_dir: &Path, metrics: &MetricsSnapshot, tables: u64) -> [f64; SampledQuantity::ALL.len()] {
     let size = |name: &str| std::fs::metadata(data_dir.join(name)).map_or(0.0, |file| file.len() as f64);
     SampledQuantity::ALL.map(|what| match what {
         SampledQuantity::Resident => resident_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
         SampledQuantity::Anonymous => anonymous_bytes(pid).map_or(f64::NAN, |bytes| bytes as f64),
         SampledQuantity::StateFile => size("state.redb"),
+        SampledQuantity::StateTables => tables as f64,
         SampledQuantity::LogFile => size("log.journal"),
         SampledQuantity::Directory => bytes_below(data_dir) as f64,
         SampledQuantity::OpenFiles => open_files(pid).map_or(f64::NAN, |open| open as f64),
@@ -143,21 +151,26 @@ pub(crate) fn bytes_below(dir: &Path) -> u64 {
 pub(super) struct ResourceSampler {
     samples: Arc<Mutex<ResourceSamples>>,
     over: tokio::sync::watch::Sender<bool>,
-    thread: JoinHandle<()>,
+    thread: JoinHandle<anyhow::Result<()>>,
 }
 
 impl ResourceSampler {
-    pub(super) fn begin(pid: u32, data_dir: PathBuf, rest: NodeRestClient, interval: Duration) -> Self {
+    pub(super) fn begin(pid: u32, data_dir: PathBuf, rest: NodeRestClient, interval: Duration) -> anyhow::Result<Self> {
+        let mut tables = table_bytes(pid, &data_dir)?;
         let samples = Arc::<Mutex<ResourceSamples>>::default();
         let (over, ended) = tokio::sync::watch::channel(false);
         let found = Arc::clone(&samples);
         let thread = std::thread::spawn(move || {
             let begun = Instant::now();
             let mut next = begun;
+            let mut tables_at = begun;
             while !*ended.borrow() {
+                if tables_at.elapsed() >= TABLES_INTERVAL {
+                    (tables, tables_at) = (table_bytes(pid, &data_dir)?, Instant::now());
+                }
                 // A node that is busy may answer late; one look less then.
                 if let Ok(metrics) = rest.metrics() {
-                    let values = look(pid, &data_dir, &metrics);
+                    let values = look(pid, &data_dir, &metrics, tables);
                     if values.iter().all(|value| value.is_finite()) {
                         found.lock().0.push(ResourceSample { at_s: begun.elapsed().as_secs_f64(), values });
                     }
@@ -165,8 +178,9 @@ impl ResourceSampler {
                 next = (next + interval).max(Instant::now());
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
             }
+            Ok(())
         });
-        Self { samples, over, thread }
+        Ok(Self { samples, over, thread })
     }
 
     /// The latest sampled value of a quantity.
@@ -174,9 +188,14 @@ impl ResourceSampler {
         self.samples.lock().last(what)
     }
 
+    /// Whether it has ended by itself; [`Self::end`] says why.
+    pub(super) fn has_failed(&self) -> bool {
+        self.thread.is_finished()
+    }
+
     pub(super) fn end(self) -> anyhow::Result<ResourceSamples> {
         let _ = self.over.send(true);
-        self.thread.join().map_err(|_| anyhow::anyhow!("whoever looked at the node panicked"))?;
+        self.thread.join().map_err(|_| anyhow::anyhow!("whoever looked at the node panicked"))??;
         Ok(std::mem::take(&mut *self.samples.lock()))
     }
 }

@@ -79,7 +79,7 @@ impl SoakPeriod {
         let (end, over) = watch::channel(false);
         let scene = Arc::new(scene(args, &spec, &rest, dir, documents, over));
         let interval = Duration::from_secs_f64((lasting.as_secs_f64() / LOOKS_MIN).min(1.0));
-        let looking = ResourceSampler::begin(node.pid(), spec.data_dir.clone(), rest.clone(), interval);
+        let looking = ResourceSampler::begin(node.pid(), spec.data_dir.clone(), rest.clone(), interval)?;
         let before = rest.metrics()?;
         let watch = CpuTimeMeter::begin(&[node.pid()])?;
         let mut tasks = JoinSet::new();
@@ -152,7 +152,7 @@ fn scene(
     }
 }
 
-/// Waits until the time is up, with a bar; an error if clients end before.
+/// Waits until the time is up or the sampler has failed, with a bar; an error if clients end before.
 fn wait(
     scene: &SoakContext,
     looking: &ResourceSampler,
@@ -165,7 +165,7 @@ fn wait(
     }
     let begun = Instant::now();
     let mut told = 0;
-    while begun.elapsed() < lasting {
+    while begun.elapsed() < lasting && !looking.has_failed() {
         std::thread::sleep(Duration::from_millis(200).min(lasting.saturating_sub(begun.elapsed())));
         if let Some(ended) = tasks.try_join_next() {
             ended??;

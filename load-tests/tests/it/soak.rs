@@ -54,7 +54,13 @@ fn clients_of_every_kind_come_and_go_and_leave_nothing_behind() {
     let (_, table, report, plots) = runs.find(is_whole).expect("each of them happened within five minutes");
     assert_eq!(figure(&report, "unexpected answers")["reached"], true, "{table}");
     assert_eq!(figure(&report, "sessions, connections and observers left behind")["reached"], true, "{table}");
-    assert!(report["curves"].as_array().unwrap().iter().any(|curve| curve["of"] == "resident bytes"), "{report}");
+    let last = |of: &str| {
+        let curve = report["curves"].as_array().unwrap().iter().find(|curve| curve["of"] == of).unwrap();
+        curve["points"].as_array().unwrap().last().unwrap()[1].as_f64().unwrap()
+    };
+    assert!(last("resident bytes") > 0.0, "{report}");
+    // A thousand twins of 300 bytes at least.
+    assert!((300_000.0..last("state file bytes")).contains(&last("state table bytes")), "{report}");
     assert_eq!(plots, ["soak-clients.svg", "soak-memory.svg"]);
 }
 
