@@ -118,6 +118,8 @@ pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A node gives the lead away for trouble of its own at most once in this time: where all are in trouble, gateways would only connect anew.
 pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long an election counts as recent: long enough to show a series, and short enough to show soon that a remedy worked.
+pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_secs(5 * 60);
 /// A disk is slow if the log's usual round takes so long on it: a hundred times what flash needs, and several times what a busy hard disk does.
 pub const SLOW_ROUND_MIN: Duration = Duration::from_millis(50);
 /// A disk is slow only if its round also takes this many times what another node's does. Nodes that share a machine or a storage are slow

@@ -2,6 +2,7 @@
 
 mod copy;
 mod drain;
+mod elections;
 pub mod role;
 mod route;
 

@@ -41,12 +41,14 @@ impl fmt::Display for NodeRole {
     }
 }
 
-/// Keeps `role` up to date until stopped. `serves`: this node leads, and has not lost its quorum.
+/// Keeps `role` up to date until stopped. `serves`: this node leads, and has not lost its quorum. `has_leader` is called with each term that has
+/// a leader, at least once.
 pub(crate) async fn watch_role(
     raft: Raft,
     nodes: Arc<dyn MemberLookup>,
     mut serves: watch::Receiver<bool>,
     role: watch::Sender<NodeRole>,
+    has_leader: impl Fn(u64),
     stop: CancellationToken,
 ) {
     let mut metrics = raft.server_metrics();
@@ -56,6 +58,9 @@ pub(crate) async fn watch_role(
         let is_active = *serves.borrow_and_update();
         let now = {
             let metrics = metrics.borrow_watched();
+            if metrics.current_leader.is_some() {
+                has_leader(metrics.vote.leader_id.term);
+            }
             let term = Some(metrics.vote.leader_id.term);
             match metrics.current_leader {
                 _ if is_active => {

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use twin_consensus::peers::{ByteStream, ClusterMember, DeviceConnectionInfo, GroupPeers, MemberLookup};
@@ -13,11 +14,13 @@ use twin_transports::link;
 
 use super::copy::ReplicaStaleness;
 use super::drain::DrainDeadline;
+use super::elections::RecentElections;
 use super::role::{NodeRole, watch_role};
 
 /// The leader of a cell, and the way to it and to the others.
 pub(crate) struct LeaderRoute {
     role: watch::Sender<NodeRole>,
+    elections: Arc<Mutex<RecentElections>>,
     pub(super) peers: Option<GroupPeers>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) copy_age: ReplicaStaleness,
@@ -38,7 +41,7 @@ impl LeaderRoute {
 
     fn with_drain(peers: Option<GroupPeers>, clock: Arc<dyn Clock>, drain: Arc<DrainDeadline>) -> Arc<Self> {
         let role = watch::Sender::new(NodeRole::Standby { active: None });
-        Arc::new(Self { role, peers, clock, copy_age: ReplicaStaleness::default(), drain })
+        Arc::new(Self { role, elections: Arc::default(), peers, clock, copy_age: ReplicaStaleness::default(), drain })
     }
 
     /// Keeps the role up to date until stopped. `serves`: this node leads, and has not lost its quorum.
@@ -49,7 +52,14 @@ impl LeaderRoute {
         serves: watch::Receiver<bool>,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
-        watch_role(raft, nodes, serves, self.role.clone(), stop)
+        let (elections, clock) = (Arc::clone(&self.elections), Arc::clone(&self.clock));
+        let has_leader = move |term| elections.lock().note_leader(term, clock.monotonic());
+        watch_role(raft, nodes, serves, self.role.clone(), has_leader, stop)
+    }
+
+    /// Counts the cell's elections that this node saw in the last [`crate::limits::ELECTIONS_COUNTED_FOR`].
+    pub(crate) fn recent_elections(&self) -> u64 {
+        self.elections.lock().count(self.clock.monotonic())
     }
 
     /// This node's current role in the cluster.

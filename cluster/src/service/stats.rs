@@ -37,6 +37,8 @@ pub struct ClusterStats {
     pub method_calls: u64,
     /// Bytes of events that are kept for observers, as the leader knows them.
     pub kept_event_bytes: u64,
+    /// Leaders that this node saw elected in the last five minutes, planned handovers included.
+    pub recent_elections: u64,
 }
 
 impl Cluster {
@@ -60,6 +62,7 @@ impl Cluster {
             sessions: self.inner.sessions.count() as u64,
             method_calls: read(&counters.method_calls),
             kept_event_bytes: self.inner.cell.kept_event_bytes(),
+            recent_elections: self.inner.route.recent_elections(),
         }
     }
 }

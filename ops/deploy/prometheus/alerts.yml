@@ -28,6 +28,14 @@ groups:
         annotations:
           summary: "Writes stop with the loss of one more node of the cluster that {{ $labels.instance }} leads"
           description: "`twinctl node ls` says which node is away or lags. Start it again, or replace it."
+      - alert: TwinmeshKeepsElecting
+        expr: twinmesh_recent_elections > 5
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "Node {{ $labels.instance }} saw {{ $value }} leaders elected in five minutes"
+          description: "Gateways connect anew each time. Heartbeats come late: look at the nodes' CPU and disks, and at the network between them."
       - alert: TwinmeshRestarts
         expr: resets(twinmesh_uptime_seconds[30m]) >= 3
         labels:

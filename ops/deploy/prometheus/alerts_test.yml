@@ -16,6 +16,8 @@ tests:
         values: '0x480'
       - series: 'twinmesh_losses_survived{job="twinmesh", instance="bad"}'
         values: '0x480'
+      - series: 'twinmesh_recent_elections{job="twinmesh", instance="bad"}'
+        values: '6x480'
       - series: 'twinmesh_nodes{job="twinmesh", instance="bad"}'
         values: '3x480'
       - series: 'twinmesh_uptime_seconds{job="twinmesh", instance="bad"}'
@@ -83,6 +85,8 @@ tests:
         values: '1x480'
       - series: 'twinmesh_losses_survived{job="twinmesh", instance="well"}'
         values: '1x480'
+      - series: 'twinmesh_recent_elections{job="twinmesh", instance="well"}'
+        values: '5x480'
       - series: 'twinmesh_nodes{job="twinmesh", instance="well"}'
         values: '3x480'
       - series: 'twinmesh_uptime_seconds{job="twinmesh", instance="well"}'
@@ -153,6 +157,8 @@ tests:
           - labels: '{instance="bad", alertname="TwinmeshNodeNotReady"}'
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshSurvivesNoFurtherLoss"}'
+            value: 1
+          - labels: '{instance="bad", alertname="TwinmeshKeepsElecting"}'
             value: 1
           - labels: '{instance="bad", alertname="TwinmeshRestarts"}'
             value: 1

@@ -89,6 +89,8 @@ pub(crate) const FLAP_CONNECTED_S_MAX: i64 = 60;
 pub(crate) const FLAP_UPTIME_MS_MIN: u64 = 10 * 60 * 1000;
 /// Sessions an hour, for each gateway, beyond which gateways come and go.
 pub(crate) const FLAP_SESSIONS_PER_HOUR_MAX: f64 = 6.0;
+/// Elections of a cell in five minutes that need no look: restarting five nodes one by one takes as many at most.
+pub(crate) const RECENT_ELECTIONS_MAX: u64 = 5;
 /// Names listed in a finding; the rest is counted.
 pub(crate) const NAMES_LISTED_MAX: usize = 5;
 /// Longest wait for each answer that the doctor wants: one that takes longer is a finding.

@@ -111,6 +111,8 @@ impl CellMetricsWriter<'_, '_> {
     fn nodes(&mut self) -> fmt::Result {
         let help = "1 if this node is the active one";
         self.gauge("twinmesh_active", help, |cell| Some(u64::from(cell.is_active)))?;
+        let help = "Leaders that this node saw elected in the last five minutes";
+        self.gauge("twinmesh_recent_elections", help, |cell| Some(cell.stats.recent_elections))?;
         if let Some(all) = self.cells.iter().find_map(|cell| cell.overview.as_ref()) {
             self.out.gauge("twinmesh_nodes", "Nodes of the cluster", all.nodes.len() as u64)?;
         }

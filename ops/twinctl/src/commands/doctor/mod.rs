@@ -4,6 +4,7 @@ mod address_conflict;
 mod cells;
 mod certificate;
 mod cluster;
+mod elections;
 mod finding;
 mod gateways;
 mod keys;
@@ -16,6 +17,7 @@ use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
+use self::elections::ElectionCounts;
 use self::finding::{DoctorFindings, FindingSeverity};
 use self::moment::from_date_header;
 use self::survey::{NodeRestAddress, NodeSearchOutcome, StaleNodeList};
@@ -70,19 +72,26 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
     clock(&mut findings, "", &seen)?;
     certificate::look(&mut findings, client.base(), connection.ca.as_deref(), seen.here)?;
     version(&mut findings, client)?;
-    let metrics = match client.look(ApiPath::root("metrics")) {
-        Ok(seen) if seen.status == StatusCode::OK => load::MetricSums::read(&seen.body),
-        _ => load::MetricSums::default(),
-    };
+    let samples = metrics(client);
+    let metrics = load::MetricSums::read(&samples);
+    let mut elections = ElectionCounts::default();
+    elections.read(&samples);
     ready(&mut findings, client)?;
     load::look(&mut findings, &metrics)?;
     if let Some((speaker, known)) = token(&mut findings, client, given.bases())? {
         gateways::look(&mut findings, &speaker, &metrics)?;
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
-        survey::look_at_others(&mut findings, &speaker, given.bases(), known)?;
+        survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
     }
+    elections.look(&mut findings)?;
     findings.end(false)
+}
+
+/// Fetches a node's `/metrics`; empty if it gives none.
+fn metrics(client: &Client) -> String {
+    let seen = client.look(ApiPath::root("metrics")).ok().filter(|seen| seen.status == StatusCode::OK);
+    seen.map(|seen| seen.body).unwrap_or_default()
 }
 
 /// Nothing rests on clocks, but people read the timestamps. `whose` is said before what is found.

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use twin_client::http::StatusCode;
 use twin_client::{ApiPath, Problem};
 
+use super::elections::ElectionCounts;
 use super::finding::{DoctorFindings, FindingSeverity};
 use crate::client::{Client, RawResponse};
 use crate::failure::CommandError;
@@ -107,12 +108,13 @@ pub(super) fn runs(client: &Client, base: &str) -> bool {
 }
 
 /// Looks at the clocks of the other nodes, and whether they would answer: those that were given, and those that are `known`, which may not be reachable
-/// from here.
+/// from here. Adds the elections that they saw.
 pub(super) fn look_at_others(
     findings: &mut DoctorFindings,
     client: &Client,
     given: &[String],
     known: Vec<NodeRestAddress>,
+    elections: &mut ElectionCounts,
 ) -> Result<(), CommandError> {
     let mut asked = BTreeSet::from([client.base().to_owned()]);
     let given = given.iter().map(|base| (base.clone(), true));
@@ -130,6 +132,7 @@ pub(super) fn look_at_others(
             }
             Err(_) => continue,
         }
+        elections.read(&super::metrics(&node));
         let Ok(seen) = node.look(ApiPath::root("readyz")) else { continue };
         if seen.status == StatusCode::OK {
             super::cells::look_for_stalls(findings, &base, &seen.body)?;

@@ -1,0 +1,54 @@
+//! Recent elections of a cell. A cell that keeps electing looks well at most moments, and drops its gateways each time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::limits::ELECTIONS_COUNTED_FOR;
+
+/// The elections that a node has seen end, by its monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct RecentElections {
+    /// The latest term that had a leader.
+    term: Option<u64>,
+    /// When each was seen, oldest first.
+    seen_at: VecDeque<Duration>,
+}
+
+impl RecentElections {
+    /// Notes that `term` has a leader. The first one after the node's start was elected at some unknown time, and does not count.
+    pub(super) fn note_leader(&mut self, term: u64, now: Duration) {
+        if self.term.replace(term).is_some_and(|before| before != term) {
+            self.forget_old(now);
+            self.seen_at.push_back(now);
+        }
+    }
+
+    /// Counts those of the last [`ELECTIONS_COUNTED_FOR`].
+    pub(super) fn count(&mut self, now: Duration) -> u64 {
+        self.forget_old(now);
+        self.seen_at.len() as u64
+    }
+
+    fn forget_old(&mut self, now: Duration) {
+        while self.seen_at.front().is_some_and(|at| now.saturating_sub(*at) >= ELECTIONS_COUNTED_FOR) {
+            self.seen_at.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_new_term_counts_once_and_for_five_minutes() {
+        let second = Duration::from_secs;
+        let mut elections = RecentElections::default();
+        elections.note_leader(7, second(0));
+        assert_eq!(elections.count(second(1)), 0, "the leader that the node found at its start");
+        for (term, at) in [(7, 5), (8, 10), (8, 11), (11, 100)] {
+            elections.note_leader(term, second(at));
+        }
+        assert_eq!([309, 310, 400].map(|at| elections.count(second(at))), [2, 1, 0]);
+    }
+}

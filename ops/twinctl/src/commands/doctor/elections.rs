@@ -1,0 +1,58 @@
+//! Cells that keep electing. Between two elections every other check finds them well.
+
+use std::collections::BTreeMap;
+
+use super::finding::{DoctorFindings, FindingSeverity};
+use crate::failure::CommandError;
+use crate::limits::RECENT_ELECTIONS_MAX;
+
+/// The most elections that any node saw in the last five minutes, by cell. A cluster of one cell does not name it.
+#[derive(Debug, Default)]
+pub(super) struct ElectionCounts(BTreeMap<Option<String>, u64>);
+
+impl ElectionCounts {
+    /// Takes in the `/metrics` of a node. An earlier release counts no elections.
+    pub(super) fn read(&mut self, metrics: &str) {
+        for sample in metrics.lines().filter_map(|line| line.strip_prefix("twinmesh_recent_elections")) {
+            let Some((labels, Ok(count))) = sample.rsplit_once(' ').map(|(labels, count)| (labels, count.parse()))
+            else {
+                continue;
+            };
+            let cell = labels.strip_prefix("{cell=\"").and_then(|rest| rest.strip_suffix("\"}"));
+            let most = self.0.entry(cell.map(str::to_owned)).or_default();
+            *most = u64::max(*most, count);
+        }
+    }
+
+    /// Adds a finding for each cell with too many.
+    pub(super) fn look(&self, findings: &mut DoctorFindings) -> Result<(), CommandError> {
+        let remedy = "gateways connect anew each time. Unless somebody restarts or drains nodes, heartbeats come late: look at the nodes' CPU and \
+                      disks, at the network between them, and at their logs";
+        for found in self.too_many() {
+            findings.add(FindingSeverity::Warning, "elections", &found, remedy)?;
+        }
+        Ok(())
+    }
+
+    fn too_many(&self) -> impl Iterator<Item = String> {
+        self.0.iter().filter(|(_, count)| **count > RECENT_ELECTIONS_MAX).map(|(cell, count)| {
+            let who = cell.as_ref().map_or_else(|| "the cluster".to_owned(), |cell| format!("cell {cell}"));
+            format!("{who} elected a leader {count} times in the last five minutes")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_is_named_once_with_the_most_that_any_node_saw() {
+        let mut counts = ElectionCounts::default();
+        counts.read("twinmesh_recent_elections{cell=\"first\"} 5\ntwinmesh_recent_elections{cell=\"east\"} 9\n");
+        counts.read("# TYPE twinmesh_recent_elections gauge\ntwinmesh_recent_elections{cell=\"east\"} 6\n");
+        counts.read("twinmesh_recent_elections\ntwinmesh_recent_elections many\ntwinmesh_active 7\n");
+        let found: Vec<String> = counts.too_many().collect();
+        assert_eq!(found, ["cell east elected a leader 9 times in the last five minutes"]);
+    }
+}
