@@ -9,6 +9,7 @@ use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_transports::server::SessionBackend;
 
+use crate::ended::{DISABLED, KEY_REPLACED, OTHER_CREDENTIALS, TOKEN_ENDED};
 use crate::keys::{DeviceKey, MasterKey};
 use crate::limits::{ADMISSIONS_AT_ONCE, ADMISSIONS_EVERY};
 use crate::options::CredentialLookup;
@@ -35,16 +36,16 @@ impl LoginEvidence {
         now: WallTime,
     ) -> Option<&'static str> {
         if self.token_ends_at.is_some_and(|ends_at| ends_at <= now) {
-            return Some("the device's token has ended");
+            return Some(TOKEN_ENDED);
         }
         if let (Some(key), Some(master)) = (&self.key, master)
             && !master.accepted_keys_of(device, &self.credentials.proof).contains(key)
         {
-            return Some("the device's key was replaced");
+            return Some(KEY_REPLACED);
         }
         match registered.of_device(device) {
-            Some(credentials) if credentials.is_disabled => Some("the device is disabled"),
-            Some(credentials) if credentials != self.credentials => Some("the device has other credentials by now"),
+            Some(credentials) if credentials.is_disabled => Some(DISABLED),
+            Some(credentials) if credentials != self.credentials => Some(OTHER_CREDENTIALS),
             // They may be unreadable for a moment.
             _ => None,
         }
@@ -115,6 +116,6 @@ mod tests {
             let master = MasterKey::new(&new).beside(former);
             admission.ended(&lamp, &Registered(Some(own.clone())), Some(&master), WallTime::new(100))
         };
-        assert_eq!((rotated(Some(&old)), rotated(None)), (None, Some("the device's key was replaced")));
+        assert_eq!((rotated(Some(&old)), rotated(None)), (None, Some(KEY_REPLACED)));
     }
 }

@@ -11,6 +11,15 @@ pub(crate) const REPLACED: &str = "the device has signed in anew";
 /// Said of all connections then.
 pub(crate) const STOPPING: &str = "the node stops";
 
+/// The reasons for which a device's login ends while it is connected.
+pub(crate) const TOKEN_ENDED: &str = "the device's token has ended";
+/// See [`TOKEN_ENDED`].
+pub(crate) const KEY_REPLACED: &str = "the device's key was replaced";
+/// See [`TOKEN_ENDED`].
+pub(crate) const DISABLED: &str = "the device is disabled";
+/// See [`TOKEN_ENDED`].
+pub(crate) const OTHER_CREDENTIALS: &str = "the device has other credentials by now";
+
 /// Why a session is over.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DisconnectReason {
@@ -32,4 +41,11 @@ pub(crate) enum DisconnectReason {
     Forbidden(String),
     #[error("a message could not be taken: {0}")]
     NotTaken(Refusal),
+}
+
+impl DisconnectReason {
+    /// Whether the node closed the connection because it would not let the device in any more.
+    pub(crate) fn is_login_ended(&self) -> bool {
+        matches!(self, Self::Closed(why) if [TOKEN_ENDED, KEY_REPLACED, DISABLED, OTHER_CREDENTIALS].contains(&why.as_str()))
+    }
 }

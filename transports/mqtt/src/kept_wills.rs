@@ -1,4 +1,5 @@
-//! Wills of devices whose node is gone: after a power cut, or when another node has become the active one.
+//! Wills of devices whose node is gone: after a power cut, or when another node has become the active one. And wills that the cluster
+//! refused when their connections ended, which are tried again.
 //!
 //! Devices come back after that, each in its time. The will of one that does not is published once it has been silent for as long as it may be, and not
 //! before [`WILLS_AFTER`]. **Invariant:** a device that has come back has another attachment, for which its twin refuses the old will.
@@ -7,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +36,40 @@ struct PendingWill {
     due_at: Duration,
 }
 
+/// The change that a kept will is due for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WillOutcome {
+    /// The device is gone.
+    Publish,
+    /// The device left in good order.
+    Forget,
+}
+
+/// Wills that the cluster refused for the moment when their connections ended; a device has one at most.
+#[derive(Debug, Default)]
+pub(crate) struct RefusedWills(Mutex<BTreeMap<TwinId, (AttachmentNo, WillOutcome)>>);
+
+impl RefusedWills {
+    /// Adds a will, unless the device has one of a later connection here.
+    pub(crate) fn add(&self, device: TwinId, attachment: AttachmentNo, outcome: WillOutcome) {
+        let mut wills = self.0.lock();
+        let will = wills.entry(device).or_insert((attachment, outcome));
+        if will.0 < attachment {
+            *will = (attachment, outcome);
+        }
+    }
+
+    /// Tries each once more, and keeps those that are refused again.
+    async fn retry<B: SessionBackend>(&self, door: &MqttServerState<B>) {
+        let wills = std::mem::take(&mut *self.0.lock());
+        for (device, (attachment, outcome)) in wills {
+            if settle(door, &device, attachment, outcome).await.is_err() {
+                self.add(device, attachment, outcome);
+            }
+        }
+    }
+}
+
 /// Wills that were left before the node had this lead.
 #[derive(Debug)]
 struct InheritedWills {
@@ -52,6 +88,7 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
             _ = looks.tick() => {}
         }
         let Some(lead) = door.options.nodes.lead() else { continue };
+        door.refused_wills.retry(&door).await;
         let now = door.options.clock.monotonic();
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
             match door.options.nodes.wills_left().await {
@@ -64,7 +101,7 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
         }
         let Some(InheritedWills { waiting, .. }) = &mut wills else { continue };
         for left in waiting.extract_if(.., |left| left.due_at <= now).collect::<Vec<_>>() {
-            if let Err(later) = publish(&door, &left).await {
+            if let Err(later) = settle(&door, &left.device, left.attachment, WillOutcome::Publish).await {
                 waiting.push(PendingWill { due_at: now + later, ..left });
             }
         }
@@ -85,37 +122,45 @@ fn schedule(left: DeviceWills, before: &[PendingWill], now: Duration) -> Vec<Pen
     left.into_iter().map(pending).collect()
 }
 
-/// Publishes a will that is still kept; refused: after this time it should be tried again.
-async fn publish<B: SessionBackend>(
+/// Publishes or forgets a will that is still kept; refused: after this time it should be tried again.
+async fn settle<B: SessionBackend>(
     door: &MqttServerState<B>,
-    PendingWill { device, attachment, .. }: &PendingWill,
+    device: &TwinId,
+    attachment: AttachmentNo,
+    outcome: WillOutcome,
 ) -> Result<(), Duration> {
-    let kept = door.options.nodes.will(device).filter(|will| will.attachment == *attachment);
+    let kept = door.options.nodes.will(device).filter(|will| will.attachment == attachment);
     let Some(Will { topic, payload, .. }) = kept else { return Ok(()) };
-    let change = match last_message(&topic, payload.as_bytes(), device, door.options.clock.wall()) {
-        Ok(message) => WillChange::Publish(*attachment, message),
-        Err(refusal) => {
-            tracing::info!(%device, %refusal, "the kept will of an MQTT device cannot be published");
-            WillChange::Forget(*attachment)
-        }
-    };
+    let message = (outcome == WillOutcome::Publish)
+        .then(|| last_message(&topic, payload.as_bytes(), device, door.options.clock.wall()))
+        .transpose()
+        .inspect_err(|refusal| tracing::info!(%device, %refusal, "the kept will of an MQTT device cannot be published"))
+        .unwrap_or_default();
+    let publishes = message.is_some();
+    let change = message.map_or(WillChange::Forget(attachment), |message| WillChange::Publish(attachment, message));
     let (reply, answered) = oneshot::channel();
     let reply = ReplyHandle::once(move |answer| drop(reply.send(answer)));
     door.backend.submit(device, TwinCommand::Will(Box::new(change)), payload.len(), reply);
     match answered.await.unwrap_or(Err(Refusal::OutcomeUnknown)) {
-        Ok(_) => tracing::info!(%device, topic, "an MQTT device did not come back, and its will was published"),
-        // The device has come back, or is gone for good.
-        Err(Refusal::Superseded | Refusal::NotFound { .. }) => {}
-        // Where the outcome is unknown the next look finds it: the will is gone with its publication.
+        Ok(_) if publishes => {
+            tracing::info!(%device, topic, "an MQTT device did not come back, and its will was published");
+        }
+        // It is forgotten; or the device has come back, or is gone for good.
+        Ok(_) | Err(Refusal::Superseded | Refusal::NotFound { .. }) => {}
         Err(refusal) => {
-            let later = refusal.retry_after().or((refusal == Refusal::OutcomeUnknown).then_some(WILLS_LOOK_INTERVAL));
-            if let Some(later) = later {
+            if let Some(later) = retry_after(&refusal) {
                 return Err(later);
             }
             tracing::info!(%device, %refusal, "the will of an MQTT device was refused");
         }
     }
     Ok(())
+}
+
+/// The pause before a refused change of a will is tried again; `None`: it never is. Where the outcome is unknown the next look finds it, as a
+/// will is gone with its publication.
+pub(crate) fn retry_after(refusal: &Refusal) -> Option<Duration> {
+    refusal.retry_after().or((*refusal == Refusal::OutcomeUnknown).then_some(WILLS_LOOK_INTERVAL))
 }
 
 #[cfg(test)]
@@ -138,5 +183,12 @@ mod tests {
         let wills = vec![left("away", 1, 7), left("was-back", 2, 7), left("led-anew", 1, 9), left("arrived", 1, 7)];
         let due: Vec<Duration> = schedule(wills, &before, now).iter().map(|will| will.due_at).collect();
         assert_eq!(due, [WILLS_AFTER, now + WILLS_AFTER, now + WILLS_AFTER, now + WILLS_AFTER]);
+    }
+
+    #[test]
+    fn a_device_that_may_be_silent_for_longer_gets_that_time() {
+        let (device, will, owner) = left("sleeps", 1, 7);
+        let wills = vec![(device, Will { silence_ms: 1_800_000, ..will }, owner)];
+        assert_eq!(schedule(wills, &[], Duration::ZERO)[0].due_at, Duration::from_secs(1800));
     }
 }

@@ -25,6 +25,7 @@ use crate::asking::{TwinCommandSender, unexpected};
 use crate::aws;
 use crate::ended::{DisconnectReason, REPLACED};
 use crate::frame::FrameError;
+use crate::kept_wills::RefusedWills;
 use crate::leaving::detach;
 use crate::limits::CONNECT_TIMEOUT;
 use crate::listening::StoredSubscriptions;
@@ -50,6 +51,7 @@ pub(crate) struct MqttServerState<B: SessionBackend> {
     pub(crate) messages: Arc<Semaphore>,
     /// Memory budget for what clients of AWS's shadows heard last, in bytes.
     pub(crate) heard: Arc<Semaphore>,
+    pub(crate) refused_wills: Arc<RefusedWills>,
 }
 
 /// The protocols that a port serves.
@@ -202,6 +204,7 @@ impl<B: SessionBackend> MqttServerState<B> {
         let kept = StoredSubscriptions(view.office().ok().flatten().map_or(0, |office| office.listens));
         wire.takes_messages(self.messages.clone());
         let mut session = DeviceSession::new(wire, asking, login, self.options.clock.clone(), delivered, kept);
+        session.refused_wills = Arc::clone(&self.refused_wills);
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {
             session.forget_will().await;

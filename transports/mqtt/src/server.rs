@@ -93,6 +93,7 @@ impl MqttServer {
             places: ClientSlots::new(DEVICES_MAX, options.stats.clone()),
             messages: Arc::new(Semaphore::new(LARGE_PACKETS_BYTES_MAX)),
             heard: Arc::new(Semaphore::new(HEARD_BYTES_MAX)),
+            refused_wills: Arc::default(),
             options,
         });
         let unauthenticated = PreLoginLimiter::new(UNAUTHENTICATED_MAX, WAITING_MAX);

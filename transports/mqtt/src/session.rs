@@ -20,6 +20,7 @@ use twin_transports::server::SessionBackend;
 use crate::asking::TwinCommandSender;
 use crate::desired::UnackedDesiredChange;
 use crate::ended::DisconnectReason;
+use crate::kept_wills::RefusedWills;
 use crate::limits::FILTERS_MAX;
 use crate::listening::{StoredSubscriptions, Subscriptions};
 use crate::login::{DeviceLogin, TopicDialect};
@@ -54,6 +55,8 @@ pub(crate) struct DeviceSession<S, B> {
     skips_current: bool,
     /// Whether the cluster keeps the device's will.
     pub(crate) has_kept_will: bool,
+    /// Takes the kept will if the cluster refuses to publish or forget it.
+    pub(crate) refused_wills: Arc<RefusedWills>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
@@ -90,6 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             unheard: None,
             skips_current: false,
             has_kept_will: false,
+            refused_wills: Arc::default(),
         }
     }
 

@@ -19,6 +19,7 @@ use twin_transports::server::SessionBackend;
 
 use crate::asking::TwinCommandSender;
 use crate::ended::{DisconnectReason, REPLACED};
+use crate::kept_wills::{WillOutcome, retry_after};
 use crate::link::DeviceMailbox;
 use crate::packet::{MqttWill, PublishPacket};
 use crate::plain::{self, PlainMessageKind};
@@ -74,6 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
             && refusal != Refusal::Superseded
         {
             tracing::info!(device = %self.login.device, %refusal, "the will of an MQTT device that has left is still kept");
+            self.leave_for_later(&refusal, WillOutcome::Forget);
         }
     }
 
@@ -81,7 +83,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     pub(crate) async fn publish_will(&mut self, ended: &DisconnectReason) {
         // Of its own accord the node ends connections of devices that have not gone, as when it stops. Their wills are kept for the next active node.
         let is_replaced = matches!(ended, DisconnectReason::Closed(why) if why == REPLACED);
-        if matches!(ended, DisconnectReason::Closed(_)) && !is_replaced {
+        if matches!(ended, DisconnectReason::Closed(_)) && !is_replaced && !ended.is_login_ended() {
             return;
         }
         let Some(MqttWill { topic, payload, .. }) = self.login.will.take() else { return self.forget_will().await };
@@ -102,12 +104,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
                 // A newer connection has the device.
                 Err(Refusal::Superseded) if is_event => {}
                 Ok(()) | Err(Refusal::Superseded) => return,
-                Err(refusal) => return tell_unpublished(&self.login.device, &refusal),
+                Err(refusal) => {
+                    self.leave_for_later(&refusal, WillOutcome::Publish);
+                    return tell_unpublished(&self.login.device, &refusal);
+                }
             }
         }
         let publish = PublishPacket { qos_pid: QosPid::Level0, topic, payload: Ok(payload) };
         if let Err(why) = self.publish(publish).await {
             tell_unpublished(&self.login.device, &why);
+        }
+    }
+
+    /// Leaves the kept will to `kept_wills.rs`, if the refusal may pass: a full disk outlasts a session's patience.
+    fn leave_for_later(&self, refusal: &Refusal, outcome: WillOutcome) {
+        if let Some(attachment) = self.asking.link.attachment().filter(|_| retry_after(refusal).is_some()) {
+            self.refused_wills.add(self.login.device.clone(), attachment, outcome);
         }
     }
 }
@@ -144,7 +156,7 @@ mod tests {
     use twin_core::command::{CommandAnswer, TwinCommand};
 
     use super::*;
-    use crate::ended::STOPPING;
+    use crate::ended::{DISABLED, STOPPING, TOKEN_ENDED};
     use crate::scripted::session;
 
     /// How many messages a will for this topic becomes where the node ends the connection for this reason.
@@ -168,5 +180,12 @@ mod tests {
             assert_eq!(published(topic, REPLACED).await, 0, "{topic}");
         }
         assert_eq!(published("twins/lamp/events/gone", STOPPING).await, 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_will_of_a_device_whose_login_has_ended_is_published() {
+        for why in [DISABLED, TOKEN_ENDED] {
+            assert_eq!(published("twins/lamp/reported", why).await, 1, "{why}");
+        }
     }
 }

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::Node;
 use super::client::Client;
 use crate::cluster::three::until;
+use crate::full_disk::Disk;
 
 #[test]
 fn a_plain_client_reports_and_hears_the_current_desired_state_on_subscribing() {
@@ -144,6 +145,40 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
     assert_eq!(gone["payload"], json!({ "from": "hall" }));
     assert_eq!(node.reported("lamp-7")["online"], true, "it took its leave");
     assert_eq!(sign_in(reported, offline).0, [0, 0]);
+    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+}
+
+/// A device that has reported that it is online, and whose will is that it is not.
+fn online(node: &Node, device: &str) -> Client {
+    let (key, topic) = (node.register(device), format!("twins/{device}/reported"));
+    let mut client = Client::connect(node);
+    assert_eq!(client.sign_in_leaving((&topic, r#"{"online":false}"#), device, device, &key), [0, 0]);
+    client.publish(&topic, r#"{"online":true}"#);
+    assert_eq!(node.reported(device)["online"], true);
+    client
+}
+
+#[test]
+fn the_will_of_a_device_that_is_locked_out_is_published() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let _stays = online(&node, "lamp-7");
+    let disabled = json!({ "id": "lamp-7", "status": "disabled" });
+    assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
+    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+}
+
+#[test]
+fn a_will_that_a_full_disk_refuses_is_published_once_there_is_room() {
+    let Some(disk) = Disk::new("400m") else { return };
+    let node = Node::start(&disk.data_dir());
+    let lost = online(&node, "lamp-7");
+    disk.leave(1 << 20);
+    until("writes are refused", || node.twind.request("PUT", "twins/t", Some(json!({}))).0, |status| *status == 503);
+    drop(lost);
+    until("its session has given up", || node.twind.metric("twinmesh_mqtt_devices"), |devices| *devices == 0);
+    assert_eq!(node.reported("lamp-7")["online"], true);
+    disk.make_room();
     until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
