@@ -93,12 +93,12 @@ impl Directory {
         writing.commit(vec![RowChange::put(Family::Cluster, key, encode(&row))]).await
     }
 
-    /// The site of a client; `None`: its certificate is not registered, or all of its things are gone.
+    /// The site of a client; `None`: its certificate is not registered, or all of its things are gone or locked out.
     pub(crate) fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(None) };
         let mut has_things = row.all_things;
         for thing in row.things.iter().take_while(|_| !row.all_things) {
-            has_things = self.is_alive(thing)?;
+            has_things = self.is_alive(thing)? && !self.device_credentials(&thing.thing)?.is_disabled;
             if has_things {
                 break;
             }
@@ -106,7 +106,7 @@ impl Directory {
         Ok(has_things.then_some(row.site))
     }
 
-    /// May a client touch this thing? Where it may touch all of its site, also one that there is not.
+    /// May a client touch this thing? Where it may touch all of its site, also one that there is not, or that is locked out.
     pub(crate) fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(false) };
         let home = self.home(thing)?;
@@ -115,7 +115,7 @@ impl Directory {
         }
         let is_its =
             |home: HomeRow| row.things.iter().any(|own| own.thing == *thing && own.incarnation == home.incarnation);
-        Ok(home.is_some_and(is_its))
+        Ok(home.is_some_and(is_its) && !self.device_credentials(thing)?.is_disabled)
     }
 
     /// Refuses what [`Self::let_touch`] would refuse of a certificate, before the thing is registered.

@@ -401,3 +401,23 @@ fn a_client_stays_until_the_last_thing_that_it_may_touch_is_deleted() {
     delete("lamp-9");
     assert_eq!(client.read(), None);
 }
+
+#[test]
+fn a_thing_that_is_locked_out_is_not_served_and_not_let_in() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, certificate) = node(&dir);
+    let set = |status: &str| {
+        let body = json!({ "id": "lamp-8", "status": status });
+        assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(body)).0, 200);
+    };
+    let mut client = Client::connect_as(&node, &certificate);
+    assert_eq!(client.sign_in("", "", true), [0, 0]);
+    assert_eq!(client.subscribe(&topic("lamp-8", "update/delta")), 1);
+    set("disabled");
+    node.desire("lamp-8", json!({ "price": 3 }));
+    assert_eq!(client.read(), None);
+    let sign_in = || Client::connect_as(&node, &certificate).sign_in("", "", true);
+    assert_eq!(sign_in(), [0, 5]);
+    set("enabled");
+    assert_eq!(sign_in(), [0, 0]);
+}
