@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::MutexGuard;
@@ -50,6 +51,26 @@ impl Membership {
         let settled = timeout(HANDOVER_STEP_TIMEOUT, self.settled_voters(raft)).await;
         let _settled =
             settled.unwrap_or_else(|_| Err(unavailable("the voters are changing: the lead stays here".into())))?;
+        self.transfer_lead(raft, wanted).await
+    }
+
+    /// Gives the leads of several cells away at once, each like [`Self::hand_over_to`]. A node whose disk hangs never hears that one was taken, so
+    /// one after the other each would wait for the time that the one before may take.
+    pub(super) async fn hand_over_all(&self, leads: &[(&Raft, SuccessorRequirement)]) -> Vec<Result<(), Refusal>> {
+        let guard = timeout(HANDOVER_STEP_TIMEOUT, self.changing_voters.lock()).await;
+        let is_held = guard.is_ok();
+        let hand_over = async |(raft, wanted): &(&Raft, SuccessorRequirement)| {
+            let are_settled = VoterSets::of(&raft.metrics().borrow_watched()).are_settled();
+            if !is_held || !are_settled {
+                return Err(unavailable("the voters are changing: the lead stays here".into()));
+            }
+            self.transfer_lead(raft, *wanted).await
+        };
+        join_all(leads.iter().map(hand_over)).await
+    }
+
+    /// Moves the lead. The caller holds the guard against changes of the voters.
+    async fn transfer_lead(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let next = self.successor(raft, wanted)?;
         if !next.votes {
             self.give_vote_to(raft, next.replica).await?;

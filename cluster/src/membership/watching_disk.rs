@@ -24,6 +24,7 @@ use super::full_disk::DiskState;
 use super::handing_over::SuccessorRequirement;
 use super::slow_disk::LogWriteLatencies;
 use super::taking_part::Membership;
+use super::voters::VoterSets;
 use crate::directory::Directory;
 use crate::limits::{
     DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
@@ -152,8 +153,12 @@ impl Membership {
                 let stands_still = (standstill >= STANDSTILL_AFTER).then_some(StepDownReason::StandsStill(standstill));
                 no_writes.or(stands_still).or(slow)
             };
-            if leads && let Some(trouble) = trouble_after(stands_still_for) {
-                self.leave_lead(&raft, trouble, now, &mut left_at).await;
+            let mut to_leave = Vec::new();
+            if leads
+                && let Some(trouble) = trouble_after(stands_still_for)
+                && self.may_leave_lead(&raft, trouble, now, &mut left_at)
+            {
+                to_leave.push((raft.clone(), trouble));
             }
             let replicas = further_cells();
             watches.retain(|watched, _| replicas.iter().any(|(cell, ..)| cell == watched));
@@ -168,11 +173,17 @@ impl Membership {
                 if stands_still_for >= STANDSTILL_AFTER {
                     stalled_cells.insert(cell, stands_still_for);
                 }
-                if leads && let Some(trouble) = trouble_after(stands_still_for) {
-                    self.leave_lead(&raft, trouble, now, &mut watch.left_at).await;
+                if leads
+                    && let Some(trouble) = trouble_after(stands_still_for)
+                    && self.may_leave_lead(&raft, trouble, now, &mut watch.left_at)
+                {
+                    to_leave.push((raft, trouble));
                 }
             }
             *self.stalled_cells.lock() = stalled_cells;
+            if !to_leave.is_empty() {
+                self.leave_leads(&to_leave).await;
+            }
         }
     }
 
@@ -186,10 +197,16 @@ impl Membership {
         is_news
     }
 
-    /// Gives the lead of a cell to a node that is better off, if there is one. `left_at`: when that was tried last.
-    async fn leave_lead(&self, raft: &Raft, trouble: StepDownReason, now: Duration, left_at: &mut Option<Duration>) {
+    /// Whether it is time to give the lead of a cell away, and a node is better off. `left_at`: when that was so last; set if it is so now.
+    fn may_leave_lead(
+        &self,
+        raft: &Raft,
+        trouble: StepDownReason,
+        now: Duration,
+        left_at: &mut Option<Duration>,
+    ) -> bool {
         if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
-            return;
+            return false;
         }
         if let Err(refusal) = self.successor(raft, trouble.wanted()) {
             // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
@@ -198,14 +215,26 @@ impl Membership {
             {
                 tracing::warn!(%refusal, why = %trouble, "this node takes no writes, and leads on");
             }
-            return;
+            return false;
         }
-        *left_at = Some(now);
-        match self.hand_over_to(raft, trouble.wanted()).await {
-            Ok(()) => tracing::warn!(why = %trouble, "this node gave the lead to another one"),
-            // Its vote for the next leader may wait for the disk as well.
-            Err(refusal) => {
-                tracing::warn!(%refusal, why = %trouble, "this node tried to give the lead to another one");
+        // In the midst of a change of the voters the next look tries again.
+        let are_settled = VoterSets::of(&raft.metrics().borrow_watched()).are_settled();
+        if are_settled {
+            *left_at = Some(now);
+        }
+        are_settled
+    }
+
+    /// Gives the leads of these cells to nodes that are better off.
+    async fn leave_leads(&self, leads: &[(Raft, StepDownReason)]) {
+        let wanted: Vec<_> = leads.iter().map(|(raft, trouble)| (raft, trouble.wanted())).collect();
+        for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
+            match given {
+                Ok(()) => tracing::warn!(why = %trouble, "this node gave the lead to another one"),
+                // Its vote for the next leader may wait for the disk as well.
+                Err(refusal) => {
+                    tracing::warn!(%refusal, why = %trouble, "this node tried to give the lead to another one");
+                }
             }
         }
     }

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 
+use tokio::runtime::Runtime;
 use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
 use twin_wires::TestNetwork;
 
 use super::cells::{add_cell, make_site, put};
-use super::nodes::{Member, Three, until};
+use super::nodes::{Member, Three, surely, until};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_still() {
-    // Raft has threads of its own, and goes on.
+/// Three nodes, of which the first commits on the only thread of the returned runtime. Raft has threads of its own.
+async fn three_with_own_runtime() -> (Three, Runtime) {
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();
@@ -22,6 +23,37 @@ async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_stil
     let wires = Arc::into_inner(wires).unwrap();
     let three = Three { nodes: vec![first, second, third], joined, wires };
     three.whole().await;
+    (three, own)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
+    let (three, own) = three_with_own_runtime().await;
+    drop(add_cell(&three, "berlin", 0).await);
+    for node in &three.nodes[1..] {
+        surely(async || {
+            node.cluster
+                .drain()
+                .await
+                .map_err(|error| Refusal::Unavailable { message: error.to_string(), retry_after_ms: 50 })
+        })
+        .await;
+    }
+    let first = &three.nodes[0].cluster;
+    until("no cell stands still", || first.stalled_cells().is_empty()).await;
+
+    let (release, stuck) = channel::<()>();
+    drop(own.spawn(async move { stuck.recv() }));
+    until("the cell is named", || first.stalled_cells().iter().any(|(name, _)| name == "berlin")).await;
+    drop(release);
+    until("it commits again", || first.stalled_cells().is_empty()).await;
+    three.stop().await;
+    own.shutdown_background();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_still() {
+    let (three, own) = three_with_own_runtime().await;
     let (berlin, site) = (add_cell(&three, "berlin", 0).await, SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
     put(&berlin, |_| true, ("shelf", &site), 1).await;

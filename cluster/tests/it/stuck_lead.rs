@@ -1,8 +1,10 @@
 //! An active node whose disk takes no writes.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use twin_cluster::DiskView;
+use twin_cluster::limits::LEAD_LEFT_INTERVAL;
 use twin_core::clock::SystemClock;
 use twin_core::ids::SiteId;
 use twin_faulty_disk::FaultyDisk;
@@ -57,6 +59,30 @@ async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
         disks[at].leave_room(None);
         three.whole().await;
     }
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
+    let (three, disks) = three_on_disks().await;
+    // A busy machine has elections of its own, which may take the lead sooner: then the next node is tried.
+    let mut lasted = Vec::new();
+    for (at, disk) in disks.iter().enumerate() {
+        three.prefer(at).await;
+        let begun = Instant::now();
+        for round in 0..2 {
+            three.prefer(at).await;
+            disk.leave_room(Some(0));
+            three.put(|other| other != at, "t", round).await;
+            disk.leave_room(None);
+            three.whole().await;
+        }
+        lasted.push(begun.elapsed());
+        if begun.elapsed() >= LEAD_LEFT_INTERVAL {
+            break;
+        }
+    }
+    assert!(lasted.last() >= Some(&LEAD_LEFT_INTERVAL), "each gave it away twice within {lasted:?}");
     three.stop().await;
 }
 
