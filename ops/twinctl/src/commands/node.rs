@@ -14,7 +14,7 @@ use crate::client::{Client, SuccessResponse};
 use crate::failure::CommandError;
 use crate::limits::JOIN_TOKEN_BYTES_MAX;
 use crate::output::{self, ResultPrinter};
-use crate::table::TextTable;
+use crate::table::{TextTable, printable};
 
 /// The prefix of join tokens.
 const JOIN_TOKEN_PREFIX: &str = "twj.";
@@ -196,8 +196,15 @@ impl ClusterListing {
     fn outlook(&self, base: &str) -> Option<String> {
         if self.is_copy {
             let age = self.answer.staleness_ms.map(|ms| format!("{} s old", ms.div_ceil(1000)));
+            let lead = match self.nodes.iter().find(|node| node.state.as_deref() == Some("active")) {
+                Some(active) => format!(
+                    "{} says that it leads, but the node that was asked does not follow it",
+                    printable(&active.name)
+                ),
+                None => "NO NODE LEADS, so writes wait".to_owned(),
+            };
             return Some(format!(
-                "NO NODE LEADS, so writes wait. This is the copy of the node at {base}, {}, with the nodes that answer it",
+                "{lead}. This is the copy of the node at {base}, {}, with the nodes that answer it",
                 age.as_deref().unwrap_or("of unknown age")
             ));
         }
@@ -292,7 +299,8 @@ fn broken_by_restart(
     let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {
         _ if nodes.len() == 1 => Some("it is the only node: everybody waits until it is back"),
-        Some("away") => None,
+        // A further cell may rely on a node that the active one does not hear.
+        Some("away") if node.needed != Some(true) => None,
         _ if is_needed => Some("without it the voting nodes are no majority: writes stop until it is back"),
         Some("active") => Some("it is the active node: move the lead first, with `twinctl node drain`"),
         _ => None,

@@ -396,3 +396,27 @@ fn many_wrong_keys_within_the_last_hour_are_told_with_their_source() {
     says(&examined(98), "ok", "keys", &["hardly any"]);
     says(&examined(99), "warn", "keys", &["100 wrong keys or tokens", "99 of them from 192.0.2.7"]);
 }
+
+#[test]
+fn a_stalled_active_node_is_asked_though_no_node_answers_for_the_cluster() {
+    let refused = |body: &str| problem("503 Service Unavailable", "", body);
+    let none_leads = || refused(r#"{"code":"no-active-node"}"#);
+    let stalled = refused(r#"{"code":"not-ready","detail":"this node is active and has committed nothing for 14 s"}"#);
+    let active = Server::start([none_leads(), none_leads(), json("200 OK", "{}"), stalled]);
+    let copy = serde_json::json!({"nodes": [
+        {"name": "n1", "state": "active", "http": active.url()},
+        {"name": "n2", "state": "standby"},
+    ]});
+    let copy = || json("200 OK", &copy.to_string());
+    let standby = Server::start([well(), vec![none_leads(), copy(), copy()]].concat());
+    let ran = Operator::new().run(&standby.url(), &["doctor"]);
+    says(&ran, "WRONG", "cluster", &["node n1 says that it leads"]);
+    says(&ran, "warn", "ready", &[&format!("{}: this node is active and has committed nothing", active.url())]);
+}
+
+#[test]
+fn a_token_that_may_not_list_the_nodes_is_told_so() {
+    let server = Server::start([well(), vec![problem("403 Forbidden", "", "{}")]].concat());
+    let ran = Operator::new().run(&server.url(), &["doctor"]);
+    says(&ran, "warn", "cluster", &["the nodes were not looked at", "`operate`"]);
+}

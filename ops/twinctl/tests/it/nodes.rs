@@ -168,6 +168,11 @@ fn where_no_node_leads_the_copy_of_one_is_shown() {
     let of_unknown_age = json("200 OK", &format!(r#"{{"nodes":[{n1}],"lossesSurvived":null}}"#));
     let ran = operator.run(&Server::start([refused(), of_unknown_age]).url(), &["node", "ls"]);
     assert!(ran.code == 0 && ran.stdout.contains("NO NODE LEADS") && ran.stdout.contains("of unknown age"), "{ran:?}");
+    // An election has just ended, or the node that is asked is cut off.
+    let n2 = node("n2", "active", true, false);
+    let beside_a_leader = json("200 OK", &format!(r#"{{"nodes":[{n1},{n2}],"lossesSurvived":null}}"#));
+    let ran = operator.run(&Server::start([refused(), beside_a_leader]).url(), &["node", "ls"]);
+    assert!(ran.stdout.contains("n2 says that it leads") && !ran.stdout.contains("NO NODE LEADS"), "{ran:?}");
     // One of an earlier release has no copy to show.
     let unknown = problem("503 Service Unavailable", "", r#"{"code":"staleness-unknown"}"#);
     let ran = operator.run(&Server::start([refused(), unknown]).url(), &["node", "ls"]);
@@ -211,6 +216,13 @@ fn a_check_says_what_a_restart_would_break_of_each_node_by_itself() {
             (i32::from(breaks), Some(name), breaks)
         );
     }
+}
+
+#[test]
+fn a_node_that_the_active_one_does_not_hear_may_be_needed_by_a_further_cell() {
+    let nodes = [node("n1", "active", true, false), node("n4", "away", false, true), node("n5", "away", false, false)];
+    let check = |name| Operator::new().run(&Server::start([cluster(&nodes, 0)]).url(), &["node", "check", name]).code;
+    assert_eq!((check("n4"), check("n5")), (1, 0));
 }
 
 #[test]

@@ -51,6 +51,11 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
         freshest.staleness_ms.map_or_else(|| "of unknown age".to_owned(), |ms| format!("{} s old", ms.div_ceil(1000)));
     let away: Vec<&str> =
         freshest.nodes.iter().map(|node| &*node.name).filter(|name| !present.contains(name)).collect();
+    if let Some(active) = copies.iter().flat_map(|copy| &copy.nodes).find(|node| node.state == "active") {
+        let found = format!("node {} says that it leads, but no node answers for the cluster", active.name);
+        let remedy = "an election may just have ended: run it again in some seconds. If it stays so, look at that node's log and disk";
+        return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
+    }
     if voters.values().filter(|answers| **answers).count() > voters.len() / 2 {
         let found = format!(
             "no node leads, though {} answer (the newest copy is {age})",

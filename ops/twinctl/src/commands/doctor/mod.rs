@@ -83,6 +83,9 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
+    } else {
+        // One of the others may lead and commit nothing, which only that node can tell.
+        survey::look_at_others(&mut findings, client, given.bases(), survey::known_by_copy(client), &mut elections)?;
     }
     elections.look(&mut findings)?;
     findings.end(false)
@@ -148,16 +151,21 @@ fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandEr
         }
         Ok(seen) => {
             let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
+            let remedy = remedy_for(&problem).unwrap_or(remedy);
             let found = problem.detail.unwrap_or_else(|| format!("it answers {}", seen.status.as_u16()));
-            let remedy = match problem.code.as_deref() {
-                Some("disk-full") => MAKE_ROOM,
-                Some("address-conflict") => "until then devices are told to come again",
-                Some("storage-failed") => "do what it says; the node stops, and met again it stops again",
-                _ => remedy,
-            };
             findings.add(FindingSeverity::Wrong, "ready", &found, remedy)
         }
         Err(failure) => findings.add(FindingSeverity::Wrong, "ready", &failure.to_string(), remedy),
+    }
+}
+
+/// The remedy for a refusal by `/readyz`, if its code names the cause.
+fn remedy_for(problem: &Problem) -> Option<&'static str> {
+    match problem.code.as_deref()? {
+        "disk-full" => Some(MAKE_ROOM),
+        "address-conflict" => Some("until then devices are told to come again"),
+        "storage-failed" => Some("do what it says; the node stops, and met again it stops again"),
+        _ => None,
     }
 }
 
@@ -215,6 +223,10 @@ fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Re
         Ok(seen) if seen.status == StatusCode::SERVICE_UNAVAILABLE => by_copy(findings, client, given),
         Ok(seen) => {
             findings.fine("token", "taken")?;
+            if seen.status == StatusCode::FORBIDDEN {
+                let found = "the nodes were not looked at: the token may not list them";
+                findings.add(FindingSeverity::Warning, "cluster", found, "give a token of scope `operate`")?;
+            }
             let known = cluster::look(findings, client, &seen.body)?;
             Ok(Some((client.at(client.base())?, known)))
         }

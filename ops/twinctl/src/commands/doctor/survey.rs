@@ -101,6 +101,14 @@ pub(super) fn speaker_beside(client: &Client, given: &[String], copy: StaleNodeL
     NodeSearchOutcome::Copies(copies)
 }
 
+/// The addresses in the copy of the node of `client`; none if it shows no copy.
+pub(super) fn known_by_copy(client: &Client) -> Vec<NodeRestAddress> {
+    let seen = client.look(ApiPath::new("nodes").query("consistency", "stale"));
+    let copy = seen.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(StaleNodeList::read);
+    let address = |StaleNodeEntry { name, http, .. }| Some(NodeRestAddress { name, http: http?, is_displaced: false });
+    copy.into_iter().flat_map(|copy| copy.nodes).filter_map(address).collect()
+}
+
 /// Does a process answer at this address?
 pub(super) fn runs(client: &Client, base: &str) -> bool {
     let seen = client.at(base).and_then(|node| node.look(ApiPath::root("healthz")));
@@ -132,13 +140,16 @@ pub(super) fn look_at_others(
             }
             Err(_) => continue,
         }
-        elections.read(&super::metrics(&node));
         let Ok(seen) = node.look(ApiPath::root("readyz")) else { continue };
+        elections.read(&super::metrics(&node));
         if seen.status == StatusCode::OK {
             super::cells::look_for_stalls(findings, &base, &seen.body)?;
         } else {
-            let detail = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes()).detail.unwrap_or_default();
-            let remedy = "requests to it fail until it hears the active node: look at the network between the two, and at its log";
+            let problem = Problem::read(seen.status.as_u16(), None, seen.body.as_bytes());
+            let remedy = super::remedy_for(&problem).unwrap_or(
+                "requests to it fail. Its log says why; if it hears no active node, look at the network between them",
+            );
+            let detail = problem.detail.unwrap_or_default();
             findings.add(FindingSeverity::Warning, "ready", &format!("{base}: {detail}"), remedy)?;
         }
     }

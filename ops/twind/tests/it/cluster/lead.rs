@@ -1,6 +1,6 @@
 //! Tests of how operators choose the active node.
 
-use super::three::{Three, until};
+use super::three::{Three, twinctl, until};
 use crate::process::Twind;
 
 #[test]
@@ -45,4 +45,19 @@ fn nobody_is_told_that_a_node_leads_where_another_one_took_the_lead() {
         },
         |refused| *refused,
     );
+}
+
+#[test]
+fn the_doctor_names_a_cluster_that_keeps_electing_though_it_has_a_leader() {
+    let (three, folder) = (Three::start(), tempfile::tempdir().unwrap());
+    let seen = || three.any().metric("twinmesh_recent_elections");
+    let move_lead = || {
+        let next = &three.members[(three.active() + 1) % 3].name;
+        three.any().request("POST", &format!("nodes/{next}/prefer"), None);
+        seen()
+    };
+    until("six elections", move_lead, |count| *count >= 6);
+    let doctor = || twinctl(folder.path(), three.any(), &["doctor"]);
+    let said = until("the doctor finds a leader", doctor, |said| said.contains("any one may be lost"));
+    assert_eq!(said.matches("the cluster elected a leader").count(), 1, "{said}");
 }
