@@ -100,8 +100,10 @@ fn judge(struck: Option<(NodeFault, usize)>, findings: &[DoctorFinding]) -> Resu
     let is_named = match fault {
         NodeFault::Disk(DiskCondition::Full) => says(&format!("node {node} has no room on its disk")),
         NodeFault::Disk(_) => says(&format!("a write to the disk of node {node} does not end")),
-        NodeFault::Pause | NodeFault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
-            says(&format!("node {node} "))
+        NodeFault::Pause => says(&format!("node {node} ")),
+        // Starting it again would not help.
+        NodeFault::Cut(PartitionKind::BothWays | PartitionKind::Deaf | PartitionKind::Mute) => {
+            says(&format!("node {node} runs, and does not answer"))
         }
         _ => true,
     };

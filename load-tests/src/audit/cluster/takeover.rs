@@ -70,6 +70,15 @@ impl TakeoverDurations {
         self.first_s.len()
     }
 
+    /// Counts those whose first ack came later than `goal`, apart from the time for which the machine itself stood still.
+    pub(crate) fn later_than(&self, goal: Duration) -> usize {
+        self.first_s
+            .iter()
+            .zip(&self.still)
+            .filter(|(first_s, still)| **first_s > (goal + **still).as_secs_f64())
+            .count()
+    }
+
     pub(crate) fn first_s(&self) -> MedianWithRange {
         MedianWithRange::of(self.first_s.iter().copied())
     }
@@ -108,5 +117,6 @@ mod tests {
         assert_eq!(takeovers.disturbed(), "");
         takeovers.add(&takeover, |_, _| Duration::from_millis(70));
         assert!(takeovers.disturbed().ends_with("stood still in 1 of them, for up to 70 ms"));
+        assert_eq!([1500, 1590, 1610].map(|ms| takeovers.later_than(Duration::from_millis(ms))), [2, 1, 0]);
     }
 }

@@ -1,12 +1,18 @@
 //! The findings of a cluster's audit beyond those of a single node's.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::audit::cluster::doctor::DoctorChecker;
 use crate::audit::cluster::mover::SiteMoveCounts;
 use crate::audit::cluster::register::StaleReadCounts;
 use crate::audit::cluster::takeover::TakeoverDurations;
 use crate::cluster::NodeFault;
+
+/// Goal for the time from a fault of the active node to the next acked write.
+const TAKEOVER_GOAL: Duration = Duration::from_secs(3);
+/// That goal behind a disk that hangs, which is given ten seconds.
+const HANGING_GOAL: Duration = Duration::from_secs(12);
 
 /// Reads, and takeovers by what had happened to the active node.
 #[derive(Clone, Debug, Default)]
@@ -51,16 +57,20 @@ impl fmt::Display for ClusterVerdict {
             f,
             "seconds from the end of the active node to the first acked write, and on to the last gateway; median (lowest .. highest):"
         )?;
-        for (what, takeovers) in [
-            ("killed", &self.killed),
-            ("paused", &self.paused),
-            ("cut off", &self.cut_off),
-            ("full", &self.full),
-            ("hanging", &self.hanging),
-            ("unread", &self.unread),
+        for (what, takeovers, goal) in [
+            ("killed", &self.killed, TAKEOVER_GOAL),
+            ("paused", &self.paused, TAKEOVER_GOAL),
+            ("cut off", &self.cut_off, TAKEOVER_GOAL),
+            ("full", &self.full, TAKEOVER_GOAL),
+            ("hanging", &self.hanging, HANGING_GOAL),
+            ("unread", &self.unread, TAKEOVER_GOAL),
         ] {
             let (first, last, disturbed) = (takeovers.first_s(), takeovers.last_s(), takeovers.disturbed());
-            writeln!(f, "  {what:<8}{:>4} times   {first:<22} {last}{disturbed}", takeovers.count())?;
+            let missed = match takeovers.later_than(goal) {
+                0 => String::new(),
+                late => format!("; {late} MISSED the goal of {} s", goal.as_secs()),
+            };
+            writeln!(f, "  {what:<8}{:>4} times   {first:<22} {last}{missed}{disturbed}", takeovers.count())?;
         }
         let [killed, paused, cut_off] = self.gateways;
         writeln!(f, "gateways were killed {killed}, paused {paused} and cut off {cut_off} times")?;
