@@ -57,7 +57,8 @@ impl DemoIntro<'_> {
         let ca = shell_word(&data_dir.join("ca.pem").display().to_string());
         let ca = if self.tls { format!(" --cacert {ca}") } else { String::new() };
         let _ = writeln!(out, "\n  Paste into another terminal. First the token and the address:\n");
-        let _ = writeln!(out, "    auth=\"Authorization: Bearer $(cat {token})\" api={http_url}/api/v1");
+        // Through a pipe: other users of the machine can read a process's arguments.
+        let _ = writeln!(out, "    auth() {{ echo \"Authorization: Bearer $(cat {token})\"; }}; api={http_url}/api/v1");
         let json = "-H 'content-type: application/json'";
         for (what, command) in [
             (
@@ -76,7 +77,7 @@ impl DemoIntro<'_> {
             ("a label that blinks", format!("-X POST {json} -d '{{}}' $api/twins/label-0001/methods/blink")),
         ] {
             let _ = writeln!(out, "    {}", paint.dim(&format!("# {what}")));
-            let _ = writeln!(out, "    curl -s{ca} -H \"$auth\" {command}");
+            let _ = writeln!(out, "    auth | curl -s{ca} -H @- {command}");
         }
         if self.nodes > 1 {
             let _ = writeln!(
@@ -120,7 +121,7 @@ mod tests {
         let head = intro.head(ColourPainter(false));
         assert!(head.lines().all(|line| line.chars().count() < 80) && head.contains("/#code=x"), "{head}");
         assert!(text.contains(
-            "auth=\"Authorization: Bearer $(cat '/tmp/a demo/admin.token')\" api=http://127.0.0.1:8080/api/v1"
+            "auth() { echo \"Authorization: Bearer $(cat '/tmp/a demo/admin.token')\"; }; api=http://127.0.0.1:8080/api/v1"
         ));
         for part in ["$api/twins/label-0001", "-X PATCH", "/events?site=demo", "1,000 devices", "removed at the end"] {
             assert!(text.contains(part), "{part} in\n{text}");

@@ -34,7 +34,7 @@ fn the_demo_reports_steers_and_tells_how_to_look() {
     assert!(figure(&stdout, "acked") > 0.0, "{stdout}");
     assert!(stdout.trim_end().ends_with(" refused=0"), "{stdout}");
     assert!(stdout.lines().last().unwrap().contains(" p50="));
-    assert!(stdout.contains("curl -s -H \"$auth\" $api/twins/label-0001"), "{stdout}");
+    assert!(stdout.contains("auth | curl -s -H @- $api/twins/label-0001"), "{stdout}");
     let token_file = stdout.split("$(cat ").nth(1).and_then(|rest| rest.split(')').next()).unwrap();
     assert!(!Path::new(token_file).exists(), "a temporary directory is removed: {token_file}");
 }
