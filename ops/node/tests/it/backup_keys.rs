@@ -21,6 +21,8 @@ async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
     let imported = client.send("POST", "imports", &ndjson, Some(device.to_string().as_bytes())).expect(200).json();
     assert_eq!(imported["status"], 201, "{imported}");
     client.post("tokens", json!({ "name": "back-office", "scope": "read", "azureSite": "default" })).expect(201);
+    client.post("device-keys:rotate", json!({ "overlapSeconds": 60 })).expect(200);
+    client.post("device-keys:rotate", json!({ "overlapSeconds": 60 })).expect(200);
     let backup = |path| client.send("POST", path, &[("Content-Length", "0")], None).expect(200).body;
     let holds = |backup: &[u8], text: &[u8]| backup.windows(text.len()).any(|window| window == text);
     let (whole, without) = (backup("backup"), backup("backup?keys=false"));
@@ -29,5 +31,14 @@ async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
     }
     let secrets = |backup: &[u8]| (holds(backup, KEY_BYTES), holds(backup, b"back-office"));
     assert_eq!((secrets(&whole), secrets(&without)), ((true, true), (false, false)));
+    let cluster = world.node.cluster();
+    for key in [cluster.device_master_key(), cluster.former_device_master_key()] {
+        let key = key.unwrap().unwrap();
+        // As bytes, or as a list of numbers, of which MessagePack marks those above 127.
+        let listed: Vec<u8> =
+            key.iter().flat_map(|byte| (*byte > 127).then_some(0xcc).into_iter().chain([*byte])).collect();
+        let has_key = |backup: &[u8]| holds(backup, &key) || holds(backup, &listed);
+        assert_eq!((has_key(&whole), has_key(&without)), (true, false));
+    }
     world.node.shutdown().await;
 }

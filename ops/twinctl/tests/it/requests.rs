@@ -124,6 +124,13 @@ fn a_back_office_of_azures_sdk_gets_its_connection_string() {
     let asked = server.asked();
     let body = r#"{"azureSite":"s","expiresInSeconds":3600,"name":"office","scope":"steer"}"#;
     assert_eq!((asked.line.as_str(), asked.body.as_str()), ("POST /api/v1/tokens", body));
+
+    let server = Server::start([json("201 Created", made)]);
+    let ran = operator.run(&server.url(), &[&ask[..], &["--out", "office.policy"]].concat());
+    assert!(ran.code == 0 && !ran.stdout.contains("a2V5"), "{ran:?}");
+    let file = operator.path("office.policy");
+    assert_eq!(std::fs::read_to_string(&file).unwrap().trim(), connection.trim());
+    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&file.metadata().unwrap().permissions()) & 0o777, 0o600);
 }
 
 #[test]

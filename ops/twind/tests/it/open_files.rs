@@ -1,26 +1,50 @@
 //! A node that may have few files open.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::json;
+use tempfile::NamedTempFile;
 
 use crate::cluster::three::until;
 use crate::process::Twind;
 
+/// Starts a node that may have so many files open.
+fn start(files: u32, dir: &Path, log: &NamedTempFile) -> Twind {
+    let mut command = Command::new("sh");
+    command.args(["-c", &format!(r#"ulimit -n {files} && exec "$@""#), "sh", env!("CARGO_BIN_EXE_twind"), "serve"]);
+    command
+        .args(["--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--mqtt", "127.0.0.1:0", "--data-dir"])
+        .arg(dir)
+        .stderr(log.reopen().unwrap());
+    Twind::run(command, dir)
+}
+
+#[test]
+fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
+    for (port, line) in [("mqtt", "MQTT clients are turned away"), ("quic", "a gateway was turned away")] {
+        let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
+        let node = start(200, dir.path(), &log);
+        let addr: SocketAddr = node.ready[port].as_str().unwrap().parse().unwrap();
+        // More than the node has files. Again on a slow machine, where the first are closed for their silence before the last have come.
+        let come = || {
+            let crowd: Vec<TcpStream> = (0..220).map(|_| TcpStream::connect(addr).unwrap()).collect();
+            let status = node.request("PUT", "twins/t", Some(json!({}))).0;
+            assert!(matches!(status, 200 | 201), "{port}: {status}");
+            drop(crowd);
+            std::fs::read_to_string(log.path()).unwrap()
+        };
+        until("some are turned away", come, |said| said.contains(line));
+    }
+}
+
 #[test]
 fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
-    let dir = tempfile::tempdir().unwrap();
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let mut command = Command::new("sh");
-    command.args(["-c", r#"ulimit -n 512 && exec "$@""#, "sh", env!("CARGO_BIN_EXE_twind"), "serve"]);
-    command
-        .args(["--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--data-dir"])
-        .arg(dir.path())
-        .stderr(log.reopen().unwrap());
-    let node = Twind::run(command, dir.path());
+    let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
+    let node = start(512, dir.path(), &log);
     let said = || std::fs::read_to_string(log.path()).unwrap();
     until("the low limit is said", said, |said| said.contains("may have few files open") && said.contains("files=512"));
     // Each is answered and stays connected, without ever showing a token.

@@ -173,6 +173,8 @@ fn a_commit_that_was_only_slow_is_pinged_for_again() {
     std::thread::scope(|scope| {
         let put = scope.spawn(|| node.request("PUT", "twins/t", Some(json!({}))).0);
         assert!(supervisor.gives_up());
+        let ready = || node.raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+        crate::cluster::three::until("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
         stall.end(Part::Commit);
         assert_eq!(put.join().unwrap(), 201);
     });

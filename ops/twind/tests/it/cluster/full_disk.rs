@@ -23,6 +23,13 @@ fn an_active_node_whose_disk_is_full_gives_the_lead_to_one_that_has_room() {
         let other = three.members[1].process();
         let goes_on = || (put(other, 10 + round), three.active_of(other));
         until("writes go on elsewhere", goes_on, |(status, active)| *status == 200 && *active != 0);
+        let disk_of_first = || other.request("GET", "nodes", None).1["nodes"][0]["disk"].clone();
+        until("the list of nodes tells", disk_of_first, |disk| disk == "full");
+        if left > 0 {
+            let ready =
+                || three.members[0].process().raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+            until("the full standby is ready", ready, |answer| answer.starts_with("HTTP/1.1 200"));
+        }
         disk.make_room();
         until("it follows again", || put(three.members[0].process(), 20 + round), |status| *status == 200);
         three.whole();

@@ -27,6 +27,9 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
         let is_silent =
             |line: &str| line.contains("says nothing any more") && line.contains(&format!("node=\"{name}\""));
         until("who fell silent is named", log, |log| log.lines().any(is_silent));
+        for line in log().lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")) {
+            assert!(!line.contains("NodeId(") && !line.contains("replica="), "{line}");
+        }
         three.start_again(active);
         three.whole();
     }
