@@ -248,7 +248,7 @@ impl Membership {
         let voters = VoterSets::of(&metrics);
         for (node, member) in nodes.iter_mut().zip(&members).filter(|_| leads) {
             let goes_on = |voter: &ReplicaId| *voter != member.replica && present.contains(voter);
-            node.needed = Some(node.voter && node.state != NodeState::Away && !voters.have_majority(goes_on));
+            node.needed = Some(node.voter && !voters.have_majority(goes_on));
         }
         let active = nodes.iter().find(|node| node.state == NodeState::Active).map(|node| node.name.clone());
         let losses_survived = leads.then(|| voters.losses_survived(|voter| present.contains(voter)));

@@ -13,7 +13,7 @@ use crate::FIRST_CELL;
 use crate::directory::CellRow;
 use crate::gateways::GatewaysSummary;
 use crate::limits::{CELL_HEALTH_TIMEOUT, QUESTION_TIMEOUT, REGISTRY_LOOK_INTERVAL};
-use crate::membership::overview::{ClusterView, NodeState};
+use crate::membership::overview::ClusterView;
 
 /// A further cell, as the node sees it that leads it.
 #[derive(Serialize, Deserialize)]
@@ -120,9 +120,8 @@ impl Cluster {
         let all_answer = answers.iter().all(Result::is_ok);
         let members = self.inner.node.registry.members()?;
         for (row, health) in rows.iter().zip(answers) {
-            // Nobody leads it: each of its voters that answers is needed.
-            let is_away = |name: &str| view.nodes.iter().any(|node| node.name == name && node.state == NodeState::Away);
-            let voters = members.iter().filter(|member| row.voters.contains(&member.replica) && !is_away(&member.name));
+            // Nobody leads it: each of its voters is needed.
+            let voters = members.iter().filter(|member| row.voters.contains(&member.replica));
             let health = health.unwrap_or_else(|_| CellHealth {
                 leader: String::new(),
                 needed: voters.map(|member| member.name.clone()).collect(),

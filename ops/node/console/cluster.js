@@ -48,6 +48,7 @@ const listed = (names, word = 'and') => names.join(', ').replace(/, (?=[^,]*$)/,
  * @param {import('./types.d.ts').ClusterNode} node @param {import('./types.d.ts').ClusterNode[]} nodes @param {import('./types.d.ts').Cell[]} cells
  */
 function verdict(node, nodes, cells) {
+  if (node.state === 'away' && node.needed) return ['away', 'It is away, and a cell may rely on it: start it if it is down, and else leave it running.'];
   if (node.state === 'away') return ['away', 'It is away: start it. Until then the cluster stands fewer losses.'];
   if (nodes.length === 1) return ['cut', 'Everybody waits until it is back. Nothing is lost.'];
   if (node.needed) return ['cut', 'Writes stop until it is back: without it the voting nodes are no majority.'];

@@ -299,8 +299,10 @@ fn broken_by_restart(
     let is_needed = node.needed.unwrap_or(node.voter != Some(false) && losses_survived == 0);
     Ok(match node.state.as_deref() {
         _ if nodes.len() == 1 => Some("it is the only node: everybody waits until it is back"),
-        // A further cell may rely on a node that the active one does not hear.
-        Some("away") if node.needed != Some(true) => None,
+        Some("away") if node.needed == Some(true) => Some(
+            "the active node does not hear it, but a cell may rely on it: start it if it is down, and else leave it running",
+        ),
+        Some("away") => None,
         _ if is_needed => Some("without it the voting nodes are no majority: writes stop until it is back"),
         Some("active") => Some("it is the active node: move the lead first, with `twinctl node drain`"),
         _ => None,
