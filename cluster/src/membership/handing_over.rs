@@ -45,25 +45,32 @@ fn unavailable(message: String) -> Refusal {
     Refusal::Unavailable { message, retry_after_ms: 1000 }
 }
 
+fn voters_are_changing() -> Refusal {
+    unavailable("the voters are changing: the lead stays here".into())
+}
+
+/// Refuses while a change of the group's voters is under way.
+pub(super) fn check_voters_settled(raft: &Raft) -> Result<(), Refusal> {
+    let are_settled = VoterSets::of(&raft.metrics().borrow_watched()).are_settled();
+    if are_settled { Ok(()) } else { Err(voters_are_changing()) }
+}
+
 impl Membership {
     /// Gives the lead away, and resolves when another node has it. Refused where none has caught up that may have it.
     pub(crate) async fn hand_over_to(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let settled = timeout(HANDOVER_STEP_TIMEOUT, self.settled_voters(raft)).await;
-        let _settled =
-            settled.unwrap_or_else(|_| Err(unavailable("the voters are changing: the lead stays here".into())))?;
+        let _settled = settled.unwrap_or_else(|_| Err(voters_are_changing()))?;
         self.transfer_lead(raft, wanted).await
     }
 
     /// Gives the leads of several cells away at once, each like [`Self::hand_over_to`]. A node whose disk hangs never hears that one was taken, so
     /// one after the other each would wait for the time that the one before may take.
     pub(super) async fn hand_over_all(&self, leads: &[(&Raft, SuccessorRequirement)]) -> Vec<Result<(), Refusal>> {
-        let guard = timeout(HANDOVER_STEP_TIMEOUT, self.changing_voters.lock()).await;
-        let is_held = guard.is_ok();
+        let Ok(_guard) = timeout(HANDOVER_STEP_TIMEOUT, self.changing_voters.lock()).await else {
+            return vec![Err(voters_are_changing()); leads.len()];
+        };
         let hand_over = async |(raft, wanted): &(&Raft, SuccessorRequirement)| {
-            let are_settled = VoterSets::of(&raft.metrics().borrow_watched()).are_settled();
-            if !is_held || !are_settled {
-                return Err(unavailable("the voters are changing: the lead stays here".into()));
-            }
+            check_voters_settled(raft)?;
             self.transfer_lead(raft, *wanted).await
         };
         join_all(leads.iter().map(hand_over)).await
@@ -138,7 +145,7 @@ impl Membership {
             let wait = raft.wait(Some(HANDOVER_STEP_TIMEOUT));
             let settled =
                 wait.metrics(|metrics| VoterSets::of(metrics).are_settled(), "the voters do not change").await;
-            settled.map_err(|_| unavailable("the voters are changing: the lead stays here".into()))?;
+            settled.map_err(|_| voters_are_changing())?;
             let guard = self.changing_voters.lock().await;
             if VoterSets::of(&raft.metrics().borrow_watched()).are_settled() {
                 return Ok(guard);

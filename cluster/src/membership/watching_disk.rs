@@ -21,10 +21,9 @@ use twin_storage::{StorageBudgets, StorageStats};
 
 use super::commit_probe::CommitProbe;
 use super::full_disk::DiskState;
-use super::handing_over::SuccessorRequirement;
+use super::handing_over::{SuccessorRequirement, check_voters_settled};
 use super::slow_disk::LogWriteLatencies;
 use super::taking_part::Membership;
-use super::voters::VoterSets;
 use crate::directory::Directory;
 use crate::limits::{
     DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
@@ -208,7 +207,7 @@ impl Membership {
         if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
             return false;
         }
-        if let Err(refusal) = self.successor(raft, trouble.wanted()) {
+        if let Err(refusal) = check_voters_settled(raft).and_then(|()| self.successor(raft, trouble.wanted())) {
             // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
             if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
                 && self.standstill_is_news(now)
@@ -217,12 +216,8 @@ impl Membership {
             }
             return false;
         }
-        // In the midst of a change of the voters the next look tries again.
-        let are_settled = VoterSets::of(&raft.metrics().borrow_watched()).are_settled();
-        if are_settled {
-            *left_at = Some(now);
-        }
-        are_settled
+        *left_at = Some(now);
+        true
     }
 
     /// Gives the leads of these cells to nodes that are better off.
