@@ -100,7 +100,7 @@ impl Cluster {
     }
 
     /// The site of a client of AWS's device shadows, by the SHA-256 of its certificate's public key, as committed and applied here; `None`: it
-    /// is not registered, or all of its things are gone.
+    /// is not registered, or all of its things are gone or locked out.
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         self.inner.directory.site_of_aws_client(sha256)
     }

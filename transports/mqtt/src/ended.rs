@@ -11,13 +11,13 @@ pub(crate) const REPLACED: &str = "the device has signed in anew";
 /// Said of all connections then.
 pub(crate) const STOPPING: &str = "the node stops";
 
-/// The reasons for which a device's login ends while it is connected.
+/// Reason for closing a connection whose SAS token has expired.
 pub(crate) const TOKEN_ENDED: &str = "the device's token has ended";
-/// See [`TOKEN_ENDED`].
+/// Reason for closing a connection whose key was derived from a master key that works no longer.
 pub(crate) const KEY_REPLACED: &str = "the device's key was replaced";
-/// See [`TOKEN_ENDED`].
+/// Reason for closing a connection whose device was locked out.
 pub(crate) const DISABLED: &str = "the device is disabled";
-/// See [`TOKEN_ENDED`].
+/// Reason for closing a connection whose device was registered with other credentials.
 pub(crate) const OTHER_CREDENTIALS: &str = "the device has other credentials by now";
 
 /// Why a session is over.

@@ -79,16 +79,18 @@ struct InheritedWills {
 
 /// Publishes wills that are due, while this node serves devices and until the server stops.
 pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: CancellationToken) {
+    // Also in the midst of thousands: those that are left stay kept.
+    stop.run_until_cancelled(publish_when_due(&door)).await;
+}
+
+async fn publish_when_due<B: SessionBackend>(door: &MqttServerState<B>) {
     let mut looks = interval(WILLS_LOOK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut wills: Option<InheritedWills> = None;
     loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = looks.tick() => {}
-        }
+        looks.tick().await;
         let Some(lead) = door.options.nodes.lead() else { continue };
-        door.refused_wills.retry(&door).await;
+        door.refused_wills.retry(door).await;
         let now = door.options.clock.monotonic();
         if wills.as_ref().is_none_or(|wills| wills.lead != lead) {
             match door.options.nodes.wills_left().await {
@@ -101,7 +103,7 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
         }
         let Some(InheritedWills { waiting, .. }) = &mut wills else { continue };
         for left in waiting.extract_if(.., |left| left.due_at <= now).collect::<Vec<_>>() {
-            if let Err(later) = settle(&door, &left.device, left.attachment, WillOutcome::Publish).await {
+            if let Err(later) = settle(door, &left.device, left.attachment, WillOutcome::Publish).await {
                 waiting.push(PendingWill { due_at: now + later, ..left });
             }
         }

@@ -60,7 +60,9 @@ pub(crate) fn sign_in(
         return Err(unauthorized("an AWS client signs in with a certificate, and it showed none".to_owned()));
     };
     let Some(site) = known.certificates.site_of_client(&sha256) else {
-        return Err(unauthorized("the certificate is registered for no thing that there is".to_owned()));
+        return Err(unauthorized(
+            "the certificate is registered for no thing that there is, or all its things are locked out".to_owned(),
+        ));
     };
     if let Some(ended) = ends_at.filter(|ends_at| *ends_at <= known.now) {
         let (ended, now) = (rfc3339(ended), rfc3339(known.now));
