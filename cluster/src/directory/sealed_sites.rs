@@ -49,5 +49,8 @@ impl SealedSites {
 
 /// The answer while a site is between two cells. Gateways of all releases wait and send again.
 pub(crate) fn moves(site: &SiteId) -> Refusal {
-    Refusal::Busy { what: format!("site {site}, which moves to another cell,"), retry_after_ms: RETRY_MOVE_MS }
+    Refusal::Busy {
+        what: format!("the room for requests to site {site}, while it moves to another cell,"),
+        retry_after_ms: RETRY_MOVE_MS,
+    }
 }

@@ -395,7 +395,10 @@ impl Cluster {
 pub(super) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 fn is_being_granted(twin: &TwinId) -> Refusal {
-    Refusal::Busy { what: format!("the id {twin}, which another site claims,"), retry_after_ms: RETRY_BUSY_MS }
+    Refusal::Busy {
+        what: format!("the room for requests to the id {twin}, while another site claims it,"),
+        retry_after_ms: RETRY_BUSY_MS,
+    }
 }
 
 /// Ids that are being granted, until this is dropped.
