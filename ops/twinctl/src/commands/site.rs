@@ -122,7 +122,7 @@ impl SiteView {
         [
             self.id.clone(),
             self.state().to_owned(),
-            self.cell.to_string(),
+            self.place.as_ref().map_or_else(|| self.cell.to_string(), |place| place.cell.clone()),
             self.epoch.to_string(),
             self.gateways.len().to_string(),
             connected.to_string(),

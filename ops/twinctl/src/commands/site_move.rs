@@ -23,7 +23,7 @@ struct SiteView {
 /// A site's placement.
 #[derive(Debug, Deserialize)]
 pub(super) struct SitePlacement {
-    cell: String,
+    pub(super) cell: String,
     node: Option<String>,
     moving: Option<String>,
     reason: Option<String>,

@@ -91,3 +91,11 @@ fn a_site_is_left_to_the_rule_where_it_is_or_in_the_cell_that_it_is_going_to() {
     assert!(ran.code == 0 && ran.stdout.starts_with("site store: is now in cell tokyo"), "{ran:?}");
     assert_eq!(sent_place(&server), serde_json::json!({"cell": "berlin", "reason": null, "auto": true}));
 }
+
+#[test]
+fn where_there_are_several_cells_a_sites_cell_is_listed_by_name() {
+    let site = r#"{"id":"s","enrolment":"open","cell":2,"epoch":7,"gateways":[],"place":{"cell":"berlin"}}"#;
+    let server = Server::start([json("200 OK", &format!(r#"{{"sites":[{site}]}}"#))]);
+    let ran = Operator::new().run(&server.url(), &["site", "ls"]);
+    assert!(ran.code == 0 && ran.stdout.contains("berlin"), "{ran:?}");
+}
