@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use crate::cluster::three::until;
 use crate::process::Twind;
 use crate::stall::{Part, Stall};
 
@@ -141,6 +142,11 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
     );
     stream.write_all(request.as_bytes()).unwrap();
     assert!(supervisor.gives_up(), "{part:?} is stuck and yet it is pinged for");
+    // A stuck reactor answers nothing at all.
+    if matches!(part, Part::Commit) {
+        let ready = || node.raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+        until("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
+    }
 
     // As systemd does.
     node.signal("-ABRT");
@@ -173,8 +179,6 @@ fn a_commit_that_was_only_slow_is_pinged_for_again() {
     std::thread::scope(|scope| {
         let put = scope.spawn(|| node.request("PUT", "twins/t", Some(json!({}))).0);
         assert!(supervisor.gives_up());
-        let ready = || node.raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-        crate::cluster::three::until("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
         stall.end(Part::Commit);
         assert_eq!(put.join().unwrap(), 201);
     });

@@ -174,7 +174,7 @@ fn a_will_that_a_full_disk_refuses_is_published_once_there_is_room() {
     let node = Node::start(&disk.data_dir());
     let lost = online(&node, "lamp-7");
     disk.leave(1 << 20);
-    until("writes are refused", || node.twind.request("PUT", "twins/t", Some(json!({}))).0, |status| *status == 503);
+    until("writes are refused", || node.twind.request("PUT", "twins/t", Some(json!({}))).0, |status| *status == 429);
     drop(lost);
     until("its session has given up", || node.twind.metric("twinmesh_mqtt_devices"), |devices| *devices == 0);
     assert_eq!(node.reported("lamp-7")["online"], true);
