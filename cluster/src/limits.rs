@@ -103,8 +103,8 @@ pub const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which a node reports its disk's condition to the others.
 pub const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
-/// An active node whose disk has had no room for this long gives the lead away: writes stop for two seconds at most, and some files that were
-/// just deleted free their room only now.
+/// An active node whose disk has had no room for this long gives the lead away: another node then leads within two seconds, and some files
+/// that were just deleted free their room only now.
 pub const FULL_DISK_AFTER: Duration = Duration::from_secs(1);
 /// A disk that was full within this time gets the lead after all others: it may be full again soon.
 pub const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(60);
