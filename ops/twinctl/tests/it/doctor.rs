@@ -420,3 +420,15 @@ fn a_token_that_may_not_list_the_nodes_is_told_so() {
     let ran = Operator::new().run(&server.url(), &["doctor"]);
     says(&ran, "warn", "cluster", &["the nodes were not looked at", "`operate`"]);
 }
+
+#[test]
+fn a_node_that_is_cut_off_is_found_at_a_given_address_though_it_advertises_another() {
+    let own = r#"{"nodes":[{"name":"n1","state":"away"},{"name":"n2","state":"standby","startedAt":"t"}]}"#;
+    let cut_off = Server::start([json("200 OK", own)]);
+    let nodes = r#"{"lossesSurvived":0,"nodes":[{"name":"n1","state":"active"},{"name":"n2","state":"away"},{"name":"n3","state":"away"}]}"#;
+    let lists = [nodes, r#"{"sites":[]}"#, r#"{"entries":[]}"#, r#"{"cells":[]}"#].map(|body| json("200 OK", body));
+    let active = Server::start([vec![json("200 OK", nodes)], well(), lists.to_vec()].concat());
+    let ran = Operator::new().run(&[active.url(), cut_off.url()].join(","), &["doctor"]);
+    says(&ran, "warn", "cluster", &["node n2 runs, and does not answer the active one"]);
+    says(&ran, "warn", "cluster", &["node n3 does not answer -> start it again"]);
+}

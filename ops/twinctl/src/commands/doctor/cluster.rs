@@ -1,12 +1,13 @@
 //! The nodes of a cluster, where there are several.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 
 use super::address_conflict;
 use super::finding::{DoctorFindings, FindingSeverity};
-use super::survey::{NodeRestAddress, StaleNodeList, runs};
+use super::survey::{NodeRestAddress, StaleNodeList, given_by_name, runs};
 use crate::client::Client;
 use crate::failure::CommandError;
 
@@ -72,17 +73,30 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)
 }
 
-/// Looks at the answer of `GET /nodes`, and gives where the REST of each node is. A release without clusters says nothing of them.
+/// Looks at the answer of `GET /nodes`, and gives where the REST of each node is: as it advertises, or else as it was `given`.
+/// A release without clusters says nothing of them.
 pub(super) fn look(
     findings: &mut DoctorFindings,
     client: &Client,
+    given: &[String],
     answer: &str,
 ) -> Result<Vec<NodeRestAddress>, CommandError> {
-    let Ok(NodeListResponse { nodes, losses_survived }) = serde_json::from_str(answer) else { return Ok(Vec::new()) };
+    let Ok(NodeListResponse { mut nodes, losses_survived }) = serde_json::from_str(answer) else {
+        return Ok(Vec::new());
+    };
     if nodes.len() < 2 {
         return Ok(Vec::new());
     }
-    for NodeHealth { name, state, http, disk, is_displaced } in &nodes {
+    let given = LazyCell::new(|| given_by_name(client, given));
+    for NodeHealth { name, state, http, disk, is_displaced } in &mut nodes {
+        let may_run = state == "away" && !*is_displaced;
+        let mut is_running = may_run && http.as_ref().is_some_and(|http| runs(client, http));
+        if may_run
+            && !is_running
+            && let Some(base) = given.get(name)
+        {
+            (*http, is_running) = (Some(base.clone()), true);
+        }
         let (found, remedy) = match (&**state, disk.as_deref()) {
             ("away", _) if *is_displaced => address_conflict::displaced(name),
             (_, Some("full")) => (format!("node {name} has no room on its disk"), super::MAKE_ROOM.to_owned()),
@@ -91,7 +105,7 @@ pub(super) fn look(
                 "look at that disk, or at the storage behind it; restart no other node before it works again"
                     .to_owned(),
             ),
-            ("away", _) if http.as_ref().is_some_and(|http| runs(client, http)) => (
+            ("away", _) if is_running => (
                 format!("node {name} runs, and does not answer the active one"),
                 "look at the network between the two (UDP, the addresses of --peer), and at its log".to_owned(),
             ),

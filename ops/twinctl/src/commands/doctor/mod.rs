@@ -199,7 +199,7 @@ fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> 
                         format!("{} is cut off from the others, which work: {} says so", client.base(), speaker.base());
                     let remedy = "look at the network between them (UDP, the addresses of --peer)";
                     findings.add(FindingSeverity::Warning, "cluster", &found, remedy)?;
-                    let known = cluster::look(findings, &speaker, &seen.body)?;
+                    let known = cluster::look(findings, &speaker, given, &seen.body)?;
                     Ok(Some((speaker, known)))
                 }
                 NodeSearchOutcome::Copies(copies) => {
@@ -227,7 +227,7 @@ fn token(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> Re
                 let found = "the nodes were not looked at: the token may not list them";
                 findings.add(FindingSeverity::Warning, "cluster", found, "give a token of scope `operate`")?;
             }
-            let known = cluster::look(findings, client, &seen.body)?;
+            let known = cluster::look(findings, client, given, &seen.body)?;
             Ok(Some((client.at(client.base())?, known)))
         }
         Err(failure) => {

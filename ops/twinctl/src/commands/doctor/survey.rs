@@ -1,6 +1,6 @@
 //! The nodes of a cluster, each asked by itself: one that is cut off must not speak for all.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::Deserialize;
 use twin_client::http::StatusCode;
@@ -28,6 +28,9 @@ pub(super) struct StaleNodeEntry {
     /// Missing: the node is of an earlier release.
     pub(super) voter: Option<bool>,
     http: Option<String>,
+    /// A node knows that of itself only.
+    #[serde(rename = "startedAt")]
+    started_at: Option<String>,
 }
 
 impl StaleNodeList {
@@ -90,10 +93,7 @@ pub(super) fn speaker_beside(client: &Client, given: &[String], copy: StaleNodeL
             // It is not there, or is no node of this cluster.
             _ => continue,
         }
-        let copy = node.look(ApiPath::new("nodes").query("consistency", "stale"));
-        if let Some(copy) =
-            copy.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(StaleNodeList::read)
-        {
+        if let Some(copy) = copy_of(&node) {
             addresses.extend(copy.nodes.iter().filter_map(|node| node.http.clone()));
             copies.push(copy);
         }
@@ -103,10 +103,22 @@ pub(super) fn speaker_beside(client: &Client, given: &[String], copy: StaleNodeL
 
 /// The addresses in the copy of the node of `client`; none if it shows no copy.
 pub(super) fn known_by_copy(client: &Client) -> Vec<NodeRestAddress> {
-    let seen = client.look(ApiPath::new("nodes").query("consistency", "stale"));
-    let copy = seen.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(StaleNodeList::read);
     let address = |StaleNodeEntry { name, http, .. }| Some(NodeRestAddress { name, http: http?, is_displaced: false });
-    copy.into_iter().flat_map(|copy| copy.nodes).filter_map(address).collect()
+    copy_of(client).into_iter().flat_map(|copy| copy.nodes).filter_map(address).collect()
+}
+
+/// The nodes at the `given` addresses other than that of `client`, by name. Behind a NAT these are not the addresses that nodes advertise.
+pub(super) fn given_by_name(client: &Client, given: &[String]) -> BTreeMap<String, String> {
+    let named = |base: &String| {
+        let copy = copy_of(&client.at(base).ok()?)?;
+        Some((copy.nodes.into_iter().find(|node| node.started_at.is_some())?.name, base.clone()))
+    };
+    given.iter().filter(|base| *base != client.base()).filter_map(named).collect()
+}
+
+fn copy_of(node: &Client) -> Option<StaleNodeList> {
+    let seen = node.look(ApiPath::new("nodes").query("consistency", "stale"));
+    seen.ok().filter(|seen| seen.status == StatusCode::OK).as_ref().and_then(StaleNodeList::read)
 }
 
 /// Does a process answer at this address?
