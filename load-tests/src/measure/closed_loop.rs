@@ -3,10 +3,11 @@
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::measure::LatencyHistogram;
 
@@ -103,7 +104,7 @@ async fn wait<C: ClosedLoopClient>(
     clients: &mut Vec<C>,
     lasting: Duration,
 ) -> anyhow::Result<()> {
-    let until = tokio::time::Instant::now() + lasting;
+    let until = Instant::now() + lasting;
     loop {
         match tokio::time::timeout_at(until, running.join_next()).await {
             Err(_) => return Ok(()),
@@ -165,7 +166,7 @@ mod tests {
         assert!(loaded.lasted >= lasting && loaded.per_s() > 0.0);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn steps_longer_than_the_measurement_are_measured_all_the_same() {
         let moment = Duration::from_millis(1);
         let (loaded, _) =
