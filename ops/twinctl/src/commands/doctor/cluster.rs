@@ -66,8 +66,7 @@ pub(super) fn look_at_copies(findings: &mut DoctorFindings, copies: &[StaleNodeL
                       and at their disks";
         return findings.add(FindingSeverity::Wrong, "cluster", &found, remedy);
     }
-    let found =
-        format!("no node leads: {} do not answer those that are left, whose newest copy is {age}", away.join(", "));
+    let found = format!("no node leads: {} do not answer (the newest copy on the others is {age})", away.join(", "));
     let remedy = "start them again with their disks; if those are lost for good, make a cluster of one of a disk that is left, by \
                   `twind recover`. That takes in further cells, and names those for which it needs another disk";
     findings.add(FindingSeverity::Wrong, "cluster", &found, remedy)

@@ -26,7 +26,7 @@ impl ElectionCounts {
 
     /// Adds a finding for each cell with too many.
     pub(super) fn look(&self, findings: &mut DoctorFindings) -> Result<(), CommandError> {
-        let remedy = "gateways connect anew each time. Unless somebody restarts or drains nodes, heartbeats come late: look at the nodes' CPU and \
+        let remedy = "gateways connect anew each time. Unless somebody moves the lead or restarts nodes, heartbeats come late: look at the nodes' CPU and \
                       disks, at the network between them, and at their logs";
         for found in self.too_many() {
             findings.add(FindingSeverity::Warning, "elections", &found, remedy)?;

@@ -141,8 +141,8 @@ fn version(findings: &mut DoctorFindings, client: &Client) -> Result<(), Command
 }
 
 fn ready(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
-    let remedy =
-        "wait if it was just started; else its log says why, and `systemctl restart twind` loses nothing acknowledged";
+    let remedy = "wait if it was just started; else its log says why. A single node may be restarted, which loses nothing acknowledged; in a cluster, see \
+         to the other nodes first";
     match client.look(ApiPath::root("readyz")) {
         Ok(seen) if seen.status == StatusCode::OK => {
             findings.fine("ready", "a write would commit")?;
@@ -209,7 +209,7 @@ fn by_copy(findings: &mut DoctorFindings, client: &Client, given: &[String]) -> 
             }
         }
         _ => {
-            let remedy = "run it again once the node is ready";
+            let remedy = "run it again once the node is ready, or now with a token of scope `operate`";
             findings.add(FindingSeverity::Warning, "token", "not looked at: the node answers 503", remedy)?;
             Ok(None)
         }
