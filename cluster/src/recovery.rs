@@ -218,7 +218,12 @@ impl LineageRecovery {
                 return Ok(encode(&NodeRow { peer: String::new(), ..row }));
             }
             // None has a counter that others compare.
-            Family::SiteTwin | Family::SiteDevice | Family::Gateway | Family::Node | Family::Token => return Ok(value),
+            Family::SiteTwin
+            | Family::SiteDevice
+            | Family::Gateway
+            | Family::Node
+            | Family::Token
+            | Family::Feature => return Ok(value),
         };
         Ok(self.raise.row(kind, &value)?)
     }

@@ -146,7 +146,7 @@ impl RowOwner {
             Family::SiteTwin => site_twin::decode(key).map(|(site, twin)| Self::TwinOfSite(site, twin))?,
             Family::SiteDevice => Self::Site(site_device::decode(key)?.0),
             Family::Gateway => Self::Site(gateway::decode(key)?.site),
-            Family::Node | Family::Token => Self::Registry,
+            Family::Node | Family::Token | Family::Feature => Self::Registry,
             Family::Site | Family::Cell | Family::HomeSlot => Self::Placement,
             Family::Cluster => match cluster::decode(key)? {
                 ClusterRowKind::Cluster => Self::Registry,

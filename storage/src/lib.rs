@@ -3,7 +3,8 @@
 //! - [`Storage`] opens the files and hands out, per group, what openraft needs to run a replica;
 //! - [`consensus`] is our side of openraft: its types, named once;
 //! - [`EntryData`] is what an entry carries, chained by [`ChainLink`] (the chain rule is in `chain`);
-//! - [`families`] are the key families, one file each;
+//! - [`families`] are the key families, one file each, and declare who owns each type of row;
+//! - [`ClusterFeature`] names what a cluster may store only once all nodes support it;
 //! - `log` holds the journal and its rounds, `state` the state file and its checkpoints;
 //! - [`BackupSource`] reads a backup while all goes on, and [`Restorer`] makes a node's files of it;
 //! - [`LogTail`] reads what the log has beyond that, where a node's disk is all that is left of a cluster;
@@ -16,6 +17,7 @@ pub mod limits;
 
 mod budgets;
 mod chain;
+mod cluster_feature;
 mod codec;
 mod disk;
 mod entry;
@@ -40,6 +42,7 @@ mod storage;
 mod unsummed;
 
 pub use budgets::{Backpressure, StorageBudgets};
+pub use cluster_feature::ClusterFeature;
 pub use disk::{DirectoryDisk, Disk};
 pub use entry::{ApplyOutcome, ChainLink, EntryChange, EntryData, EntryError, RowChange};
 pub use failure::{DataFileKind, RESTORE_A_BACKUP, StorageFailure};
@@ -49,7 +52,7 @@ pub use log::recovered_entries;
 pub use log::{LogReader, LogStore};
 pub use log_budget::LogBudget;
 pub use log_tail::{LogTail, LogTailError};
-pub use open::{FORMAT_READ, FORMAT_VERSION, FileOpenStats};
+pub use open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES, FORMAT_READ, FORMAT_VERSION, FileOpenStats};
 pub use open_error::{FileLoss, OpenError};
 pub use options::StorageOptions;
 /// The file format below: a [`Disk`] hands out its backends.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use redb::ReadableTable as _;
 use redb::{Database, DatabaseError, ReadableDatabase, StorageBackend, TableDefinition, TableError, TableHandle};
 use twin_summed_file::{ChecksumMismatch, ChecksummedFile, FirstChecksumMismatch, is_plain};
 use twin_waiting_file::SpaceWaitingFile;
@@ -25,12 +26,18 @@ use crate::unsummed::give_sums;
 ///
 /// 4: the directory's rows are in the cell's group. An older release would go on with those of the directory's own group, as they were before.
 pub const FORMAT_VERSION: u32 = 4;
-/// Newest format that this release reads.
-///
-/// 5: there are several cells. An earlier release would lead the first one without a look at which ids the others have. Files get this format
-/// when there is a second cell, and until then the one before, so that the way back to an earlier release stays open. Then a group may also have
-/// its rows under another number than its own.
-pub const FORMAT_READ: u32 = 5;
+/// Format of a state file once the cluster has a second cell. An earlier release would lead the first cell without checking which ids the
+/// others have. From this format on, a group's rows may also be stored under another number than its own.
+pub const FORMAT_CELLS: u32 = 5;
+
+/// Format of a state file once the cluster uses a [named feature](crate::ClusterFeature::named). Later features need no further number: a
+/// node refuses to start if the registry lists one that it does not support.
+pub const FORMAT_NAMED_FEATURES: u32 = 6;
+
+/// Newest format that this release reads. Files get a format above [`FORMAT_VERSION`] only when they need it, so that a downgrade stays
+/// possible until then.
+pub const FORMAT_READ: u32 = FORMAT_NAMED_FEATURES;
+
 /// First format in which the log is in the journal.
 const JOURNAL_SINCE: u32 = 3;
 
@@ -226,24 +233,27 @@ fn check_format(
     Ok(FoundContent::Tables)
 }
 
-/// Keeps releases from opening the file that do not read [`FORMAT_READ`].
-pub(crate) fn raise_format(database: &Database, file: DataFileKind) -> Result<(), redb::Error> {
+/// Raises the state file to [`FORMAT_CELLS`], durably.
+pub(crate) fn raise_format_for_cells(database: &Database) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
-    raise_format_with(&write, file)?;
+    raise_format(&write, FORMAT_CELLS)?;
     write.commit()?;
     Ok(())
 }
 
-/// Was the file's format [raised](raise_format), as it is for a second cell?
-pub(crate) fn has_raised_format(database: &Database, file: DataFileKind) -> Result<bool, redb::Error> {
-    let format = database.begin_read()?.open_table(FORMAT)?.get(kind(file))?;
-    Ok(format.is_some_and(|format| format.value() >= FORMAT_READ))
+/// Does the state file have [`FORMAT_CELLS`] or a later format?
+pub(crate) fn has_format_for_cells(database: &Database) -> Result<bool, redb::Error> {
+    let format = database.begin_read()?.open_table(FORMAT)?.get(kind(DataFileKind::State))?;
+    Ok(format.is_some_and(|format| format.value() >= FORMAT_CELLS))
 }
 
-/// Raises the file's format within an open write transaction.
-pub(crate) fn raise_format_with(write: &redb::WriteTransaction, file: DataFileKind) -> Result<(), redb::Error> {
-    write.open_table(FORMAT)?.insert(kind(file), FORMAT_READ)?;
+/// Raises the state file's format within a write transaction, so that releases that do not read it refuse the file. Never lowers it.
+pub(crate) fn raise_format(write: &redb::WriteTransaction, to: u32) -> Result<(), redb::Error> {
+    let mut table = write.open_table(FORMAT)?;
+    if table.get(kind(DataFileKind::State))?.is_none_or(|format| format.value() < to) {
+        table.insert(kind(DataFileKind::State), to)?;
+    }
     Ok(())
 }
 

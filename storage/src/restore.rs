@@ -164,7 +164,7 @@ fn put_rows(
     let mut key = Vec::new();
     let mut rows = rows.into_iter().peekable();
     while let Some(family) = rows.peek().map(|row| row.family) {
-        let mut table = write.open_table(state::rows(family))?;
+        let mut table = state::rows_for_writing(write, family)?;
         let of_family = |row: &BackupRow| row.family == family;
         while let Some(row) = rows.next_if(of_family) {
             state::put_row_key(&mut key, group.get(), &row.key);

@@ -168,8 +168,8 @@ impl Storage {
         self.ask(|reply| state::CheckpointCommand::Now { reply })
     }
 
-    /// Resolves once earlier releases cannot open the state file any more, see [`crate::FORMAT_READ`]. Done twice it changes nothing.
-    pub fn raise_format(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
+    /// Raises the state file to [`crate::FORMAT_CELLS`], which releases without further cells refuse. Idempotent.
+    pub fn raise_format_for_cells(&self) -> impl Future<Output = Result<(), StorageFailure>> + use<> {
         self.ask(|reply| state::CheckpointCommand::RaiseFormat { reply })
     }
 

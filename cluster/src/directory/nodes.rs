@@ -8,7 +8,7 @@ use twin_consensus::peers::wire::ClusterIncarnation;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
-use twin_storage::{FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
+use twin_storage::{FORMAT_CELLS, FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
 
 use super::directory::{Directory, unreadable};
 use super::rows::{CellRow, ClusterRow, NodeRow};
@@ -50,7 +50,7 @@ impl Directory {
     /// **Invariant:** the leader writes no row that a member cannot read. Code that writes rows of a newer format than 4 asks here first.
     pub(crate) fn written_format(&self) -> Result<u32, Refusal> {
         if self.last_cell()? != FIRST_CELL {
-            return Ok(FORMAT_READ);
+            return Ok(FORMAT_CELLS);
         }
         let read_by_all = self.nodes()?.iter().map(|(_, row)| row.state_format).min();
         Ok(read_by_all.unwrap_or(FORMAT_VERSION).min(FORMAT_VERSION))

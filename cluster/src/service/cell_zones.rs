@@ -7,7 +7,7 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use twin_consensus::peers::wire::DiskCondition;
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
-use twin_storage::FORMAT_READ;
+use twin_storage::FORMAT_CELLS;
 use twin_storage::consensus::{Raft, ReplicaId};
 
 use super::cluster::Cluster;
@@ -32,7 +32,7 @@ impl Cluster {
             let nodes = node.registry.nodes().unwrap_or_default();
             let row_of = |replica| nodes.iter().map(|(_, row)| row).find(|row| row.replica == replica);
             let is_noted = row_of(me).is_some_and(|row| row.zone == zone);
-            let knows_zones = |leader| row_of(leader).is_some_and(|row| row.state_format >= FORMAT_READ);
+            let knows_zones = |leader| row_of(leader).is_some_and(|row| row.state_format >= FORMAT_CELLS);
             let tell = async {
                 match self.role() {
                     _ if is_noted => Ok(()),

@@ -236,7 +236,8 @@ impl Cluster {
 
     /// Has earlier releases refuse this node's files.
     pub(super) async fn raise_format(&self) -> Result<(), Refusal> {
-        let raised = self.inner.node.storage.lock().as_ref().map(Storage::raise_format).ok_or_else(owner_changed)?;
+        let raised =
+            self.inner.node.storage.lock().as_ref().map(Storage::raise_format_for_cells).ok_or_else(owner_changed)?;
         raised.await.map_err(|failure| Refusal::Unavailable { message: failure.to_string(), retry_after_ms: 10_000 })
     }
 

@@ -11,7 +11,7 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{FORMAT_READ, RowChange};
+use twin_storage::{FORMAT_CELLS, RowChange};
 
 use super::cluster::Cluster;
 use super::questions::MemberRequest;
@@ -47,7 +47,7 @@ impl Cluster {
     pub async fn rotate_device_master_key(&self, overlap: Duration) -> Result<WallTime, Refusal> {
         let writing = self.inner.node.registry.writing().await?;
         let (cluster, nodes) = (self.inner.node.registry.cluster()?, self.inner.node.registry.nodes()?);
-        if let Some((_, old)) = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_READ) {
+        if let Some((_, old)) = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_CELLS) {
             let message =
                 format!("node {} has a release that would forget the old key at once: upgrade it first", old.name);
             return Err(Refusal::Invalid { message });

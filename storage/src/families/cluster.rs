@@ -23,25 +23,25 @@ use super::{Family, KeyError};
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::Cluster;
 
-const OWN: u8 = 0;
-const DEVICE_CERTIFICATE: u8 = 1;
-const AWS_CERTIFICATE: u8 = 2;
-const EVENT: u8 = 3;
-const EVENTS_GONE: u8 = 4;
+pub(super) const OWN: u8 = 0;
+pub(super) const DEVICE_CERTIFICATE: u8 = 1;
+pub(super) const AWS_CERTIFICATE: u8 = 2;
+pub(super) const EVENT: u8 = 3;
+pub(super) const EVENTS_GONE: u8 = 4;
 /// Second byte of other rows that earlier releases leave out of backups, as their keys begin with [`EVENTS_GONE`].
-const AWS_SESSION: u8 = 0;
+pub(super) const AWS_SESSION: u8 = 0;
 /// See [`AWS_SESSION`].
-const WILL: u8 = 1;
+pub(super) const WILL: u8 = 1;
 /// Second byte of histories. This release backs them up; 56b42b77 passes over them in a backup, a restore and a recovery, where it would stop
 /// at another first byte.
-const HISTORY: u8 = 24;
-const ALARM: u8 = 5;
-const SITE_MOVE: u8 = 6;
-const SITE_MARK: u8 = 7;
-const SITE_PART: u8 = 8;
-const CHANGE: u8 = 16;
-const CHANGE_SITE: u8 = 17;
-const CHANGE_TWIN: u8 = 18;
+pub(super) const HISTORY: u8 = 24;
+pub(super) const ALARM: u8 = 5;
+pub(super) const SITE_MOVE: u8 = 6;
+pub(super) const SITE_MARK: u8 = 7;
+pub(super) const SITE_PART: u8 = 8;
+pub(super) const CHANGE: u8 = 16;
+pub(super) const CHANGE_SITE: u8 = 17;
+pub(super) const CHANGE_TWIN: u8 = 18;
 
 /// Kinds of what is kept for observers. Each has its keys, so that the oldest of one go without a look at the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,15 +243,6 @@ pub fn history(twin: &TwinId) -> Bytes {
 /// Prefix of the keys of all histories.
 pub fn histories() -> Bytes {
     Bytes::from_static(&[EVENTS_GONE, HISTORY])
-}
-
-/// Does the row belong to the cluster's present life alone, so that neither backup nor recovery takes it over? In another life terms, and so
-/// the numbers of events, may begin below those that there were; and no site is on its way.
-pub fn is_of_one_life(key: &[u8]) -> bool {
-    if key.starts_with(&[EVENTS_GONE, HISTORY]) {
-        return false;
-    }
-    matches!(key.first(), Some(&(EVENT | EVENTS_GONE | ALARM | SITE_MOVE | SITE_MARK | SITE_PART)))
 }
 
 /// Decodes a key into the subject of its row.

@@ -8,9 +8,12 @@
 //!
 //! Values are opaque here: the owners encode them, with a version of their own in front. Key formats are
 //! versioned by the file's format version; a change of one raises it.
+//!
+//! [`RowType`] declares the owner of every type of row in these families.
 
 pub mod cell;
 pub mod cluster;
+pub mod feature;
 pub mod gateway;
 pub mod home;
 pub mod home_slot;
@@ -25,13 +28,19 @@ pub mod twin_head;
 pub mod twin_hot;
 pub mod twin_marks;
 
+mod row_types;
+
+pub use row_types::{RowOwner, RowType, SiteLocator};
+
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use twin_core::ids::{SiteId, TwinId};
 
+use crate::open::{FORMAT_NAMED_FEATURES, FORMAT_VERSION};
+
 /// How many families there are.
-pub(crate) const FAMILY_COUNT: usize = 15;
+pub(crate) const FAMILY_COUNT: usize = 16;
 
 macro_rules! families {
     ($($(#[$doc:meta])* $name:ident = $number:literal, $table:literal;)*) => {
@@ -87,6 +96,8 @@ families! {
     SiteDevice = 14, "site_device";
     /// The latest alarms, see [`twin_alarms`].
     TwinAlarms = 15, "twin_alarms";
+    /// Registry: the named cluster features in use, see [`feature`].
+    Feature = 16, "feature";
 }
 
 impl Family {
@@ -102,7 +113,12 @@ impl Family {
 
     /// Is this row of the family in backups, and taken over by a recovery?
     pub fn is_backed_up(self, key: &[u8]) -> bool {
-        self != Self::Cluster || !cluster::is_of_one_life(key)
+        RowType::of(self, key).map_or(true, |row_type| row_type.is_backed_up)
+    }
+
+    /// The format that a state file has once it holds a row of the family.
+    pub const fn file_format(self) -> u32 {
+        if self.number() < Self::Feature.number() { FORMAT_VERSION } else { FORMAT_NAMED_FEATURES }
     }
 
     /// The family's index in per-family arrays.
@@ -193,7 +209,7 @@ mod tests {
         assert_eq!(Family::TwinHot.number(), 1);
         assert_eq!(Family::Cluster.number(), 12);
         assert_eq!(Family::from_number(0), None);
-        assert_eq!(Family::from_number(16), None);
+        assert_eq!(Family::from_number(17), None);
     }
 
     #[test]
@@ -228,7 +244,7 @@ mod tests {
         let session = cluster::decode(&cluster::aws_session(&[7; 32], "é"));
         assert_eq!(session, Ok(cluster::ClusterRowKind::AwsSession([7; 32], "é".to_owned())));
         assert!(
-            cluster::is_of_one_life(&cluster::aws_session(&[7; 32], "")),
+            !Family::Cluster.is_backed_up(&cluster::aws_session(&[7; 32], "")),
             "earlier releases leave it out of backups"
         );
         assert_eq!(cluster::decode(&cluster::site_move(&site)), Ok(cluster::ClusterRowKind::SiteMove(site.clone())));
@@ -246,7 +262,9 @@ mod tests {
         assert_eq!(part, Ok(cluster::ClusterRowKind::ChangeTwin(7, site, twin)));
         let lamp = TwinId::new("lamp-7").expect("a valid id");
         assert_eq!(cluster::decode(&cluster::will(&lamp)), Ok(cluster::ClusterRowKind::Will(lamp.clone())));
-        assert!(cluster::will(&lamp).starts_with(&cluster::wills()) && cluster::is_of_one_life(&cluster::will(&lamp)));
+        assert!(
+            cluster::will(&lamp).starts_with(&cluster::wills()) && !Family::Cluster.is_backed_up(&cluster::will(&lamp))
+        );
     }
 
     #[test]
@@ -264,9 +282,9 @@ mod tests {
                 cluster::aws_certificate(&[255; 32]),
             ];
             for key in certificates.iter().chain([&cluster::key()]) {
-                assert!(!cluster::is_of_one_life(key) && *key < keys[0]);
+                assert!(Family::Cluster.is_backed_up(key) && *key < keys[0]);
             }
-            assert!(keys.iter().chain([&cluster::events_gone()]).all(|key| cluster::is_of_one_life(key)));
+            assert!(keys.iter().chain([&cluster::events_gone()]).all(|key| !Family::Cluster.is_backed_up(key)));
         }
     }
 

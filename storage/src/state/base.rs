@@ -10,6 +10,7 @@ use super::tables::{CheckpointMetadata, GROUPS, decode, put_row_key, rows};
 use crate::failure::{DataFileKind, FailureFlag};
 use crate::families::{FAMILY_COUNT, Family};
 use crate::guard::guarded;
+use crate::open::FORMAT_VERSION;
 use crate::seal::ValueCipher;
 
 type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
@@ -25,7 +26,8 @@ type PageGuard = AccessGuard<'static, &'static [u8]>;
 /// contradicts itself, ends the storage. One page that is damaged may be a row that is gone, on top of which a twin would be made anew; and
 /// what redb holds in memory after an error serves nobody any more. (A value that does not open is no more than that: its page is whole.)
 pub(crate) struct CheckpointView {
-    families: [ReadOnlyRowTable; FAMILY_COUNT],
+    /// `None`: the file predates the family, whose table is created with its first row.
+    families: [Option<ReadOnlyRowTable>; FAMILY_COUNT],
     groups: ReadOnlyTable<u32, &'static [u8]>,
     seal: Option<Arc<ValueCipher>>,
     failure: FailureFlag,
@@ -40,8 +42,11 @@ impl CheckpointView {
         failure: FailureFlag,
     ) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
-        let opened: Result<Vec<ReadOnlyRowTable>, redb::TableError> =
-            Family::ALL.into_iter().map(|family| read.open_table(rows(family))).collect();
+        let open = |family: Family| match read.open_table(rows(family)) {
+            Err(redb::TableError::TableDoesNotExist(_)) if family.file_format() > FORMAT_VERSION => Ok(None),
+            table => table.map(Some),
+        };
+        let opened: Result<Vec<_>, redb::TableError> = Family::ALL.into_iter().map(open).collect();
         let Ok(families) = opened?.try_into() else { unreachable!("as many tables as families") };
         Ok(Self { families, groups: read.open_table(GROUPS)?, seal, failure, first_error: OnceLock::new() })
     }
@@ -67,7 +72,7 @@ impl CheckpointView {
         whole_key: &mut Vec<u8>,
     ) -> Result<Option<Bytes>, redb::StorageError> {
         put_row_key(whole_key, group, key);
-        let table = &self.families[family.at()];
+        let Some(table) = &self.families[family.at()] else { return Ok(None) };
         let row = self.read(|| Ok(table.get(whole_key.as_slice())?.inspect(touch)))?;
         row.map(|value| Ok(self.value(family, whole_key, value.value())?.into_owned().into())).transpose()
     }
@@ -92,13 +97,13 @@ impl CheckpointView {
 
     /// Rows of a group from `from` on (with its group number), in key order, up to the end of the table.
     pub(super) fn range(self: &Arc<Self>, family: Family, from: &[u8]) -> Result<CheckpointRange, redb::StorageError> {
-        let range = self.read(|| self.families[family.at()].range(from..))?;
-        Ok(CheckpointRange { base: Arc::clone(self), range: Some(range) })
+        let range = self.read(|| self.families[family.at()].as_ref().map(|table| table.range(from..)).transpose())?;
+        Ok(CheckpointRange { base: Arc::clone(self), range })
     }
 
     /// Rows of a family, of all groups.
     pub(super) fn count(&self, family: Family) -> Result<u64, redb::StorageError> {
-        self.read(|| self.families[family.at()].len())
+        self.read(|| self.families[family.at()].as_ref().map_or(Ok(0), ReadableTableMetadata::len))
     }
 
     /// The part of a group's log that the checkpoint covers.
@@ -116,7 +121,7 @@ fn touch(guard: &PageGuard) {
 /// Rows of a table, key (with its group) and value.
 pub(super) struct CheckpointRange {
     base: Arc<CheckpointView>,
-    /// Gone with the first error.
+    /// `None` after the first error, and for a table that does not exist.
     range: Option<redb::Range<'static, &'static [u8], &'static [u8]>>,
 }
 

@@ -21,13 +21,13 @@ use super::dirty::DirtyRows;
 use super::group::{GroupState, GroupView, StateShared};
 use super::prefixes;
 use super::snapshot::SnapshotData;
-use super::tables::{CheckpointMetadata, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows};
+use super::tables::{CheckpointMetadata, GROUPS, encode, put_journal_durable, put_row_key, row_key, rows_for_writing};
 use crate::consensus::SnapshotMeta;
 use crate::failure::{DataFileKind, StorageFailure};
 use crate::families::Family;
 use crate::guard::{OpenDatabase, guarded};
 use crate::limits::PACE_ROWS;
-use crate::open::raise_format;
+use crate::open::raise_format_for_cells;
 use crate::seal::ValueCipher;
 use crate::stopwatch::Stopwatch;
 
@@ -37,7 +37,7 @@ pub(crate) enum CheckpointCommand {
     Early,
     /// Makes a checkpoint now, and replies when it is done.
     Now { reply: oneshot::Sender<Result<(), StorageFailure>> },
-    /// Keep earlier releases from opening the file, see [`crate::FORMAT_READ`].
+    /// Raise the file to [`crate::FORMAT_CELLS`].
     RaiseFormat { reply: oneshot::Sender<Result<(), StorageFailure>> },
     /// Replace a group's state.
     Install {
@@ -104,7 +104,7 @@ impl Checkpointer {
                     drop(reply.send(self.install(&group, &meta, *snapshot)));
                 }
                 Ok(CheckpointCommand::RaiseFormat { reply }) => {
-                    let raised = guarded(|| raise_format(&self.database, DataFileKind::State));
+                    let raised = guarded(|| raise_format_for_cells(&self.database));
                     let failed = |error| self.shared.failure.set_error(DataFileKind::State, &error);
                     drop(reply.send(raised.map_err(failed)));
                 }
@@ -178,7 +178,7 @@ impl Checkpointer {
             if frozen.iter().all(|group| group.rows.is_empty(family)) {
                 continue;
             }
-            let mut table = write.open_table(rows(family))?;
+            let mut table = rows_for_writing(&write, family)?;
             for group in frozen {
                 for (row, value) in group.rows.in_order(family) {
                     put_row_key(&mut key, group.prefix, row);

@@ -16,13 +16,13 @@ use super::checkpoint::{Checkpointer, group_range, sealed};
 use super::group::GroupState;
 use super::prefixes;
 use super::snapshot::{SnapshotData, SnapshotError, SnapshotParser};
-use super::tables::{CheckpointMetadata, GROUPS, encode, put_row_key, rows};
+use super::tables::{CheckpointMetadata, GROUPS, encode, put_row_key, rows, rows_for_writing};
 use crate::consensus::SnapshotMeta;
 use crate::failure::DataFileKind;
 use crate::families::Family;
 use crate::guard::{contradiction, quietly};
 use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS};
-use crate::open::has_raised_format;
+use crate::open::has_format_for_cells;
 
 /// The rows of a snapshot that are not written yet.
 struct UnwrittenSnapshotRows {
@@ -43,8 +43,7 @@ impl Checkpointer {
         let mut remaining = UnwrittenSnapshotRows { next: parser.row()?, parser };
         let (number, before) = (group.cell.get(), group.view.read().prefix);
         let installed = quietly(|| {
-            let has_several_cells =
-                has_raised_format(&self.database, DataFileKind::State).map_err(|error| self.failed(error))?;
+            let has_several_cells = has_format_for_cells(&self.database).map_err(|error| self.failed(error))?;
             let prefix = if has_several_cells {
                 self.install_in_parts((number, before), &covered, &mut remaining)?
             } else {
@@ -132,7 +131,7 @@ impl Checkpointer {
     ) -> io::Result<()> {
         let (mut key, mut count, mut bytes) = (Vec::new(), 0, 0);
         while let Some((family, _, _)) = remaining.next {
-            let mut table = write.open_table(rows(family)).map_err(io::Error::other)?;
+            let mut table = rows_for_writing(write, family).map_err(io::Error::other)?;
             while let Some((_, row, value)) = remaining.next.as_ref().filter(|(of, _, _)| *of == family) {
                 if count >= rows_max || bytes >= bytes_max {
                     return Ok(());

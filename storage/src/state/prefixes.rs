@@ -12,10 +12,9 @@ use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefi
 
 use super::checkpoint::group_range;
 use super::tables::{GROUPS, rows};
-use crate::failure::DataFileKind;
 use crate::families::Family;
 use crate::limits::LEFTOVER_ROWS_DELETED;
-use crate::open::raise_format_with;
+use crate::open::{FORMAT_CELLS, raise_format};
 
 /// Group -> the number that its rows have, where that is not the group's own.
 const PREFIXES: TableDefinition<'static, u32, u32> = TableDefinition::new("group_prefixes");
@@ -120,7 +119,7 @@ pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> R
     }
     prefixes.insert(group, number)?;
     // An earlier release would not find them.
-    raise_format_with(write, DataFileKind::State)
+    raise_format(write, FORMAT_CELLS)
 }
 
 /// Lists a number whose rows a start is to delete.

@@ -10,6 +10,7 @@ use crate::codec;
 use crate::consensus::{LogId, StoredMembership};
 use crate::entry::ChainLink;
 use crate::families::Family;
+use crate::open::{FORMAT_VERSION, raise_format};
 
 /// Group (four bytes, big-endian) and the family's key -> the owner's value.
 pub(crate) type RowTable = TableDefinition<'static, &'static [u8], &'static [u8]>;
@@ -23,8 +24,21 @@ const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journ
 /// Key of the table's only row.
 const DURABLE: &str = "durable";
 
-pub(crate) const fn rows(family: Family) -> RowTable {
+pub(super) const fn rows(family: Family) -> RowTable {
     TableDefinition::new(family.table_name())
+}
+
+/// Opens a family's table to put rows into it.
+///
+/// **Invariant:** a file that holds a row of a newer family has that family's format, from the same transaction on.
+pub(crate) fn rows_for_writing(
+    write: &redb::WriteTransaction,
+    family: Family,
+) -> Result<redb::Table<'_, &'static [u8], &'static [u8]>, redb::Error> {
+    if family.file_format() > FORMAT_VERSION {
+        raise_format(write, family.file_format())?;
+    }
+    Ok(write.open_table(rows(family))?)
 }
 
 /// The log position, membership and chain link that a group's checkpoint or snapshot covers.

@@ -217,7 +217,7 @@ async fn events_that_are_kept_for_observers_are_in_no_backup_whenever_they_are_w
     let restored = open(target.path());
     let applied = restored.reader().applied(CELL).expect("it is there").expect("something").index;
     let (rows, mut written) = (rows_of(&restored, CELL), group.at(applied));
-    written.retain(|(family, key), _| *family != Family::Cluster || !cluster::is_of_one_life(key));
+    written.retain(|(family, key), _| family.is_backed_up(key));
     assert!(rows == written && written.len() > 300, "{} rows, not {}", rows.len(), written.len());
 }
 

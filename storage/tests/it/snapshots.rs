@@ -82,7 +82,7 @@ async fn among_several_cells_a_snapshot_is_installed_in_parts_between_which_the_
         let has = |key: &str| group.get(Family::TwinHot, key.as_bytes()).expect("readable").is_some();
         (joined, [has("mine"), has("twin-0001"), has(&format!("twin-{count:04}"))])
     };
-    target.raise_format().await.expect("the disk works");
+    target.raise_format_for_cells().await.expect("the disk works");
     let GroupStores { mut log, state_machine: mut to, .. } = target.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     apply(&mut to, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("mine", "1"), head("mine")])]).await;

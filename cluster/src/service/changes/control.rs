@@ -12,7 +12,7 @@ use twin_core::refusal::Refusal;
 use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
 use twin_core::value::Value;
 use twin_storage::families::{Family, cluster as cluster_family};
-use twin_storage::{FORMAT_READ, RowChange};
+use twin_storage::{FORMAT_CELLS, RowChange};
 
 use super::super::cluster::Cluster;
 use super::find::question;
@@ -242,7 +242,7 @@ impl Cluster {
 
     fn may_change_many(&self) -> Result<(), ChangeError> {
         let nodes = self.inner.node.registry.nodes()?;
-        let old = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_READ);
+        let old = nodes.iter().find(|(_, node)| nodes.len() > 1 && node.state_format < FORMAT_CELLS);
         old.map_or(Ok(()), |(_, node)| Err(ChangeError::NodesTooOld(node.name.clone())))
     }
 }

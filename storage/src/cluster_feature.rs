@@ -1,0 +1,61 @@
+//! Named cluster features: capabilities that a cluster may use only if all of its nodes support them.
+
+use crate::open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES};
+
+/// A capability that an earlier release would mishandle.
+///
+/// Nodes announce the newest state format that they read, and the names of their features. The features of format 5 predate names: the
+/// format number implies them, and they need no row in the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterFeature {
+    name: &'static str,
+    format: u32,
+}
+
+impl ClusterFeature {
+    /// Further cells, with claims and site moves.
+    pub const CELLS: Self = Self { name: "cells", format: FORMAT_CELLS };
+    /// Changes of many twins.
+    pub const CHANGES: Self = Self { name: "changes", format: FORMAT_CELLS };
+    /// Zones of nodes.
+    pub const ZONES: Self = Self { name: "zones", format: FORMAT_CELLS };
+    /// Rotation of the key that the keys of MQTT devices are derived from.
+    pub const DEVICE_KEY_ROTATION: Self = Self { name: "device-key-rotation", format: FORMAT_CELLS };
+
+    /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
+    pub const fn named(name: &'static str) -> Self {
+        Self { name, format: FORMAT_NAMED_FEATURES }
+    }
+
+    /// The feature's name.
+    pub const fn name(self) -> &'static str {
+        self.name
+    }
+
+    /// Is the feature announced and recorded by name, rather than implied by a format number?
+    pub const fn is_named(self) -> bool {
+        self.format >= FORMAT_NAMED_FEATURES
+    }
+
+    /// Does a node support the feature that announces this state format and these feature names?
+    pub fn is_supported_by(self, state_format: u32, names: &[String]) -> bool {
+        state_format >= self.format && (!self.is_named() || names.iter().any(|name| name == self.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_format_number_implies_only_the_features_that_predate_names() {
+        let rules = ClusterFeature::named("rules");
+        assert!(!ClusterFeature::CHANGES.is_supported_by(4, &[]));
+        for format in [5, 6] {
+            assert!(ClusterFeature::CHANGES.is_supported_by(format, &[]));
+            assert!(!rules.is_supported_by(format, &[]));
+        }
+        assert!(!rules.is_supported_by(6, &["sinks".to_owned()]));
+        assert!(rules.is_supported_by(6, &["sinks".to_owned(), "rules".to_owned()]));
+    }
+}

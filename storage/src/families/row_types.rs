@@ -1,0 +1,268 @@
+//! Every type of row, declared once: its keys, its owner, whether it is backed up, and the cluster feature that it needs.
+//!
+//! Site moves, deletion of twins and sites, backups and recoveries all follow these declarations. A row that has none is refused by a backup
+//! and by a recovery.
+
+use bytes::Bytes;
+use twin_core::ids::{SiteId, TwinId};
+
+use super::cluster::{
+    ALARM, AWS_CERTIFICATE, AWS_SESSION, CHANGE, CHANGE_SITE, CHANGE_TWIN, DEVICE_CERTIFICATE, EVENT, EVENTS_GONE,
+    HISTORY, OWN, SITE_MARK, SITE_MOVE, SITE_PART, WILL,
+};
+use super::{Family, KeyError};
+use crate::ClusterFeature;
+
+/// The declaration of a type of row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RowType {
+    /// Unique name. Cursors of site moves carry it between nodes: never change it.
+    pub name: &'static str,
+    /// The table that holds the rows.
+    pub family: Family,
+    /// The bytes with which the keys begin, where several types share a table.
+    pub prefix: &'static [u8],
+    /// Whether the prefix is the whole key, so that a cell has one such row.
+    pub is_singleton: bool,
+    /// The owner, with which a row moves and is deleted.
+    pub owner: RowOwner,
+    /// Whether backups and recoveries keep the rows.
+    pub is_backed_up: bool,
+    /// The feature that all nodes must support before a row is written.
+    pub feature: Option<ClusterFeature>,
+}
+
+/// The owner of a type of row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowOwner {
+    /// A twin, whose id follows the prefix. The row moves with the twin's site, and is deleted with the twin.
+    Twin,
+    /// A device, whose id follows the prefix. The row moves like a twin's, but outlives the twin.
+    Device,
+    /// A twin, in the index of its site's twins.
+    SiteIndex,
+    /// A site. The row moves and is deleted with the site.
+    Site(SiteLocator),
+    /// A cell. The row stays there, and is left out when cells are merged into one.
+    Cell,
+    /// The whole cluster. Only the first cell's row counts.
+    Registry,
+    /// The placement of cells, sites and ids. Moves, backups and recoveries rebuild these rows rather than copy them.
+    Placement,
+}
+
+/// The place where a row names its site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SiteLocator {
+    /// The key: prefix, site, NUL, and anything.
+    Key,
+    /// The key: prefix, a number of eight bytes, site, NUL, and anything. The number is the first field of a registry row of the given
+    /// type; a recovery drops rows whose number the registry does not know.
+    NumberedKey(&'static RowType),
+    /// The first field of the value. Finding a site's rows takes a scan of all rows of the type.
+    Value,
+}
+
+macro_rules! row_types {
+    ($($(#[$doc:meta])* $constant:ident = $declaration:expr;)*) => {
+        impl RowType {
+            $($(#[$doc])* pub const $constant: Self = $declaration;)*
+
+            /// All types. A move copies a site's rows in this order and installs them in the opposite one, so released types keep their
+            /// order.
+            pub const ALL: &[Self] = &[$(Self::$constant,)*];
+        }
+    };
+}
+
+row_types! {
+    /// A gateway's credentials.
+    GATEWAY = Self::new("Gateways", Family::Gateway, RowOwner::Site(SiteLocator::Key));
+    /// An id on a site's enrolment list.
+    LISTED_DEVICE = Self::new("Devices", Family::SiteDevice, RowOwner::Site(SiteLocator::Key));
+    /// The session of an AWS client. A cell sweeps away sessions whose certificate it lacks, so they are installed after certificates.
+    AWS_SESSION = Self::shared("AwsSessions", &[EVENTS_GONE, AWS_SESSION], RowOwner::Site(SiteLocator::Value)).transient();
+    /// The certificate of an AWS client.
+    AWS_CERTIFICATE = Self::shared("AwsCertificates", &[AWS_CERTIFICATE], RowOwner::Site(SiteLocator::Value));
+    /// The credentials of an MQTT device.
+    DEVICE_CREDENTIALS = Self::shared("Credentials", &[DEVICE_CERTIFICATE], RowOwner::Device);
+    /// A twin in its site's index.
+    SITE_TWIN = Self::new("Twins", Family::SiteTwin, RowOwner::SiteIndex);
+    /// A twin's progress in a change.
+    CHANGE_TWIN = Self::shared("Changes", &[CHANGE_TWIN], RowOwner::Site(SiteLocator::NumberedKey(&Self::CHANGE)))
+        .needing(ClusterFeature::CHANGES);
+
+    /// A twin's tags and versions.
+    TWIN_HEAD = Self::new("TwinHead", Family::TwinHead, RowOwner::Twin);
+    /// A twin's reported properties.
+    TWIN_HOT = Self::new("TwinHot", Family::TwinHot, RowOwner::Twin);
+    /// A twin's desired properties.
+    TWIN_DESIRED = Self::new("TwinDesired", Family::TwinDesired, RowOwner::Twin);
+    /// The high-water marks of a twin's former gateways.
+    TWIN_MARKS = Self::new("TwinMarks", Family::TwinMarks, RowOwner::Twin);
+    /// A twin's latest alarms.
+    TWIN_ALARMS = Self::new("TwinAlarms", Family::TwinAlarms, RowOwner::Twin);
+    /// A twin's site and incarnation.
+    HOME = Self::new("Home", Family::Home, RowOwner::Twin);
+    /// A twin's history.
+    HISTORY = Self::shared("History", &[EVENTS_GONE, HISTORY], RowOwner::Twin);
+    /// A device's MQTT will.
+    WILL = Self::shared("Will", &[EVENTS_GONE, WILL], RowOwner::Twin).transient();
+
+    /// An event that is kept for observers. After a restore, terms and so event numbers may start lower.
+    EVENT = Self::shared("Event", &[EVENT], RowOwner::Cell).transient();
+    /// An alarm that is kept for observers.
+    ALARM_EVENT = Self::shared("AlarmEvent", &[ALARM], RowOwner::Cell).transient();
+    /// The bookkeeping of kept events.
+    EVENT_BOOKKEEPING = Self::shared("EventBookkeeping", &[EVENTS_GONE], RowOwner::Cell).singleton().transient();
+
+    /// The cluster's identity and counters.
+    CLUSTER = Self::shared("Cluster", &[OWN], RowOwner::Registry).singleton();
+    /// A node.
+    NODE = Self::new("Node", Family::Node, RowOwner::Registry);
+    /// An admin token.
+    TOKEN = Self::new("Token", Family::Token, RowOwner::Registry);
+    /// A named cluster feature that is in use.
+    FEATURE = Self::new("Feature", Family::Feature, RowOwner::Registry);
+    /// A change of many twins.
+    CHANGE = Self::shared("Change", &[CHANGE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
+    /// A site's share of a change.
+    CHANGE_SITE = Self::shared("ChangeSite", &[CHANGE_SITE], RowOwner::Registry).needing(ClusterFeature::CHANGES);
+
+    /// A site's settings, or the registry's pointer to the site's cell.
+    SITE = Self::new("Site", Family::Site, RowOwner::Placement);
+    /// A cell.
+    CELL = Self::new("Cell", Family::Cell, RowOwner::Placement);
+    /// The version floor of a slot of twin ids.
+    HOME_SLOT = Self::new("HomeSlot", Family::HomeSlot, RowOwner::Placement);
+    /// A site's claim to a twin id.
+    CLAIM = Self::shared("Claim", &[OWN], RowOwner::Placement).needing(ClusterFeature::CELLS);
+    /// A site's latest move, in the registry.
+    SITE_MOVE = Self::shared("SiteMove", &[SITE_MOVE], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    /// A cell's record of a site's latest move.
+    SITE_MARK = Self::shared("SiteMark", &[SITE_MARK], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+    /// A copied part of an incoming site.
+    SITE_PART = Self::shared("SitePart", &[SITE_PART], RowOwner::Placement).transient().needing(ClusterFeature::CELLS);
+}
+
+impl RowType {
+    const fn new(name: &'static str, family: Family, owner: RowOwner) -> Self {
+        Self { name, family, prefix: &[], is_singleton: false, owner, is_backed_up: true, feature: None }
+    }
+
+    /// Declares a type in [`Family::Cluster`], which released formats share among many types. New types get a family of their own.
+    const fn shared(name: &'static str, prefix: &'static [u8], owner: RowOwner) -> Self {
+        Self { prefix, ..Self::new(name, Family::Cluster, owner) }
+    }
+
+    const fn singleton(self) -> Self {
+        Self { is_singleton: true, ..self }
+    }
+
+    const fn transient(self) -> Self {
+        Self { is_backed_up: false, ..self }
+    }
+
+    const fn needing(self, feature: ClusterFeature) -> Self {
+        Self { feature: Some(feature), ..self }
+    }
+
+    /// Finds the type of a row.
+    ///
+    /// # Errors
+    /// No type is declared for the key.
+    pub fn of(family: Family, key: &[u8]) -> Result<&'static Self, KeyError> {
+        let has_key = |row_type: &&Self| {
+            row_type.family == family
+                && key.strip_prefix(row_type.prefix).is_some_and(|rest| rest.is_empty() == row_type.is_singleton)
+        };
+        Self::ALL.iter().find(has_key).ok_or_else(|| KeyError::new(family, key, "no row type is declared for it"))
+    }
+
+    /// The key of the row that a twin or a device owns.
+    pub fn twin_key(&self, twin: &TwinId) -> Bytes {
+        [self.prefix, twin.as_str().as_bytes()].concat().into()
+    }
+
+    /// Decodes the twin or device that owns a row.
+    pub fn twin_of(&self, key: &[u8]) -> Result<TwinId, KeyError> {
+        super::twin_id(self.family, key.get(self.prefix.len()..).unwrap_or_default())
+    }
+
+    /// The key prefix of all rows with a number, for [`SiteLocator::NumberedKey`].
+    pub fn number_prefix(&self, number: u64) -> Bytes {
+        [self.prefix, &number.to_be_bytes()].concat().into()
+    }
+
+    /// Decodes the number in a key, for [`SiteLocator::NumberedKey`].
+    pub fn number_of(&self, key: &[u8]) -> Result<u64, KeyError> {
+        let number = key.get(self.prefix.len()..).and_then(<[u8]>::first_chunk);
+        number.map(|number| u64::from_be_bytes(*number)).ok_or_else(|| KeyError::new(self.family, key, "no number"))
+    }
+
+    /// The key prefix of a site's rows, for [`SiteLocator::Key`], or with a number for [`SiteLocator::NumberedKey`].
+    pub fn site_prefix(&self, number: Option<u64>, site: &SiteId) -> Bytes {
+        let number = number.map(u64::to_be_bytes);
+        [self.prefix, number.as_ref().map_or(&[], |number| &number[..]), site.as_str().as_bytes(), &[0]].concat().into()
+    }
+
+    /// Decodes the site in a key, for [`SiteLocator::Key`] and [`SiteLocator::NumberedKey`].
+    pub fn site_of(&self, key: &[u8]) -> Result<SiteId, KeyError> {
+        let is_numbered = matches!(self.owner, RowOwner::Site(SiteLocator::NumberedKey(_)));
+        let rest = key.get(self.prefix.len() + if is_numbered { size_of::<u64>() } else { 0 }..).unwrap_or_default();
+        super::site_id(self.family, rest.split(|byte| *byte == 0).next().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use twin_core::ids::{GatewayId, GatewayName};
+
+    use super::*;
+    use crate::FORMAT_VERSION;
+    use crate::families::{cluster, gateway};
+
+    #[test]
+    fn every_family_has_a_declared_row_type() {
+        for family in Family::ALL {
+            assert!(RowType::ALL.iter().any(|row_type| row_type.family == family), "declare the rows of {family}");
+        }
+    }
+
+    #[test]
+    fn names_and_keys_of_row_types_do_not_overlap() {
+        assert_eq!(
+            RowType::ALL.iter().map(|row_type| row_type.name).collect::<BTreeSet<_>>().len(),
+            RowType::ALL.len()
+        );
+        for row_type in RowType::ALL {
+            let key = [row_type.prefix, if row_type.is_singleton { &[] } else { b"id" }].concat();
+            assert_eq!(RowType::of(row_type.family, &key), Ok(row_type));
+        }
+        assert!(RowType::of(Family::Cluster, &[99, 1]).is_err());
+    }
+
+    #[test]
+    fn rows_that_released_nodes_cannot_read_need_a_named_feature() {
+        for row_type in RowType::ALL.iter().filter(|row_type| row_type.family.file_format() > FORMAT_VERSION) {
+            let is_guarded = *row_type == RowType::FEATURE || row_type.feature.is_some_and(ClusterFeature::is_named);
+            assert!(is_guarded, "{} would stop a node of an earlier release", row_type.name);
+        }
+    }
+
+    #[test]
+    fn declarations_describe_the_keys_that_are_written() {
+        let (site, twin) = (SiteId::new("store-1").expect("valid"), TwinId::new("label-1").expect("valid"));
+        let progress = cluster::change_twin(7, &site, &twin);
+        let row_type = RowType::CHANGE_TWIN;
+        assert!(progress.starts_with(&row_type.site_prefix(Some(7), &site)));
+        assert_eq!((row_type.number_of(&progress), row_type.site_of(&progress)), (Ok(7), Ok(site.clone())));
+        let gateway = gateway::key(&GatewayId { site: site.clone(), name: GatewayName::new("g").expect("valid") });
+        assert!(gateway.starts_with(&RowType::GATEWAY.site_prefix(None, &site)));
+        assert_eq!(RowType::GATEWAY.site_of(&gateway), Ok(site));
+        assert_eq!(RowType::HISTORY.twin_key(&twin), cluster::history(&twin));
+        assert_eq!(RowType::WILL.twin_of(&cluster::will(&twin)), Ok(twin));
+    }
+}
