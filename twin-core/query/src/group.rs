@@ -9,23 +9,24 @@ use twin_core::value::{Members, Value};
 use twin_core::view::Scalar;
 
 use crate::error::QueryResultError;
-use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
-use crate::operand::FieldCache;
+use crate::limits::GROUPS_MAX;
+use crate::operand::{FieldCache, FieldIndex};
 use crate::question::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
 use crate::rank::in_order;
 use crate::record::{FieldSource, of_value};
+use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 
 /// About what a group takes besides its values.
-pub(crate) const GROUP_BYTES: usize = 160;
+const GROUP_BYTES: usize = 160;
 
 /// Groups of twins that are being counted. Without `GROUP BY` all twins are one group, also where there is none.
 #[derive(Debug)]
 pub struct GroupAggregator<'q> {
-    question: &'q ParsedQuery,
+    pub(crate) question: &'q ParsedQuery,
     pub(crate) items: &'q [SelectItem],
     /// The groups by what their members have in common, in a form in which equal values are equal bytes.
     pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
-    pub(crate) bytes: usize,
+    pub(crate) budget: ByteBudget,
     key: Vec<u8>,
 }
 
@@ -60,12 +61,22 @@ impl<'q> GroupAggregator<'q> {
             SelectClause::Whole => &[][..],
             SelectClause::Items(items) => items,
         };
-        let mut groups = Self { question, items, by_key: HashMap::default(), bytes: 0, key: Vec::new() };
+        let mut groups =
+            Self { question, items, by_key: HashMap::default(), budget: ByteBudget::default(), key: Vec::new() };
         if question.group_by.is_empty() {
             let tallies = groups.tallies();
             groups.by_key.insert(Box::default(), AggregateGroup { common: Vec::new(), tallies });
         }
         groups
+    }
+
+    /// Counts a new group with a key of this length, without the values that its members have in common.
+    pub(crate) fn charge_group(&mut self, key_bytes: usize) -> Result<(), QueryResultError> {
+        if self.by_key.len() >= GROUPS_MAX {
+            return Err(QueryResultError::Groups);
+        }
+        let common_bytes = self.question.group_by.len() * size_of::<Option<Value>>();
+        self.budget.charge(GROUP_BYTES + key_bytes + common_bytes + self.items.len() * size_of::<AggregateState>())
     }
 
     pub(crate) fn tallies(&self) -> Vec<AggregateState> {
@@ -85,7 +96,7 @@ impl<'q> GroupAggregator<'q> {
     /// Counts a twin.
     ///
     /// # Errors
-    /// The outer one is that of the record; the inner one means that there are too many groups.
+    /// The outer one is that of the record; the inner one means that the groups are too many or too large.
     pub fn add<R: FieldSource>(&mut self, record: &R) -> Result<Result<(), QueryResultError>, R::Error> {
         let mut reading = FieldCache::new(record, &self.question.fields);
         self.key.clear();
@@ -97,11 +108,16 @@ impl<'q> GroupAggregator<'q> {
             }
         }
         if !self.by_key.contains_key(self.key.as_slice()) {
-            let common =
-                self.question.group_by.iter().map(|slot| reading.value(*slot)).collect::<Result<Vec<_>, _>>()?;
-            self.bytes += GROUP_BYTES + self.key.len() + common.iter().flatten().map(Value::heap_bytes).sum::<usize>();
-            if self.by_key.len() >= GROUPS_MAX {
-                return Ok(Err(QueryResultError::Groups));
+            if let Err(error) = self.charge_group(self.key.len()) {
+                return Ok(Err(error));
+            }
+            let mut common = Vec::with_capacity(self.question.group_by.len());
+            for slot in &self.question.group_by {
+                let value = reading.value(*slot)?;
+                if let Err(error) = self.budget.charge(value.as_ref().map_or(0, value_bytes)) {
+                    return Ok(Err(error));
+                }
+                common.push(value);
             }
             let tallies = self.tallies();
             self.by_key.insert(self.key.as_slice().into(), AggregateGroup { common, tallies });
@@ -112,60 +128,87 @@ impl<'q> GroupAggregator<'q> {
                 ColumnSource::Field(_) => {}
                 ColumnSource::Count => tally.count(),
                 ColumnSource::Aggregate(function, slot) => {
-                    if let Some(scalar) = reading.field(slot)? {
-                        self.bytes += tally.add(function, scalar);
+                    if let Some(scalar) = reading.field(slot)?
+                        && let Err(error) = self.budget.charge(tally.add(function, scalar))
+                    {
+                        return Ok(Err(error));
                     }
                 }
             }
         }
-        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) })
+        Ok(Ok(()))
     }
 
     /// The rows: in the order that is asked for, and else in that of what their groups have in common.
     ///
     /// # Errors
-    /// [`QueryResultError::Sum`]
+    /// [`QueryResultError::Sum`], and [`QueryResultError::Bytes`] before any row is built.
     pub fn finish(self) -> Result<Vec<Members>, QueryResultError> {
         let Self { question, items, by_key, .. } = self;
         let mut rows = Vec::with_capacity(by_key.len());
         for AggregateGroup { common, tallies } in by_key.into_values() {
-            let values = items.iter().zip(tallies).map(|(item, tally)| match item.source {
-                ColumnSource::Field(slot) => {
-                    let place = question.group_by.iter().position(|of| *of == slot);
-                    Ok(place.and_then(|place| common[place].clone()))
-                }
-                ColumnSource::Count => tally.finish(None, &item.name),
+            let aggregates = items.iter().zip(tallies).map(|(item, tally)| match item.source {
+                ColumnSource::Field(_) | ColumnSource::Count => tally.finish(None, &item.name),
                 ColumnSource::Aggregate(function, _) => tally.finish(Some(function), &item.name),
             });
-            let values = values.collect::<Result<Vec<_>, _>>()?;
-            rows.push((common, values));
+            rows.push(FinishedGroup { common, aggregates: aggregates.collect::<Result<_, _>>()? });
         }
-        rows.sort_by(|a, b| question.in_order(a, b));
+        rows.sort_by(|a, b| a.compare(b, question, items));
         rows.truncate(question.top.unwrap_or(usize::MAX));
-        let members = |(_, values): (_, Vec<Option<Value>>)| {
-            let named = items.iter().zip(values).filter_map(|(item, value)| Some((item.name.as_str().into(), value?)));
-            named.collect()
+        let mut budget = ByteBudget::default();
+        for row in &rows {
+            budget.charge(map_bytes(row.columns(question, items).count()))?;
+            for (name, value) in row.columns(question, items) {
+                budget.charge(name_bytes(name) + value_bytes(value))?;
+            }
+        }
+        let members = |row: FinishedGroup| -> Members {
+            row.columns(question, items).map(|(name, value)| (name.into(), value.clone())).collect()
         };
         Ok(rows.into_iter().map(members).collect())
     }
 }
 
-/// Values by which a row is grouped, and the row.
-type GroupedRow = (Vec<Option<Value>>, Vec<Option<Value>>);
+/// A group whose aggregates are final. It holds each field of `GROUP BY` once, however many columns show it.
+struct FinishedGroup {
+    common: Vec<Option<Value>>,
+    /// A value for each selected item; `None` for fields.
+    aggregates: Vec<Option<Value>>,
+}
 
-impl ParsedQuery {
-    fn in_order(&self, a: &GroupedRow, b: &GroupedRow) -> Ordering {
-        let compare = |a: &Option<Value>, b: &Option<Value>, is_descending| {
-            in_order(a.as_ref().map(of_value), b.as_ref().map(of_value), is_descending)
+impl FinishedGroup {
+    fn field(&self, question: &ParsedQuery, slot: FieldIndex) -> Option<&Value> {
+        self.common[question.group_by.iter().position(|of| *of == slot)?].as_ref()
+    }
+
+    fn item(&self, question: &ParsedQuery, items: &[SelectItem], at: usize) -> Option<&Value> {
+        match items[at].source {
+            ColumnSource::Field(slot) => self.field(question, slot),
+            ColumnSource::Count | ColumnSource::Aggregate(..) => self.aggregates[at].as_ref(),
+        }
+    }
+
+    /// The columns that have a value, each with its name.
+    fn columns<'a>(
+        &'a self,
+        question: &'a ParsedQuery,
+        items: &'a [SelectItem],
+    ) -> impl Iterator<Item = (&'a str, &'a Value)> {
+        (0..items.len()).filter_map(move |at| Some((items[at].name.as_str(), self.item(question, items, at)?)))
+    }
+
+    fn compare(&self, other: &Self, question: &ParsedQuery, items: &[SelectItem]) -> Ordering {
+        let compare = |a: Option<&Value>, b: Option<&Value>, is_descending| {
+            in_order(a.map(of_value), b.map(of_value), is_descending)
         };
-        let asked = self.order_by.iter().map(|order| match order.by {
-            OrderBy::Item(item) => compare(&a.1[item], &b.1[item], order.is_descending),
-            OrderBy::Field(slot) => match self.group_by.iter().position(|of| *of == slot) {
-                Some(place) => compare(&a.0[place], &b.0[place], order.is_descending),
-                None => Ordering::Equal,
-            },
+        let asked = question.order_by.iter().map(|order| {
+            let [a, b] = [self, other].map(|group| match order.by {
+                OrderBy::Item(at) => group.item(question, items, at),
+                OrderBy::Field(slot) => group.field(question, slot),
+            });
+            compare(a, b, order.is_descending)
         });
-        let common = a.0.iter().zip(&b.0).map(|(a, b)| compare(a, b, false));
+        let common = self.common.iter().zip(&other.common).map(|(a, b)| compare(a.as_ref(), b.as_ref(), false));
         asked.chain(common).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
     }
 }
@@ -197,7 +240,7 @@ impl AggregateState {
                 let is_beyond = in_order(Some(scalar), extreme.as_ref().map(of_value), is_descending).is_lt();
                 if is_beyond && let Some(value) = crate::record::to_value(scalar) {
                     let before = extreme.replace(value);
-                    let bytes = |value: &Option<Value>| value.as_ref().map_or(0, Value::heap_bytes);
+                    let bytes = |value: &Option<Value>| value.as_ref().map_or(0, value_bytes);
                     return bytes(extreme).saturating_sub(bytes(&before));
                 }
             }

@@ -12,6 +12,8 @@
 //! - [`GroupAggregator`] counts, sums and compares by group;
 //! - [`TopRows`] keeps the first of an order.
 //!
+//! Each of the last three counts bytes before it allocates them, and fails beyond [`limits::ANSWER_BYTES_MAX`].
+//!
 //! Where twins lie in several cells, each cell gives its [`PartialGroup`]s or ranked rows, and these are added up exactly.
 //!
 //! [`ParsedQuery::reach`] says which twins have to be looked at at all.
@@ -29,6 +31,7 @@ mod question;
 mod rank;
 mod reach;
 mod record;
+mod size;
 mod token;
 pub mod truth;
 
@@ -40,3 +43,4 @@ pub use question::{ParsedQuery, ResultShape};
 pub use rank::TopRows;
 pub use reach::ScanScope;
 pub use record::FieldSource;
+pub use size::{row_bytes, value_bytes};

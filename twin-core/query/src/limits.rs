@@ -10,5 +10,6 @@ pub const FIELDS_MAX: usize = 64;
 pub const TOP_MAX: usize = 10_000;
 /// Most groups of an answer.
 pub const GROUPS_MAX: usize = 10_000;
-/// Size in memory, about, of an answer that comes whole: ten thousand groups or rows of a kilobyte and more.
+/// Largest answer that comes whole, and largest row of a page, in memory and as JSON: ten thousand groups or rows of a kilobyte and more. The
+/// running aggregates of a grouped query have the same bound.
 pub const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -231,14 +231,23 @@ impl QueryParser {
         self.expect("BY", "behind GROUP stands BY")?;
         let mut fields = vec![self.field()?];
         while self.symbol(",") {
-            fields.push(self.field()?);
+            let field = self.field()?;
+            // A repeated field changes no group, but would be stored again in each.
+            if !fields.contains(&field) {
+                fields.push(field);
+            }
         }
         Ok(fields)
     }
 
     fn order_by(&mut self, selection: &SelectClause) -> Result<Vec<SortOrder>, QueryParseError> {
         self.expect("BY", "behind ORDER stands BY")?;
-        let mut orders = Vec::new();
+        let source = |by| match (by, selection) {
+            (OrderBy::Field(slot), _) => Some(ColumnSource::Field(slot)),
+            (OrderBy::Item(item), SelectClause::Items(items)) => Some(items[item].source),
+            (OrderBy::Item(_), SelectClause::Whole) => None,
+        };
+        let mut orders: Vec<SortOrder> = Vec::new();
         loop {
             let by = self.ordered_item(selection);
             let by = match by {
@@ -249,7 +258,10 @@ impl QueryParser {
             if !is_descending {
                 self.keyword("ASC");
             }
-            orders.push(SortOrder { by, is_descending });
+            // A repeated key decides nothing, but would be stored again with each row.
+            if orders.iter().all(|earlier| source(earlier.by) != source(by)) {
+                orders.push(SortOrder { by, is_descending });
+            }
             if !self.symbol(",") {
                 return Ok(orders);
             }

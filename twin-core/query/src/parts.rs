@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use twin_core::value::Value;
 
 use crate::error::QueryResultError;
-use crate::group::{AggregateGroup, AggregateState, GROUP_BYTES, GroupAggregator, put};
-use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
+use crate::group::{AggregateGroup, AggregateState, GroupAggregator, put};
 use crate::question::{AggregateFunction, ColumnSource};
 use crate::record::of_value;
+use crate::size::value_bytes;
 
 /// A value that may be missing, which is not the same as null.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -69,6 +69,9 @@ impl GroupAggregator<'_> {
     /// # Errors
     /// There are too many groups, they are too large, or the part is of another question.
     pub fn add_part(&mut self, part: PartialGroup) -> Result<(), QueryResultError> {
+        if part.common.len() != self.question.group_by.len() {
+            return Err(QueryResultError::Part);
+        }
         let common: Vec<Option<Value>> = part.common.into_iter().map(Into::into).collect();
         let mut key = Vec::new();
         for value in &common {
@@ -78,10 +81,8 @@ impl GroupAggregator<'_> {
             }
         }
         if !self.by_key.contains_key(key.as_slice()) {
-            self.bytes += GROUP_BYTES + key.len() + common.iter().flatten().map(Value::heap_bytes).sum::<usize>();
-            if self.by_key.len() >= GROUPS_MAX {
-                return Err(QueryResultError::Groups);
-            }
+            self.charge_group(key.len())?;
+            self.budget.charge(common.iter().flatten().map(value_bytes).sum())?;
             let tallies = self.tallies();
             self.by_key.insert(key.as_slice().into(), AggregateGroup { common, tallies });
         }
@@ -94,9 +95,9 @@ impl GroupAggregator<'_> {
                 ColumnSource::Aggregate(function, _) => Some(function),
                 ColumnSource::Field(_) | ColumnSource::Count => None,
             };
-            self.bytes += tally.add_part(function, part)?;
+            self.budget.charge(tally.add_part(function, part)?)?;
         }
-        if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) }
+        Ok(())
     }
 }
 

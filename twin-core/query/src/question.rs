@@ -3,12 +3,13 @@
 use twin_core::value::Members;
 
 use crate::condition::QueryCondition;
-use crate::error::QueryParseError;
+use crate::error::{QueryParseError, QueryResultError};
 use crate::field::{QueriedCollection, TwinField};
 use crate::operand::{FieldCache, FieldIndex};
 use crate::parse;
 use crate::reach::ScanScope;
 use crate::record::FieldSource;
+use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 use crate::truth::ThreeValuedBool;
 
 /// A question that was understood.
@@ -159,17 +160,26 @@ impl ParsedQuery {
     }
 
     /// The selected fields of a twin, by their names. What is missing is left out.
-    pub fn fields_of<R: FieldSource>(&self, record: &R) -> Result<Members, R::Error> {
+    ///
+    /// # Errors
+    /// The outer one is that of the record; the inner one means that the row is too large.
+    pub fn fields_of<R: FieldSource>(&self, record: &R) -> Result<Result<Members, QueryResultError>, R::Error> {
         let mut members = Members::new();
-        let SelectClause::Items(items) = &self.selection else { return Ok(members) };
+        let SelectClause::Items(items) = &self.selection else { return Ok(Ok(members)) };
         let mut reading = FieldCache::new(record, &self.fields);
+        let mut budget = ByteBudget::default();
+        let mut uncharged = map_bytes(items.len());
         for item in items {
             if let ColumnSource::Field(slot) = item.source
                 && let Some(value) = reading.value(slot)?
             {
+                let bytes = std::mem::take(&mut uncharged) + name_bytes(&item.name) + value_bytes(&value);
+                if let Err(error) = budget.charge(bytes) {
+                    return Ok(Err(error));
+                }
                 members.insert(item.name.as_str().into(), value);
             }
         }
-        Ok(members)
+        Ok(Ok(members))
     }
 }

@@ -7,11 +7,11 @@ use twin_core::value::Value;
 use twin_core::view::Scalar;
 
 use crate::error::QueryResultError;
-use crate::limits::ANSWER_BYTES_MAX;
 use crate::operand::FieldCache;
 use crate::parts::OptionalValue;
 use crate::question::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::record::{FieldSource, of_value};
+use crate::size::{ByteBudget, value_bytes};
 use crate::truth::compare;
 
 /// How two values stand in an order, `is_descending` or not: what is missing comes last either way. Truth values come before numbers, these
@@ -44,7 +44,7 @@ pub struct TopRows<T> {
     /// The rows kept, with the one that ranks last on top.
     kept: BinaryHeap<RankedRow<T>>,
     seen: u64,
-    bytes: usize,
+    budget: ByteBudget,
 }
 
 #[derive(Debug)]
@@ -90,7 +90,13 @@ impl<T> TopRows<T> {
     /// Creates the ranking for a question that has an order and a `TOP`.
     pub fn new(question: &ParsedQuery) -> Self {
         let limit = question.top.unwrap_or(usize::MAX);
-        Self { orders: question.order_by.clone(), limit, kept: BinaryHeap::new(), seen: 0, bytes: 0 }
+        Self {
+            orders: question.order_by.clone(),
+            limit,
+            kept: BinaryHeap::new(),
+            seen: 0,
+            budget: ByteBudget::default(),
+        }
     }
 
     /// Adds a twin's row, which is made only if it is kept. `row` gives it with what it takes in memory, in bytes.
@@ -131,14 +137,13 @@ impl<T> TopRows<T> {
         if is_full && self.kept.peek().is_some_and(|last| !comes_before(&keys, last)) {
             return Ok(Ok(()));
         }
-        let (row, row_bytes) = row()?;
-        let bytes = row_bytes + keys.iter().flat_map(|key| &key.value).map(Value::heap_bytes).sum::<usize>();
-        self.bytes += bytes;
-        self.kept.push(RankedRow { keys, number: self.seen, bytes, row });
         if is_full && let Some(last) = self.kept.pop() {
-            self.bytes -= last.bytes;
+            self.budget.refund(last.bytes);
         }
-        Ok(if self.bytes > ANSWER_BYTES_MAX { Err(QueryResultError::Bytes) } else { Ok(()) })
+        let (row, row_bytes) = row()?;
+        let key_bytes = |key: &SortKey| size_of::<SortKey>() + key.value.as_ref().map_or(0, value_bytes);
+        let bytes = size_of::<RankedRow<T>>() + row_bytes + keys.iter().map(key_bytes).sum::<usize>();
+        Ok(self.budget.charge(bytes).map(|()| self.kept.push(RankedRow { keys, number: self.seen, bytes, row })))
     }
 
     /// The rows in their order.

@@ -8,6 +8,7 @@ use twin_core::value::{Members, Number, Value};
 use twin_core::view::Scalar;
 use twin_query::{
     FieldSource, GroupAggregator, ParsedQuery, QueryResultError, ResultShape, SectionPart, TopRows, TwinField,
+    row_bytes,
 };
 
 /// A twin: `{"id", "site", "tags", "desired", "reported", "convergence"}`.
@@ -77,12 +78,14 @@ pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryRe
         ResultShape::Fields if question.is_ordered() => {
             let mut ranking = TopRows::new(&question);
             for twin in found {
-                ranking.add(&question, twin, || Ok::<_, Infallible>((question.fields_of(twin)?, 100))).unwrap()?;
+                let row = question.fields_of(twin).unwrap()?;
+                let bytes = row_bytes(&row);
+                ranking.add(&question, twin, || Ok::<_, Infallible>((row, bytes))).unwrap()?;
             }
             Ok(ranking.finish())
         }
         ResultShape::Fields => {
-            Ok(found.take(question.top().unwrap_or(usize::MAX)).map(|twin| question.fields_of(twin).unwrap()).collect())
+            found.take(question.top().unwrap_or(usize::MAX)).map(|twin| question.fields_of(twin).unwrap()).collect()
         }
         ResultShape::Groups => {
             let mut groups = GroupAggregator::new(&question);

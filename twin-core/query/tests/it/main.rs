@@ -4,5 +4,6 @@ mod answers;
 mod azure;
 mod fleet;
 mod logic;
+mod memory;
 mod parts;
 mod refusals;

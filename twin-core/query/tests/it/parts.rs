@@ -30,7 +30,7 @@ fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResul
         let mut ranking = TopRows::new(&question);
         for twin in cell.iter().filter(|twin| question.holds(**twin).unwrap()) {
             let id = twin.0.as_object().unwrap()["id"].as_str().unwrap().to_owned();
-            let row = || Ok::<_, Infallible>(((id, question.fields_of(*twin)?), 100));
+            let row = || Ok::<_, Infallible>(((id, question.fields_of(*twin)?.unwrap()), 100));
             ranking.add(&question, *twin, row).unwrap()?;
         }
         rows.extend(ranking.finish_ranked().into_iter().map(|(values, (id, row))| (id, values, row)));
