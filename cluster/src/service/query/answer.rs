@@ -6,9 +6,9 @@ use tokio_util::sync::CancellationToken;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_core::value::{Members, Value};
+use twin_core::value::Members;
 use twin_core::view::TwinView;
-use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, TopRows};
+use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, TopRows, row_bytes};
 use twin_storage::GroupReader;
 
 use super::record::{TwinRecord, TwinRecordContext};
@@ -28,6 +28,18 @@ pub struct QueryRequest {
     pub are_versions_short: bool,
     /// Most rows of the page. Groups, and what has an order, come whole all the same.
     pub limit: usize,
+}
+
+impl QueryRequest {
+    /// Cursor for a page that ends early, after `rows` rows of which the last is that of `twin`; `None`: the answer has no pages.
+    pub fn cursor_after(&self, rows: usize, twin: &TwinId) -> Option<String> {
+        if self.question.wants() == ResultShape::Groups || self.question.is_ordered() {
+            return None;
+        }
+        let before = self.after.as_deref().and_then(|cursor| QueryCursor::read(cursor).ok());
+        let given = before.map_or(0, |cursor| cursor.given).saturating_add(rows);
+        Some(QueryCursor::write(given, twin.as_str().as_bytes()))
+    }
 }
 
 /// A page of an answer.
@@ -225,10 +237,10 @@ impl<'q> QueryAccumulator<'q> {
             let row = if question.wants() == ResultShape::Twins {
                 whole()?
             } else {
-                QueryRow::Fields(question.fields_of(record)?)
+                QueryRow::Fields(question.fields_of(record)??)
             };
             let bytes = row.size_bytes();
-            Ok::<_, Refusal>(((record.twin()?, row), bytes))
+            Ok::<_, QueryError>(((record.twin()?, row), bytes))
         };
         match &mut self.rows {
             AccumulatedRows::Groups(groups) => groups.add(record)??,
@@ -237,7 +249,7 @@ impl<'q> QueryAccumulator<'q> {
                 let (row, bytes) = row()?;
                 rows.push(row);
                 self.bytes += bytes;
-                self.given += 1;
+                self.given = self.given.saturating_add(1);
             }
         }
         Ok(())
@@ -265,10 +277,10 @@ impl QueryRow {
     /// Size in memory, about.
     fn size_bytes(&self) -> usize {
         match self {
-            Self::Twin { view, .. } => view.packed().len(),
-            Self::Fields(members) => {
-                members.iter().map(|(name, value)| name.len() + 64 + Value::heap_bytes(value)).sum()
+            Self::Twin { id, view, model_id, status_reason, .. } => {
+                id.as_str().len() + view.packed().len() + model_id.len() + status_reason.len()
             }
+            Self::Fields(members) => row_bytes(members),
         }
     }
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use twin_core::ids::TwinId;
 use twin_core::value::Members;
+use twin_query::limits::ANSWER_BYTES_MAX;
 use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError, ResultShape, TopRows};
 use twin_storage::GroupReader;
 
@@ -34,13 +35,30 @@ struct EncodedPartialAnswer {
 }
 
 impl PartialAnswer {
-    /// The part as [`MergedAnswer::add`] takes it.
+    /// The part as [`MergedAnswer::add`] takes it. A page ends where its JSON fills a merged page.
     ///
     /// # Errors
-    /// Errors of `render`, which gives a row's JSON.
-    pub fn encode<E>(self, mut render: impl FnMut(&QueryRow) -> Result<String, E>) -> Result<Vec<u8>, E> {
-        let rows = self.rows.into_iter().map(|(twin, ranked, row)| Ok((twin, ranked, render(&row)?)));
-        let sent = EncodedPartialAnswer { rows: rows.collect::<Result<_, E>>()?, groups: self.groups, next: self.next };
+    /// Errors of `render`, which gives a row's JSON, and [`QueryError::Answer`] where ordered rows are too large as JSON.
+    pub fn encode<E: From<QueryError>>(
+        self,
+        ask: &QueryRequest,
+        mut render: impl FnMut(&QueryRow) -> Result<String, E>,
+    ) -> Result<Vec<u8>, E> {
+        let mut sent = EncodedPartialAnswer { rows: Vec::new(), groups: self.groups, next: self.next };
+        let mut bytes = 0;
+        for (twin, ranked, row) in self.rows {
+            let last = sent.rows.last().filter(|_| bytes >= ANSWER_PAGE_BYTES);
+            if let Some(next) = last.and_then(|(last, ..)| ask.cursor_after(sent.rows.len(), last)) {
+                sent.next = Some(next);
+                break;
+            }
+            let json = render(&row)?;
+            bytes += json.len();
+            if bytes > ANSWER_BYTES_MAX && ask.question.is_ordered() {
+                return Err(QueryError::Answer(QueryResultError::Bytes).into());
+            }
+            sent.rows.push((twin, ranked, json));
+        }
         // Plain records always encode.
         Ok(rmp_serde::to_vec(&sent).unwrap_or_default())
     }
@@ -105,12 +123,39 @@ impl<'q> MergedAnswer<'q> {
                 groups.add_part(group)?;
             }
         }
-        self.rows.extend(part.rows.into_iter().map(|(twin, ranked, row)| (twin, (ranked, row))));
+        for (twin, ranked, row) in part.rows {
+            // The first copy stays: rows were dropped by its size.
+            self.rows.entry(twin).or_insert((ranked, row));
+        }
         if let Some(next) = part.next {
             let next = QueryCursor::read(&next)?.after;
             let is_first = self.looked_up_to.as_ref().is_none_or(|before| next < *before);
             self.looked_up_to = if is_first { Some(next) } else { self.looked_up_to.take() };
         }
+        self.drop_surplus()
+    }
+
+    /// Drops the rows that cannot be in the answer, so that memory does not grow with the number of cells.
+    fn drop_surplus(&mut self) -> Result<(), QueryError> {
+        if self.ask.question.is_ordered() {
+            let mut ranking = TopRows::new(&self.ask.question);
+            for (twin, (ranked, row)) in std::mem::take(&mut self.rows) {
+                let bytes = row.len();
+                ranking.add_ranked(ranked, (twin, row), bytes)?;
+            }
+            self.rows =
+                ranking.finish_ranked().into_iter().map(|(ranked, (twin, row))| (twin, (ranked, row))).collect();
+            return Ok(());
+        }
+        // One row beyond the page stays, and tells `finish` that there is a next page.
+        let (mut rows, mut bytes, mut is_beyond) = (0, 0, false);
+        let limit = self.ask.limit;
+        self.rows.retain(|_, (_, row)| {
+            let is_kept = !is_beyond;
+            is_beyond = rows >= limit || bytes >= ANSWER_PAGE_BYTES;
+            (rows, bytes) = (rows + 1, bytes + row.len());
+            is_kept
+        });
         Ok(())
     }
 
@@ -146,7 +191,7 @@ impl<'q> MergedAnswer<'q> {
                 return Ok((rows, next_behind(given, top, last)));
             }
             bytes += row.len();
-            given += 1;
+            given = given.saturating_add(1);
             last = Some(twin.as_str().to_owned());
             rows.push(MergedRow::Json(row));
         }
