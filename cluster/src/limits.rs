@@ -197,6 +197,10 @@ pub const WATCHERS_MAX: usize = 100_000;
 pub const FOLLOWERS_MAX: usize = 1024;
 /// Most twins on a page of a listing.
 pub const PAGE_TWINS_MAX: usize = 1000;
+/// A page of the list of twins ends when its documents take so many bytes. A usual one takes 4 KB, but the largest over a megabyte.
+pub const LIST_PAGE_BYTES: usize = 8 * 1024 * 1024;
+/// Twins that such a page loads at a time, before it can count them.
+pub const LIST_LOADED_TWINS: usize = 32;
 /// Questions that go through all twins at a time. Each takes a core for as long as it lasts, and others wait.
 pub const SCANS_MAX: usize = 2;
 /// How long a question waits for its turn.

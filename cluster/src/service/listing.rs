@@ -3,11 +3,12 @@
 use twin_core::document::TwinDocument;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
+use twin_query::value_bytes;
 use twin_storage::families::{Family, site_twin};
 
 use crate::cell::Cell;
 use crate::grains::load_many;
-use crate::limits::PAGE_TWINS_MAX;
+use crate::limits::{LIST_LOADED_TWINS, LIST_PAGE_BYTES, PAGE_TWINS_MAX};
 
 /// Selects the twins to list.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,14 +44,22 @@ pub(crate) fn page(cell: &Cell, query: &TwinQuery) -> Result<TwinPage, Refusal> 
         .iter()
         .map(|(key, _)| site_twin::decode(key).map_err(|error| unreadable(&error)))
         .collect::<Result<_, _>>()?;
-    let ids: Vec<TwinId> = listed.iter().map(|(_, twin)| twin.clone()).collect();
-    let mut twins: Vec<TwinDocument> = Vec::with_capacity(limit);
-    for twin in load_many(cell.reader(), &ids)? {
-        // Deleted since the scan: left out.
-        match twin?.document() {
-            Ok(document) => twins.push(document),
-            Err(Refusal::NotFound { .. }) => {}
-            Err(refusal) => return Err(refusal),
+    let (mut twins, mut bytes) = (Vec::<TwinDocument>::with_capacity(limit), 0);
+    for some in listed.chunks(LIST_LOADED_TWINS) {
+        let ids: Vec<TwinId> = some.iter().map(|(_, twin)| twin.clone()).collect();
+        for twin in load_many(cell.reader(), &ids)? {
+            if let Some(last) = twins.last().filter(|_| bytes >= LIST_PAGE_BYTES) {
+                return Ok(TwinPage { next: Some(format!("{}/{}", last.site, last.id)), twins });
+            }
+            let document = match twin?.document() {
+                Ok(document) => document,
+                // Deleted since the scan: left out.
+                Err(Refusal::NotFound { .. }) => continue,
+                Err(refusal) => return Err(refusal),
+            };
+            let TwinDocument { tags, desired, reported, convergence, .. } = &document;
+            bytes += [tags, desired, reported, convergence].into_iter().map(value_bytes).sum::<usize>();
+            twins.push(document);
         }
     }
     let last = listed.last();

@@ -68,7 +68,7 @@ pub const FORWARD_BUFFER_BYTES_MAX: usize = 64 * 1024;
 pub const COPY_PATIENCE: Duration = Duration::from_secs(4);
 /// Interval at which a node that is not active checks its copy again for a token that it lacks.
 pub const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Largest answer of a cell that is merged with those of others. The largest that a cell gives takes 16 MiB in memory, and as JSON several times that.
+/// Largest answer of a cell that is merged with those of others. A cell gives about 16 MiB at most; one of an earlier release, several times that.
 pub const CELL_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes on their way between a node and itself, where it merges answers of cells that it leads.
 pub const CELL_STREAM_BYTES: usize = 64 * 1024;
@@ -94,7 +94,7 @@ pub const ASK_BYTES_MAX: usize = 2 * AUDIT_PAGE_BYTES_MAX;
 
 /// Observers (open event streams) at a time. Each holds a connection and a place in the broadcast, and no events but a chunk.
 pub const OBSERVERS_MAX: usize = 2_000;
-/// Tokens of sites get an event stream or an export while less than one in so many places is taken: the rest is the back office's.
+/// Tokens of sites get an event stream, an export or memory for an answer while less than one in so many places is taken: the rest is the back office's.
 pub const SITE_TOKENS_SHARE: usize = 2;
 /// Silence after which an event stream carries a comment, so that proxies keep it open, and so that an observer that closed its
 /// connection does not keep its place: only what is sent to it shows that it is gone.
@@ -265,6 +265,14 @@ pub const GET_VIEW_BYTES_MAX: usize = 160 * 1024;
 
 /// How long a question goes on whose client sends nothing more: some close their sending side and read on.
 pub const UNHEARD_MAX: Duration = Duration::from_secs(5);
+
+/// Answers to queries and lists that are built at a time from one cell, and from all cells; others wait. Each takes up to 40 MiB. Scans of all
+/// twins have their own bound.
+pub const ANSWERS_BUILT_MAX: usize = 8;
+/// Bytes of those answers that clients have not read yet: eight of the largest.
+pub const ANSWERS_UNSENT_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Size of the chunks in which such an answer is sent. An answer of one chunk counts as its connection's buffer.
+pub const ANSWER_CHUNK_BYTES: usize = 64 * 1024;
 
 /// Exports under way at a time. Each holds a page and some chunks.
 pub const EXPORTS_MAX: usize = 8;

@@ -172,6 +172,7 @@ fn rest_state(
         observers_max,
         batches,
         split_batches: Arc::new(Semaphore::new(BATCHES_MAX)),
+        answers: Arc::default(),
         long_lists: Arc::new(Semaphore::new(LONG_LISTS_MAX)),
         exports: Arc::new(Semaphore::new(EXPORTS_MAX)),
         backups: Arc::new(BackupContext {

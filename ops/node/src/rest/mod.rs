@@ -8,6 +8,7 @@
 //! [`openapi`] describes it all. [`azure`] is the REST that Azure's SDKs speak, on a port of its own.
 
 mod all_cells;
+mod answer_memory;
 mod application;
 mod azure;
 mod connections;
@@ -28,6 +29,7 @@ use twin_transports::tls::NodeCertificates;
 
 use crate::audit::{AuditLog, SecurityMonitor};
 use crate::metrics::Metrics;
+use answer_memory::AnswerMemory;
 
 pub(crate) use resources::backup::BackupContext;
 pub(crate) use resources::batch::BatchPacer;
@@ -79,6 +81,8 @@ pub(crate) struct RestState {
     pub(crate) long_lists: Arc<Semaphore>,
     /// Bounds the exports under way.
     pub(crate) exports: Arc<Semaphore>,
+    /// Bounds the memory of answers to queries and lists.
+    pub(crate) answers: Arc<AnswerMemory>,
     /// Bounds what all batches together have under way.
     pub(crate) pace: Arc<BatchPacer>,
     pub(crate) backups: Arc<BackupContext>,

@@ -4,6 +4,7 @@
 mod access;
 mod alarms;
 mod all_cells;
+mod answer_sizes;
 mod audit;
 mod audited;
 mod backup_during_moves;

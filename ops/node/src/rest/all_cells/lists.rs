@@ -13,8 +13,9 @@ use super::pages::{CellPage, merge};
 use super::{OldestCopyAge, ask_each, not_read, query};
 use crate::limits::SITES_PART;
 use crate::rest::RestState;
+use crate::rest::answer_memory::counted_response;
 use crate::rest::request::body::JSON;
-use crate::rest::request::document::json;
+use crate::rest::request::document::{json, render};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::routing::forward::CellRequest;
 use crate::rest::routing::routes::API;
@@ -109,7 +110,7 @@ pub(crate) async fn list_twins(
     let CellPage { items, next } = merge(pages, limit as usize);
     let twins = items.into_iter().map(|(_, twin)| twin).collect();
     let next = next.map(|(site, id)| format!("{site}/{id}"));
-    Ok(staleness.tell(json(StatusCode::OK, &TwinsBody { twins, next })?))
+    Ok(staleness.tell(counted_response(rest, render(&TwinsBody { twins, next })?)?))
 }
 
 /// `GET /api/v1/sites`. `limit` is `None` for all.

@@ -12,16 +12,16 @@ use twin_query::{QueriedCollection, QueryResultError};
 
 use super::{OldestCopyAge, not_read, whole};
 use crate::rest::RestState;
+use crate::rest::answer_memory::answer_slot;
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::resources::questions::{check_cursor, unanswered};
-use crate::rest::routing::forward::{CellRequest, PART_HEADER, ask_cell, unavailable};
+use crate::rest::routing::forward::{CellRequest, PART_HEADER, QUESTION, ask_cell, unavailable};
 use crate::rest::routing::routes::API;
 
 /// Content type of a cell's part of an answer.
 const PART: &str = "application/x-twinmesh-part";
-/// A cell is asked a question, or for the twins of which a condition holds: values of [`PART_HEADER`].
-const QUESTION: &str = "question";
+/// Value of [`PART_HEADER`] that asks a cell for the twins of which a condition holds.
 pub(crate) const CONDITION: &str = "condition";
 
 /// The request by which each cell is asked.
@@ -113,6 +113,7 @@ pub(crate) async fn ask_all_cells(
     ask: &QueryRequest,
 ) -> Result<MergedQueryPage, HttpProblem> {
     check_cursor(ask)?;
+    let _slot = answer_slot(rest, None, asking.is_stale).await?;
     whole(rest, asking.is_stale, async || ask_all_cells_once(request, rest, &asking, ask).await).await
 }
 
@@ -133,15 +134,15 @@ async fn ask_all_cells_once(
         if answer.content_type != PART {
             return Err(not_read(rest, cell, format_args!("it is {}", answer.content_type)));
         }
-        let staleness_ms = answer.staleness_ms;
-        let bytes = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
-        Ok((cell, bytes, staleness_ms))
+        Ok((cell, answer))
     };
     let mut parts: FuturesUnordered<_> = rest.cluster.cell_ids()?.into_iter().map(part).collect();
     let mut merged = MergedAnswer::new(ask);
     while let Some(part) = parts.next().await {
-        let (cell, part, staleness_ms) = part?;
-        staleness.add(staleness_ms);
+        let (cell, answer) = part?;
+        staleness.add(answer.staleness_ms);
+        // One body at a time: the others stay with their cells.
+        let part = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         merged.add(&part).map_err(|error| match error {
             QueryError::Answer(error @ QueryResultError::Part) => not_read(rest, cell, error),
             error => unanswered(error),
@@ -154,9 +155,10 @@ async fn ask_all_cells_once(
 /// This cell's part, for the node that merges. `render` gives a row as clients see it.
 pub(crate) fn write_part(
     part: PartialAnswer,
+    ask: &QueryRequest,
     mut render: impl FnMut(&QueryRow) -> Result<Vec<u8>, HttpProblem>,
 ) -> Result<HttpResponse, HttpProblem> {
     let text =
         |row: &QueryRow| String::from_utf8(render(row)?).map_err(|error| HttpProblem::internal(error.to_string()));
-    Ok(HttpResponse::Ok().content_type(PART).body(part.encode(text)?))
+    Ok(HttpResponse::Ok().content_type(PART).body(part.encode(ask, text)?))
 }

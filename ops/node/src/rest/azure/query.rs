@@ -13,11 +13,12 @@ use super::document::{AzureDeviceFields, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, write_part};
-use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
+use crate::rest::answer_memory::counted_response;
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::render;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
-use crate::rest::resources::questions::{ask_fleet, not_understood, part_of_answer, write_twin};
+use crate::rest::resources::questions::{ask_fleet, not_understood, part_of_answer, write_rows, write_twin};
 use crate::rest::routing::forward::wanted_part;
 
 pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");
@@ -46,7 +47,7 @@ pub(super) async fn query(
         QueryRow::Fields(members) => render(members),
     };
     if wanted_part(&request).is_some() {
-        return write_part(part_of_answer(&request, &rest, None, ask).await?, render_row);
+        return write_part(part_of_answer(&request, &rest, None, ask.clone()).await?, &ask, render_row);
     }
     let mut body = Vec::new();
     let next = if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
@@ -54,24 +55,15 @@ pub(super) async fn query(
         answer.write_rows(&mut body)?;
         answer.next
     } else {
-        let answer = ask_fleet(&request, &rest, None, ask).await?;
-        // Each is rendered before the next: as trees a page of them takes many times its text.
-        body.push(b'[');
-        for row in &answer.rows {
-            if body.len() > 1 {
-                body.push(b',');
-            }
-            body.extend(render_row(row)?);
-        }
-        body.push(b']');
-        answer.next
+        let answer = ask_fleet(&request, &rest, None, ask.clone()).await?;
+        write_rows(&ask, answer, render_row, &mut body)?
     };
     let kind = match (question.collection(), question.wants()) {
         (QueriedCollection::Jobs, _) => "DeviceJob",
         (_, ResultShape::Twins) => "Twin",
         _ => "Raw",
     };
-    let mut response = HttpResponse::Ok().content_type(JSON).body(body);
+    let mut response = counted_response(&rest, body)?;
     response.headers_mut().insert(ITEM_TYPE, HeaderValue::from_static(kind));
     if let Some(next) = next.and_then(|next| HeaderValue::from_str(&next).ok()) {
         response.headers_mut().insert(CONTINUATION, next);

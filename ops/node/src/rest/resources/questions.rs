@@ -7,6 +7,7 @@ use actix_web::http::header::{CACHE_CONTROL, HeaderValue};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio::time::sleep_until;
 use twin_cluster::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
@@ -15,15 +16,17 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
 use twin_core::view::TwinView;
-use twin_query::{ParsedQuery, QueriedCollection, QueryParseError};
+use twin_query::limits::ANSWER_BYTES_MAX;
+use twin_query::{ParsedQuery, QueriedCollection, QueryParseError, QueryResultError, ScanScope};
 use utoipa::ToSchema;
 
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
+use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::azure::ask_device_jobs;
 use crate::rest::connections::strangers::AnonymousConnection;
-use crate::rest::request::body::{AcceptedContentType, JSON, members, read_json};
+use crate::rest::request::body::{AcceptedContentType, members, read_json};
 use crate::rest::request::document::{ConnectionState, render, render_view};
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -125,8 +128,8 @@ pub(crate) async fn query(
         limit: limit as usize,
     };
     if wanted_part(&request).is_some() {
-        let part = part_of_answer(&request, &rest, copy.as_ref(), ask).await?;
-        return write_part(part, |row| render_row(&rest, copy.as_ref(), row));
+        let part = part_of_answer(&request, &rest, copy.as_ref(), ask.clone()).await?;
+        return write_part(part, &ask, |row| render_row(&rest, copy.as_ref(), row));
     }
     let columns: Vec<&str> = question.columns().collect();
     let mut body = vec![b'{'];
@@ -136,18 +139,18 @@ pub(crate) async fn query(
         body.push(b',');
     }
     let no_store = |body| {
-        let mut response = HttpResponse::Ok().content_type(JSON).body(body);
+        let mut response = counted_response(&rest, body)?;
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        response
+        Ok::<_, HttpProblem>(response)
     };
     if rest.is_for_all_cells && question.collection() != QueriedCollection::Jobs {
         let answer = ask_all_cells(&request, &rest, CellQueryRequest::question(&text, copy.is_some()), &ask).await?;
         answer.write_page("items", &mut body)?;
-        return Ok(answer.staleness.tell(no_store(body)));
+        return Ok(answer.staleness.tell(no_store(body)?));
     }
-    let answer = ask_fleet(&request, &rest, copy.as_ref(), ask).await?;
-    write_page(&rest, copy.as_ref(), "items", &answer, &mut body)?;
-    let response = no_store(body);
+    let answer = ask_fleet(&request, &rest, copy.as_ref(), ask.clone()).await?;
+    write_page(&rest, copy.as_ref(), "items", &ask, answer, &mut body)?;
+    let response = no_store(body)?;
     Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
 }
 
@@ -170,10 +173,14 @@ pub(crate) async fn ask_fleet(
     check_cursor(&ask)?;
     match ask.question.collection() {
         QueriedCollection::Devices => {}
-        QueriedCollection::Jobs => return ask_device_jobs(rest, &ask).await,
+        QueriedCollection::Jobs => {
+            let _slot = answer_slot(rest, None, false).await?;
+            return ask_device_jobs(rest, &ask).await;
+        }
         // Devices have no modules.
         QueriedCollection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
     }
+    let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
     let asked = async {
         match copy {
             Some(_) => rest.cluster.ask_copy(ask).await,
@@ -191,7 +198,21 @@ pub(crate) async fn part_of_answer(
     ask: QueryRequest,
 ) -> Result<PartialAnswer, HttpProblem> {
     check_cursor(&ask)?;
+    let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
     while_waited_for(request, rest.cluster.ask_part(ask, copy.is_some())).await
+}
+
+/// A slot for a query by site or by id. Scans of all twins wait in the cluster instead, and so delay no other query.
+async fn slot_unless_scan(
+    rest: &RestState,
+    ask: &QueryRequest,
+    is_stale: bool,
+) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
+    let has_site = ask.site.is_some() || rest.cluster.site_limit().is_some();
+    if !has_site && matches!(ask.question.reach(), ScanScope::All | ScanScope::Prefix(_)) {
+        return Ok(None);
+    }
+    answer_slot(rest, Some(rest.cluster.id()), is_stale).await.map(Some)
 }
 
 pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
@@ -232,6 +253,12 @@ pub(crate) fn unanswered(error: QueryError) -> HttpProblem {
     }
 }
 
+impl From<QueryError> for HttpProblem {
+    fn from(error: QueryError) -> Self {
+        unanswered(error)
+    }
+}
+
 /// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
 async fn has_gone(request: &HttpRequest) {
     match request.conn_data::<AnonymousConnection>() {
@@ -246,20 +273,48 @@ pub(crate) fn write_page(
     rest: &RestState,
     copy: Option<&StaleReadSource<'_>>,
     name: &str,
-    answer: &QueryPage,
+    ask: &QueryRequest,
+    answer: QueryPage,
     body: &mut Vec<u8>,
 ) -> Result<(), HttpProblem> {
-    body.extend_from_slice(format!("\"{name}\":[").as_bytes());
-    for (at, row) in answer.rows.iter().enumerate() {
-        if at > 0 {
-            body.push(b',');
-        }
-        body.extend(render_row(rest, copy, row)?);
-    }
-    body.extend_from_slice(b"],\"next\":");
-    body.extend(render(&answer.next)?);
+    body.extend_from_slice(format!("\"{name}\":").as_bytes());
+    let next = write_rows(ask, answer, |row| render_row(rest, copy, row), body)?;
+    body.extend_from_slice(b",\"next\":");
+    body.extend(render(&next)?);
     body.push(b'}');
     Ok(())
+}
+
+/// Appends the rows as an array, and gives the cursor of the next page.
+///
+/// Whole twins were counted as they are stored, and can be many times as long as JSON. So a page of them ends before [`ANSWER_BYTES_MAX`].
+///
+/// # Errors
+/// Errors of `render`; 422 `answer-too-large` where the answer has no pages.
+pub(crate) fn write_rows(
+    ask: &QueryRequest,
+    answer: QueryPage,
+    mut render: impl FnMut(&QueryRow) -> Result<Vec<u8>, HttpProblem>,
+    body: &mut Vec<u8>,
+) -> Result<Option<String>, HttpProblem> {
+    let (mut next, mut last_twin) = (answer.next, None);
+    body.push(b'[');
+    for (written, row) in answer.rows.into_iter().enumerate() {
+        let json = render(&row)?;
+        if let Some(last) = last_twin.as_ref().filter(|_| body.len() + json.len() >= ANSWER_BYTES_MAX) {
+            next = Some(ask.cursor_after(written, last).ok_or(QueryError::Answer(QueryResultError::Bytes))?);
+            break;
+        }
+        if written > 0 {
+            body.push(b',');
+        }
+        body.extend(json);
+        if let QueryRow::Twin { id, .. } = row {
+            last_twin = Some(id);
+        }
+    }
+    body.push(b']');
+    Ok(next)
 }
 
 /// A row as JSON.

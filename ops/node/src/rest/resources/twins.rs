@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
@@ -23,10 +22,11 @@ use super::written_elsewhere::{TwinRequestBody, as_patch, in_our_form, of_twin, 
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX, REQUEST_BYTES};
 use crate::rest::RestState;
 use crate::rest::all_cells::{CellQueryRequest, ask_all_cells, list_twins};
+use crate::rest::answer_memory::{answer_slot, counted_response};
 use crate::rest::openapi::section_schema::SectionInput;
-use crate::rest::request::body::{AcceptedContentType, JSON, JsonBody, members, read_json, without_reserved};
+use crate::rest::request::body::{AcceptedContentType, JsonBody, members, read_json, without_reserved};
 use crate::rest::request::conditional::precondition;
-use crate::rest::request::document::{TwinBody, answer_bytes, answer_read, json, render_view};
+use crate::rest::request::document::{TwinBody, answer_bytes, answer_read, render, render_view};
 use crate::rest::request::once::keyless;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
@@ -119,19 +119,20 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
             let answer = Box::pin(ask_all_cells(&request, &rest, asking, &ask)).await?;
             let mut page = vec![b'{'];
             answer.write_page("twins", &mut page)?;
-            return Ok(answer.staleness.tell(HttpResponse::Ok().content_type(JSON).body(page)));
+            return Ok(answer.staleness.tell(counted_response(&rest, page)?));
         }
         // Boxed, so that a usual page does not carry the room that this needs.
-        let answer = Box::pin(ask_fleet(&request, &rest, copy.as_ref(), ask)).await?;
+        let answer = Box::pin(ask_fleet(&request, &rest, copy.as_ref(), ask.clone())).await?;
         let mut page = vec![b'{'];
-        write_page(&rest, copy.as_ref(), "twins", &answer, &mut page)?;
-        let answer = HttpResponse::Ok().content_type(JSON).body(page);
+        write_page(&rest, copy.as_ref(), "twins", &ask, answer, &mut page)?;
+        let answer = counted_response(&rest, page)?;
         return Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer });
     }
     if after.as_ref().is_some_and(|cursor| cursor.len() > CURSOR_BYTES_MAX) {
         let detail = format!("a cursor has at most {CURSOR_BYTES_MAX} bytes; send `next` of the page before as it was");
         return Err(HttpProblem::bad_request("bad-cursor", detail).with_limit(CURSOR_BYTES_MAX as u64));
     }
+    let _slot = answer_slot(&rest, (!rest.is_for_all_cells).then(|| rest.cluster.id()), copy.is_some()).await?;
     if rest.is_for_all_cells {
         return Box::pin(list_twins(&request, &rest, (limit, after.as_deref()), copy.is_some())).await;
     }
@@ -149,10 +150,10 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     })?;
     let Some(copy) = copy else {
         let twins = page.twins.iter().map(|twin| TwinBody::new(twin, rest.cluster.is_connected(twin))).collect();
-        return json(StatusCode::OK, &PageBody { twins, next: page.next });
+        return counted_response(&rest, render(&PageBody { twins, next: page.next })?);
     };
     let twins = page.twins.iter().map(|twin| copy.body(twin)).collect();
-    json(StatusCode::OK, &PageBody { twins, next: page.next }).map(|answer| copy.tell(answer))
+    counted_response(&rest, render(&PageBody { twins, next: page.next })?).map(|answer| copy.tell(answer))
 }
 
 #[utoipa::path(

@@ -10,6 +10,7 @@ mod certificate;
 pub mod client;
 mod cut_off;
 mod hub;
+mod hub_answer_sizes;
 mod hub_by_hand;
 mod imported;
 mod jobs;

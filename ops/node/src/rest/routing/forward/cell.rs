@@ -38,6 +38,15 @@ pub(crate) struct CellRequest {
     pub(crate) is_download: bool,
 }
 
+/// Value of [`PART_HEADER`] that asks a cell for its part of a query's answer.
+pub(crate) const QUESTION: &str = "question";
+
+impl CellRequest {
+    fn is_query(&self) -> bool {
+        self.headers.iter().any(|(name, value)| *name == PART_HEADER && value == QUESTION)
+    }
+}
+
 /// A cell's answer with status 200.
 pub(crate) struct CellAnswer {
     /// Age of the copy that was read, if it was one.
@@ -100,7 +109,8 @@ const PASSED_ON: [&str; 10] = [
     "unauthorized",
 ];
 
-/// Asks a cell for what changes nothing, and again for some seconds while none leads it or the answer gets lost.
+/// Asks a cell for what changes nothing, and again for some seconds while none leads it or the answer gets lost. A query is not resent
+/// once the cell may have got it.
 ///
 /// # Errors
 /// 503 `unavailable`, with the name of the cell; or what the cell refuses.
@@ -115,6 +125,7 @@ pub(crate) async fn ask_cell(
         let why = match ask_cell_once(rest, request, cell, asked).await {
             Ok(answer) => return Ok(answer),
             Err(CellFailure::Refused(problem)) => return Err(problem),
+            Err(CellFailure::Lost(why)) if asked.is_query() => return Err(unavailable(rest, cell, &why)),
             Err(CellFailure::Unreached(why) | CellFailure::Lost(why)) => why,
         };
         if Instant::now() >= give_up_at || rest.closing.is_cancelled() {

@@ -40,12 +40,12 @@ enum ResendableBody {
     Nothing,
     /// The body of a change with an idempotency key, by which the active node knows it again.
     Kept(Bytes),
-    /// A question, which changes nothing.
-    Asked(Bytes),
 }
 
-/// The paths of queries, in the admin REST and in Azure's.
-const QUESTIONS: [&str; 2] = ["/api/v1/query", "/devices/query"];
+/// Is the request a query, of the admin REST or of Azure's?
+fn is_query(request: &ServiceRequest) -> bool {
+    *request.method() == Method::POST && matches!(request.match_info().as_str(), "/api/v1/query" | "/devices/query")
+}
 
 impl ResendableBody {
     /// `None`: it may be sent on once, and its body stays with it.
@@ -53,15 +53,14 @@ impl ResendableBody {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Some(Self::Nothing));
         }
-        let asks = QUESTIONS.contains(&request.path());
-        if !asks && !request.headers().contains_key(KEY) {
+        if is_query(request) || !request.headers().contains_key(KEY) {
             return Ok(None);
         }
         let length = request.get_header::<ContentLength>().map(|length| *length);
         let payload = request.take_payload();
         if matches!(payload, Payload::None) || length.is_some_and(|length| length <= FORWARD_KEPT_BYTES_MAX) {
             let body = read_bytes(request, payload).await?.into();
-            return Ok(Some(if asks { Self::Asked(body) } else { Self::Kept(body) }));
+            return Ok(Some(Self::Kept(body)));
         }
         request.set_payload(payload);
         Ok(None)
@@ -69,8 +68,8 @@ impl ResendableBody {
 
     fn payload(&self) -> Payload {
         match self {
-            Self::Kept(body) | Self::Asked(body) if !body.is_empty() => Payload::from(body.clone()),
-            Self::Nothing | Self::Kept(_) | Self::Asked(_) => Payload::None,
+            Self::Kept(body) if !body.is_empty() => Payload::from(body.clone()),
+            Self::Nothing | Self::Kept(_) => Payload::None,
         }
     }
 }
@@ -109,7 +108,7 @@ pub(crate) async fn forward(rest: &RestState, request: &mut ServiceRequest) -> O
             tracing::debug!(node = node.name, %error, "the active node was lost before it answered");
             match content {
                 Some(content) => return repeat(rest, request, &content).await,
-                None => lost(false),
+                None => lost(is_query(request)),
             }
         }
     };

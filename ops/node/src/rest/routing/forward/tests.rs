@@ -5,6 +5,7 @@
 #[allow(dead_code, unreachable_pub, reason = "the client of the integration tests")]
 mod http;
 mod lost;
+mod lost_queries;
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

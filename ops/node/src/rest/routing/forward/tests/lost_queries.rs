@@ -1,0 +1,19 @@
+//! Queries whose answers did not come back.
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_whose_answer_was_lost_is_not_resent() {
+    let two = Two::start().await;
+    let client = two.client();
+    let query = json!({"query": "SELECT COUNT() FROM devices"});
+    let opened = || two.link.opened.load(Ordering::Relaxed);
+    for headers in [&[][..], &[("Idempotency-Key", "k")]] {
+        let before = opened();
+        two.link.lose_next(1);
+        assert_eq!(client.json("POST", "query", headers, query.clone()).problem(503), "no-active-node");
+        assert_eq!(opened(), before + 1);
+    }
+    client.post("query", query).expect(200);
+    two.stop().await;
+}

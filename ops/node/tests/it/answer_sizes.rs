@@ -1,0 +1,140 @@
+//! Answers are bounded as JSON too, one by one and all together.
+
+use std::io::{BufReader, Write as _};
+use std::net::TcpStream;
+
+use serde_json::{Value, json};
+use twin_node::limits::ANSWERS_UNSENT_BYTES_MAX;
+use twin_query::limits::ANSWER_BYTES_MAX;
+
+use crate::cells::{answered, leader, put, three};
+use crate::http::{Client, read_head};
+use crate::looks::until;
+use crate::world::World;
+
+/// Twins of [`inflating`] that are together longer than an answer.
+const TWINS: usize = 20;
+
+/// A twin that is small as it is stored and a megabyte long as JSON, where `convergence` repeats the long key for each property.
+fn inflating(site: &str) -> Value {
+    let properties: serde_json::Map<String, Value> = (0..1000).map(|n| (n.to_string(), json!(1))).collect();
+    json!({"site": site, "desired": {"k".repeat(1000): properties}})
+}
+
+fn aliases(item: &str, count: usize) -> String {
+    (0..count).map(|n| format!("{item} AS a{n}")).collect::<Vec<_>>().join(",")
+}
+
+fn query(client: &Client, text: &str) -> Value {
+    answered(|| client.post("query", json!({"query": text})), &[200, 422])
+}
+
+/// Checks that pages stay within the bound, and have each twin once.
+#[track_caller]
+fn assert_paged(member: &str, twins: usize, page: impl Fn(Option<&str>) -> Value) {
+    let (mut ids, mut cursor, mut pages) = (Vec::new(), None::<String>, 0);
+    while pages == 0 || cursor.is_some() {
+        let page = page(cursor.as_deref());
+        let rows = page[member].as_array().unwrap();
+        ids.extend(rows.iter().map(|row| row["deviceId"].as_str().unwrap().to_owned()));
+        (cursor, pages) = (page["next"].as_str().map(str::to_owned), pages + 1);
+    }
+    ids.sort();
+    assert_eq!(ids, (0..twins).map(|n| format!("t{n:02}")).collect::<Vec<_>>());
+    assert!(pages > 1, "one page has all {twins} twins");
+}
+
+fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
+    let ordered = query(client, "SELECT TOP 100 * FROM devices ORDER BY deviceId");
+    assert_eq!((&ordered["code"], &ordered["limit"]), (&json!("answer-too-large"), &json!(ANSWER_BYTES_MAX)));
+    let top = query(client, "SELECT TOP 2 * FROM devices ORDER BY deviceId DESC");
+    assert_eq!(top["items"][1]["deviceId"], format!("t{:02}", twins - 2));
+    assert_paged("items", twins, |cursor| {
+        answered(|| client.post("query", json!({"query": "SELECT * FROM devices", "cursor": cursor})), &[200])
+    });
+    assert_paged("twins", twins, |cursor| {
+        let cursor = cursor.map(|cursor| format!("?cursor={cursor}")).unwrap_or_default();
+        answered(|| client.get(&format!("twins{cursor}")), &[200])
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_that_repeats_a_field_is_refused_in_every_shape() {
+    let world = World::start().await;
+    let client = world.client();
+    for n in 0..10 {
+        let body =
+            json!({"tags": {"note": format!("{n}{}", "x".repeat(8000))}, "desired": {"a": vec![json!({"b": 1}); 400]}});
+        client.put(&format!("twins/t{n}"), body).expect(201);
+    }
+    let (notes, trees) = (aliases("tags.note", 400), aliases("properties.desired", 200));
+    for text in [
+        format!("SELECT {notes} FROM devices GROUP BY tags.note"),
+        format!("SELECT TOP 10 {notes} FROM devices ORDER BY deviceId"),
+        format!("SELECT {trees} FROM devices"),
+    ] {
+        assert_eq!(query(&client, &text)["code"], "answer-too-large", "{}", &text[text.len() - 40..]);
+    }
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whole_twins_count_as_long_as_their_json() {
+    let world = World::start().await;
+    let client = world.client();
+    for n in 0..TWINS {
+        client.put(&format!("twins/t{n:02}"), inflating("default")).expect(201);
+    }
+    assert_whole_twins_are_bounded(&client, TWINS);
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let client = &clients[0];
+    // 400: it was added, and the answer was lost.
+    answered(|| client.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    leader(client, "berlin");
+    put(client, "sites/store", &json!({"place": {"cell": "berlin"}}));
+    for n in 0..TWINS {
+        put(client, &format!("twins/t{n:02}"), &inflating(["default", "store"][n % 2]));
+    }
+    assert_whole_twins_are_bounded(client, TWINS);
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
+/// Sends a query, and reads no more than the head of its answer.
+fn unread(client: &Client, text: &str) -> (u16, BufReader<TcpStream>) {
+    let (mut stream, token, body) = (client.connect(), &client.token, json!({"query": text}).to_string());
+    let head = format!(
+        "POST /api/v1/query HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}\r\nContent-Type: application/json"
+    );
+    stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes()).unwrap();
+    let mut reader = BufReader::new(stream);
+    (read_head(&mut reader).0, reader)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_answers_of_a_store_fill_only_its_share() {
+    let world = World::start().await;
+    let admin = world.client();
+    let token = admin.post("tokens", json!({"name": "store", "scope": "read", "site": "default"})).expect(201).json();
+    let store = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
+    for n in 0..5 {
+        admin.put(&format!("twins/t{n}"), json!({"tags": {"note": "x".repeat(8000)}})).expect(201);
+    }
+    // About 15 MiB, which no socket's buffers hold.
+    let text = format!("SELECT TOP 5 {} FROM devices ORDER BY deviceId", aliases("tags.note", 390));
+    let held: Vec<_> = (0..ANSWERS_UNSENT_BYTES_MAX / 2 / ANSWER_BYTES_MAX).map(|_| unread(&store, &text)).collect();
+    assert!(held.iter().all(|(status, _)| *status == 200));
+    assert_eq!(unread(&store, &text).0, 429);
+    assert_eq!(unread(&admin, &text).0, 200);
+    store.post("query", json!({"query": "SELECT COUNT() FROM devices"})).expect(200);
+    drop(held);
+    until(|| unread(&store, &text).0, |status| *status == 200);
+    world.node.shutdown().await;
+}
