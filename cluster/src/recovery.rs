@@ -296,6 +296,7 @@ mod tests {
             keys: vec![vec![1; 16]],
             thumbprints: Vec::new(),
             is_disabled: false,
+            reserved_for: None,
         });
         let row = recovery.row(Family::Cluster, &cluster::device_certificate(&lamp), row).expect("a row of ours");
         let row: DeviceCertificateRow = decode("certificate", &row).expect("a row of ours");

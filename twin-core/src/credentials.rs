@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use crate::ids::SiteId;
 use crate::numbers::Incarnation;
 
 /// The means by which a device authenticates. A device has exactly one.
@@ -72,4 +73,13 @@ pub struct CredentialRegistration {
     pub incarnation: Incarnation,
     /// The credentials that replace all of the device's earlier ones.
     pub credentials: DeviceCredentials,
+    /// Set when the twin is deleted: the site for which its id stays [reserved](crate::reservation).
+    pub reserved_for: Option<SiteId>,
+}
+
+impl CredentialRegistration {
+    /// Is there anything to store? A twin whose device has the default credentials needs no row.
+    pub fn needs_row(&self) -> bool {
+        self.reserved_for.is_some() || self.credentials != DeviceCredentials::default()
+    }
 }

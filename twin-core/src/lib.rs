@@ -30,6 +30,7 @@ pub mod payload;
 pub mod recovery;
 pub mod refusal;
 pub mod report;
+pub mod reservation;
 pub mod rows;
 pub mod rules;
 pub mod section;

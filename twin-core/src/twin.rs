@@ -176,7 +176,11 @@ impl Twin {
                 let events = self.dress(events, context.now);
                 let life = self.life.as_deref();
                 let registered = credentials.zip(life).map(|(credentials, life)| {
-                    Box::new(CredentialRegistration { incarnation: life.head.incarnation, credentials: *credentials })
+                    Box::new(CredentialRegistration {
+                        incarnation: life.head.incarnation,
+                        credentials: *credentials,
+                        reserved_for: None,
+                    })
                 });
                 let history = history.zip(life).map(|(entry, life)| {
                     let entry = HistoryEntry { version: life.version(), at: context.now, ..*entry };

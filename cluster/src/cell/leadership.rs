@@ -7,6 +7,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use twin_consensus::refusals::disk_full;
 use twin_consensus::{CommitPermit, LeaderHandle};
+use twin_core::credentials::{CredentialRegistration, DeviceCredentials};
 use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::grain::{CommitCompletion, CommitTicket, OwningCell, TwinCommit};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -14,6 +15,7 @@ use twin_core::numbers::{Floor, OwnerClock, WallTime};
 use twin_core::once::OwnerTime;
 use twin_core::refusal::Refusal;
 use twin_core::rows::RowKind;
+use twin_core::twin::Twin;
 use twin_core::will::StoredWillUpdate;
 use twin_storage::families::cluster::{self as cluster_family, EventKind};
 use twin_storage::families::{
@@ -101,6 +103,26 @@ impl OwningCell for CellLeadership {
 
     fn closed(&self, twin: &TwinId, site: Option<&SiteId>) -> Option<Refusal> {
         self.cell.directory.get()?.closed_to(twin, site)
+    }
+
+    fn is_reserved_against(
+        &self,
+        twin: &TwinId,
+        site: &SiteId,
+        latest: Option<&CredentialRegistration>,
+    ) -> Result<bool, Refusal> {
+        self.cell.directory.get().map_or(Ok(false), |directory| directory.is_reserved_against(twin, site, latest))
+    }
+
+    fn credentials_to_reserve(
+        &self,
+        twin: &Twin,
+        deregisters: bool,
+        latest: Option<&CredentialRegistration>,
+    ) -> Result<Option<DeviceCredentials>, Refusal> {
+        let Some((directory, site)) = self.cell.directory.get().zip(twin.site()) else { return Ok(None) };
+        let own = if deregisters { None } else { directory.credential_row(twin.id(), latest)? };
+        directory.credentials_to_reserve(site, twin.last_gateway(), own)
     }
 
     fn commit(&self, mut changes: Vec<TwinCommit>, done: CommitCompletion<CommitPermit>) -> CommitTicket {

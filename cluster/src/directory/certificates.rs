@@ -40,6 +40,8 @@ record! {
         pub thumbprints: Vec<Vec<u8>> = Vec::new(),
         /// Whether the device is locked out, whatever its credentials.
         pub is_disabled: bool = false,
+        /// Site of the twin when it was last deleted. While there is no twin, the id is [reserved](super::reservations) for that site.
+        pub reserved_for: Option<SiteId> = None,
     }
 }
 
@@ -56,7 +58,7 @@ const NO_CERTIFICATE: [u8; 32] = [0; 32];
 
 impl From<CredentialRegistration> for DeviceCertificateRow {
     fn from(
-        CredentialRegistration { incarnation, credentials: DeviceCredentials { proof, is_disabled } }: CredentialRegistration,
+        CredentialRegistration { incarnation, credentials: DeviceCredentials { proof, is_disabled }, reserved_for }: CredentialRegistration,
     ) -> Self {
         let (sha256, keys, thumbprints) = match proof {
             AuthenticationMethod::DerivedKey => (NO_CERTIFICATE, Vec::new(), Vec::new()),
@@ -64,7 +66,7 @@ impl From<CredentialRegistration> for DeviceCertificateRow {
             AuthenticationMethod::Certificate(sha256) => (sha256, Vec::new(), Vec::new()),
             AuthenticationMethod::Thumbprints(thumbprints) => (NO_CERTIFICATE, Vec::new(), thumbprints),
         };
-        Self { sha256, incarnation, keys, thumbprints, is_disabled }
+        Self { sha256, incarnation, keys, thumbprints, is_disabled, reserved_for }
     }
 }
 
@@ -89,10 +91,10 @@ impl DeviceCertificateRow {
         Self { incarnation: Incarnation::new(raise.number(self.incarnation.get())), ..self }
     }
 
-    /// Change of the device's row to these credentials. The default ones need no row.
+    /// Change of the device's row to these credentials.
     pub(crate) fn change(device: &TwinId, registered: CredentialRegistration) -> RowChange {
         let key = cluster_family::device_certificate(device);
-        if registered.credentials == DeviceCredentials::default() {
+        if !registered.needs_row() {
             return RowChange::delete(Family::Cluster, key);
         }
         RowChange::put(Family::Cluster, key, encode(&Self::from(registered)))

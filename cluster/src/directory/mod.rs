@@ -14,6 +14,7 @@ pub(crate) mod moves;
 mod nearer_moves;
 mod nodes;
 mod policies;
+mod reservations;
 mod roster;
 mod rows;
 mod scopes;

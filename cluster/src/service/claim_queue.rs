@@ -63,6 +63,12 @@ impl ClaimQueue {
         !std::mem::replace(&mut state.is_asking, true)
     }
 
+    /// Is the command that wants the twin's claim from a caller who is limited to one site?
+    pub(super) fn is_for_one_site(&self, twin: &TwinId) -> bool {
+        let state = self.0.lock();
+        state.given.get(twin).and_then(VecDeque::front).is_some_and(|given| given.command.creates_for_site().is_some())
+    }
+
     /// Next ids to ask for; `None`: there are none, and the asker ends.
     pub(super) fn next_wanted(&self) -> Option<Vec<(TwinId, SiteId)>> {
         let mut state = self.0.lock();

@@ -31,6 +31,7 @@ use twin_transports::server::SubmittedMessage;
 
 use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
+use super::id_checks;
 use super::questions::{ClaimResults, MemberRequest};
 use crate::FIRST_CELL;
 use crate::directory::{ClaimRow, claim_rules, in_another_cell};
@@ -219,7 +220,19 @@ impl Cluster {
     async fn claim_what_is_wanted(&self, lead: Option<LeaderEpoch>) {
         let waiting = &self.inner.waiting_for_claims;
         let still_leads = || lead.is_some() && self.lead_epoch() == lead;
-        while let Some(wanted) = waiting.next_wanted() {
+        while let Some(mut wanted) = waiting.next_wanted() {
+            for (twin, why) in id_checks::take_unclaimable(self, &mut wanted).await {
+                while let Some(given) = waiting.take(&twin) {
+                    if may_make(&given.command) {
+                        given.reply.send(Err(why.refusal(&twin, &given.command)));
+                    } else {
+                        self.give_now(&twin, given);
+                    }
+                }
+            }
+            if wanted.is_empty() {
+                continue;
+            }
             let question = MemberRequest::Claims(self.inner.id, wanted.clone());
             let first = self.part_of(FIRST_CELL).filter(|first| first.role().is_active());
             let answered: Result<ClaimResults, Refusal> = match first {
@@ -371,6 +384,7 @@ impl Cluster {
                 Err(refusal) => Err(refusal),
             };
         }
+        id_checks::release_freed(self, &lead, &ids, &freed).await?;
         Ok(freed)
     }
 }
@@ -394,7 +408,7 @@ impl Cluster {
 /// For each id, the floor that later numbers start above, or the reason why the id is not free.
 pub(super) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
-fn is_being_granted(twin: &TwinId) -> Refusal {
+pub(super) fn is_being_granted(twin: &TwinId) -> Refusal {
     Refusal::Busy {
         what: format!("the room for requests to the id {twin}, while another site claims it,"),
         retry_after_ms: RETRY_BUSY_MS,

@@ -22,6 +22,7 @@ mod gateway_keys;
 mod gateway_removal;
 mod history;
 mod hosts;
+mod id_checks;
 mod listing;
 mod moves;
 mod mqtt_devices;

@@ -14,6 +14,7 @@ use twin_storage::consensus::ReplicaId;
 use super::changes::ChangeTask;
 use super::claims::FreedIdFloors;
 use super::cluster::{Cluster, ClusterInner};
+use super::id_checks::{self, IdCheck};
 use super::moves::MoveTask;
 use super::nearness::AutoMoveRequest;
 use super::site_release::SiteRelease;
@@ -76,6 +77,8 @@ pub(super) enum MemberRequest {
     RoundTrips,
     /// Asks a node for the time by its wall clock.
     WallClock,
+    /// Do these ids belong to other sites than those that want them? To the leader of this cell.
+    CheckIds(CellId, IdCheck, Vec<(TwinId, SiteId)>),
 }
 
 /// Outcome of each claim of a question.
@@ -150,6 +153,7 @@ impl Cluster {
             MemberRequest::Health(cell) => encoded(&self.health_of_cell(cell)),
             MemberRequest::RoundTrips => encoded(&self.round_trips_from_here()),
             MemberRequest::WallClock => encoded(&Ok::<_, Refusal>(self.inner.node.clock.wall())),
+            MemberRequest::CheckIds(cell, check, ids) => encoded(&id_checks::answer(self, cell, check, ids).await),
             MemberRequest::Placement => encoded(&self.placement_here().await),
             MemberRequest::DeviceMasterKey => encoded(&self.make_device_master_key().await),
             MemberRequest::PlaceCertificate(site, sha256) => {

@@ -11,6 +11,7 @@ use twin_transports::server::SubmittedMessage;
 use super::claim_queue::SubmittedCommand;
 use super::cluster::Cluster;
 use super::export::{self, ExportPage, ExportQuery};
+use super::id_checks;
 use super::listing::{self, TwinPage, TwinQuery};
 use super::query::TwinRecordContext;
 
@@ -18,6 +19,9 @@ impl Cluster {
     /// Carries out a command on a twin. The answer is committed, or a linearizable read. `bytes` is what the command weighs
     /// for admission: its encoded size.
     pub async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
+        if let Some(site) = self.site_limit().filter(|site| command.names_site() == Some(site)) {
+            Box::pin(id_checks::check_lists(self, twin, site)).await?;
+        }
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |answer| {
             // The caller may have gone; the command is carried out all the same.

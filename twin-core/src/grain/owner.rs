@@ -1,7 +1,7 @@
 //! The interface through which a grain uses the cell that owns it.
 
 use super::done::CommitCompletion;
-use crate::credentials::CredentialRegistration;
+use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::event::TwinEvent;
 use crate::fleet_change::FleetStepDone;
 use crate::history::NewHistoryEntry;
@@ -10,6 +10,7 @@ use crate::numbers::Floor;
 use crate::once::OwnerTime;
 use crate::refusal::Refusal;
 use crate::rows::RowImages;
+use crate::twin::Twin;
 use crate::will::StoredWillUpdate;
 
 /// The changes made by a command: the after-images of a twin's rows, to be committed together.
@@ -59,6 +60,28 @@ pub trait OwningCell: Send + Sync + 'static {
     /// the grain held.
     fn closed(&self, _twin: &TwinId, _site: Option<&SiteId>) -> Option<Refusal> {
         None
+    }
+
+    /// Is the id, which has no twin, [reserved](crate::reservation) for another site than this one? `latest`: the credentials that the grain has
+    /// committed last, which may not be applied yet.
+    fn is_reserved_against(
+        &self,
+        _twin: &TwinId,
+        _site: &SiteId,
+        _latest: Option<&CredentialRegistration>,
+    ) -> Result<bool, Refusal> {
+        Ok(false)
+    }
+
+    /// The credentials with which the id stays reserved if the twin is deleted now; `None`: the id becomes free. `deregisters`: the device's
+    /// own credentials go with the twin.
+    fn credentials_to_reserve(
+        &self,
+        _twin: &Twin,
+        _deregisters: bool,
+        _latest: Option<&CredentialRegistration>,
+    ) -> Result<Option<DeviceCredentials>, Refusal> {
+        Ok(None)
     }
 
     /// Commits changes of different twins, in the order of the calls. `done` gets `Ok` after they are applied. A change with a

@@ -7,6 +7,7 @@ use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 use super::done::CommitCompletion;
 use super::owner::{CommitTicket, OwningCell, TwinCommit};
 use crate::command::{CommandAnswer, MethodCallOutcome, TwinCommand};
+use crate::credentials::CredentialRegistration;
 use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::twin::{StepContext, Twin};
@@ -26,6 +27,8 @@ pub struct GrainState {
     last_activity: WallTime,
     /// The last commit that this grain asked for.
     newest: CommitTicket,
+    /// The credentials that this grain has committed last. Until they are applied, the stored row is older.
+    registered: Option<Box<CredentialRegistration>>,
     /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
     is_broken: bool,
 }
@@ -100,6 +103,37 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
     stale.into_iter().map(close).collect()
 }
 
+/// Refuses to create a twin for a site where another one has reserved the id.
+fn check_not_reserved(
+    owner: &impl OwningCell,
+    twin: &Twin,
+    command: &TwinCommand,
+    latest: Option<&CredentialRegistration>,
+) -> Result<(), Refusal> {
+    match command.creates_for_site() {
+        Some(site) if owner.is_reserved_against(twin.id(), site, latest)? => {
+            Err(command.refusal_of_reserved_id(twin.id()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The reservation to commit if the command deletes the twin.
+fn reservation_after(
+    owner: &impl OwningCell,
+    twin: &Twin,
+    command: &TwinCommand,
+    latest: Option<&CredentialRegistration>,
+) -> Result<Option<Box<CredentialRegistration>>, Refusal> {
+    let deregisters = match command.bare() {
+        TwinCommand::Delete { .. } => false,
+        TwinCommand::Deregister { .. } => true,
+        _ => return Ok(None),
+    };
+    let credentials = owner.credentials_to_reserve(twin, deregisters, latest)?;
+    Ok(credentials.and_then(|credentials| twin.reservation(credentials)).map(Box::new))
+}
+
 impl GrainState {
     pub(super) fn twin(&self) -> Option<&Twin> {
         self.twin.as_ref()
@@ -131,6 +165,11 @@ impl GrainState {
             let message = "the twin's grain is being replaced".into();
             return TurnResult { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
         };
+        if !twin.exists()
+            && let Err(refusal) = check_not_reserved(owner, twin, &command, self.registered.as_deref())
+        {
+            return TurnResult { answer: Err(owner.closed(twin.id(), None).unwrap_or(refusal)), change: None };
+        }
         let command = match command {
             TwinCommand::InSite { site, command } => match twin.unwrap_in_site(&site, *command) {
                 Ok(command) => command,
@@ -147,6 +186,10 @@ impl GrainState {
         if let Some(refusal) = owner.closed(twin.id(), twin.site()) {
             return TurnResult { answer: Err(refusal), change: None };
         }
+        let reservation = match reservation_after(owner, twin, &command, self.registered.as_deref()) {
+            Ok(reservation) => reservation,
+            Err(refusal) => return TurnResult { answer: Err(refusal), change: None },
+        };
         self.is_broken = true;
         // Only a life that begins or ends asks for the floor, and all twins share its lock.
         let floor = if command.may_begin_or_end() { owner.floor(twin.id()) } else { Floor::default() };
@@ -157,7 +200,7 @@ impl GrainState {
         let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
         let context = StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away };
-        let step = match command {
+        let mut step = match command {
             TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context),
             TwinCommand::By(authored) => match authored.command {
                 TwinCommand::Once(once) => twin.step_once(*once, owner.time(), context).by(&authored.author),
@@ -165,6 +208,12 @@ impl GrainState {
             },
             command => twin.step(command, context),
         };
+        if reservation.is_some() && step.delete_floor.is_some() {
+            step.registered = reservation;
+        }
+        if step.registered.is_some() {
+            self.registered.clone_from(&step.registered);
+        }
         let has_changed =
             !step.changed.is_empty() || step.registered.is_some() || step.fleet_step.is_some() || step.will.is_some();
         let change = has_changed.then(|| TwinCommit {

@@ -2,6 +2,7 @@
 
 use super::Twin;
 use crate::command::TwinCommand;
+use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::ids::SiteId;
 use crate::refusal::Refusal;
 
@@ -21,5 +22,15 @@ impl Twin {
             Some(other) if registers_here => Err(Refusal::OtherSite { site: other.clone() }),
             _ => Err(Refusal::NotFound { twin: self.id.to_string() }),
         }
+    }
+
+    /// The registration that [reserves](crate::reservation) this twin's id for its site; `None`: there is no twin.
+    pub(crate) fn reservation(&self, credentials: DeviceCredentials) -> Option<CredentialRegistration> {
+        let head = &self.life.as_deref()?.head;
+        Some(CredentialRegistration {
+            incarnation: head.incarnation,
+            credentials,
+            reserved_for: Some(head.site.clone()),
+        })
     }
 }

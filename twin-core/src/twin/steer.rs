@@ -97,7 +97,11 @@ impl Twin {
         let incarnation = self.life.as_ref().map(|life| life.head.incarnation);
         let step = self.delete(precondition, context);
         let registered = incarnation.filter(|_| step.answer.is_ok()).map(|incarnation| {
-            Box::new(CredentialRegistration { incarnation, credentials: DeviceCredentials::default() })
+            Box::new(CredentialRegistration {
+                incarnation,
+                credentials: DeviceCredentials::default(),
+                reserved_for: None,
+            })
         });
         StepResult { registered, ..step }
     }

@@ -50,6 +50,7 @@ mod pki;
 mod problems;
 mod questions;
 mod renewal;
+mod reserved_ids;
 mod sections;
 mod site_removal;
 mod site_tokens;

@@ -1,0 +1,173 @@
+//! The ids of a site's deleted MQTT devices, and those on its list, are not for other sites.
+
+use std::time::Duration;
+
+use serde_json::json;
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options, TwinLink};
+
+use crate::cells::{add_gateway, answered, leader, put, three};
+use crate::http::Client;
+use crate::looks::until;
+use crate::world::World;
+
+fn token_of(admin: &Client, site: &str) -> Client {
+    let tries = std::cell::Cell::new(0);
+    let add = || {
+        let name = format!("{site}-{}", tries.replace(tries.get() + 1));
+        admin.post("tokens", json!({"name": name, "scope": "steer", "site": site}))
+    };
+    Client { addr: admin.addr, token: answered(add, &[201])["token"].as_str().unwrap().to_owned() }
+}
+
+fn delete(client: &Client, twin: &str) {
+    answered(|| client.delete(&format!("twins/{twin}")), &[204, 404]);
+}
+
+fn register_and_delete(admin: &Client, site: &str, device: &str, status: &str) {
+    answered(|| admin.post(&format!("sites/{site}/mqtt-devices"), json!({"id": device, "status": status})), &[200]);
+    delete(admin, device);
+}
+
+fn list(admin: &Client, site: &str, change: &str, twin: &str) {
+    answered(|| admin.post(&format!("sites/{site}/devices"), json!({ change: [twin] })), &[200]);
+}
+
+#[track_caller]
+fn assert_taken(token: &Client, twin: &str) {
+    let answer = answered(|| token.put(&format!("twins/{twin}"), json!({})), &[200, 201, 400, 409]);
+    assert_eq!(answer["code"], "other-site", "{twin}: {answer}");
+    assert!(!answer.to_string().contains("lyon"), "{answer}");
+}
+
+#[track_caller]
+fn assert_creates(token: &Client, twin: &str, site: &str) {
+    let answer = answered(|| token.put(&format!("twins/{twin}"), json!({})), &[200, 201, 400, 409]);
+    assert_eq!(answer["site"], site, "{twin}: {answer}");
+}
+
+/// A gateway of the open site `store` enrols a free id, but not this one.
+async fn assert_gateway_cannot_enrol(admin: &Client, node: String, reserved: &str) {
+    let state = tempfile::tempdir().unwrap();
+    let gateway = Gateway::open(Options::new(node, add_gateway(admin), state.path())).unwrap();
+    let (reserved, free) = (TwinId::new(reserved).unwrap(), TwinId::new("enrolled").unwrap());
+    gateway.report(&reserved, &json!({"on": true})).await.unwrap();
+    let receipt = gateway.report(&free, &json!({"on": true})).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(120), receipt.acked()).await.unwrap().unwrap();
+    let exists = || answered(|| admin.get(&format!("twins/{reserved}")), &[200, 404])["site"].is_string();
+    until(|| exists() || gateway.link(&reserved) == TwinLink::NotRegistered, |is_settled| *is_settled);
+    assert!(!exists());
+}
+
+async fn two_stores() -> (World, Client, Client, Client) {
+    let world = World::start().await;
+    let admin = world.client();
+    for site in ["store", "lyon"] {
+        admin.put(&format!("sites/{site}"), json!({"enrolment": "open"})).expect(201);
+    }
+    let (store, lyon) = (token_of(&admin, "store"), token_of(&admin, "lyon"));
+    (world, admin, store, lyon)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
+    let (world, admin, store, lyon) = two_stores().await;
+    // A twin that never had a key leaves its id free.
+    assert_creates(&lyon, "label", "lyon");
+    delete(&lyon, "label");
+    assert_creates(&store, "label", "store");
+
+    register_and_delete(&admin, "lyon", "lamp", "enabled");
+    register_and_delete(&admin, "lyon", "stolen", "disabled");
+    assert_taken(&store, "lamp");
+    let world = world.restart().await;
+    let admin = world.client();
+    let [store, lyon] = [store, lyon].map(|client| Client { addr: admin.addr, ..client });
+    for device in ["lamp", "stolen"] {
+        assert_taken(&store, device);
+        assert_creates(&lyon, device, "lyon");
+        delete(&lyon, device);
+        assert_taken(&store, device);
+    }
+    let registered = admin.post("sites/lyon/mqtt-devices", json!({"id": "stolen"})).expect(200).json();
+    assert_eq!(registered["status"], "disabled");
+
+    // The back office may give the id to another site, which then has the reservation.
+    admin.put("twins/lamp", json!({"site": "store"})).expect(201);
+    delete(&store, "lamp");
+    lyon.put("twins/lamp", json!({})).problem(409);
+    assert_creates(&store, "lamp", "store");
+
+    admin.post("sites/lyon/mqtt-devices", json!({"id": "fridge"})).expect(200);
+    answered(|| admin.delete("sites/lyon?cascade=true"), &[204, 404]);
+    assert_taken(&store, "fridge");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_cannot_enrol_the_deleted_mqtt_device_of_another_site() {
+    let (world, admin, ..) = two_stores().await;
+    register_and_delete(&admin, "lyon", "lamp", "enabled");
+    assert_gateway_cannot_enrol(&admin, world.node.quic_addr().to_string(), "lamp").await;
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_on_a_list_is_for_the_sites_that_list_it() {
+    let (world, admin, store, lyon) = two_stores().await;
+    for (site, twin) in [("default", "a"), ("default", "z"), ("lyon", "both"), ("lyon", "theirs"), ("store", "both")] {
+        list(&admin, site, "add", twin);
+    }
+    assert_taken(&store, "theirs");
+    assert_creates(&store, "both", "store");
+    assert_creates(&store, "unlisted", "store");
+    // A twin that exists stays its site's to change.
+    list(&admin, "lyon", "add", "unlisted");
+    assert_creates(&store, "unlisted", "store");
+    assert_creates(&lyon, "theirs", "lyon");
+    delete(&lyon, "theirs");
+    list(&admin, "lyon", "remove", "theirs");
+    assert_creates(&store, "theirs", "store");
+    world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let admin = &clients[0];
+    // 400: it was added, and the answer was lost.
+    answered(|| admin.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
+    leader(admin, "berlin");
+    let place = |site: &str, cell: &str| {
+        let body = json!({"enrolment": "open", "place": {"cell": cell}});
+        until(|| put(admin, &format!("sites/{site}"), &body)["place"].take(), |place| place["cell"] == cell);
+    };
+    place("store", "berlin");
+    place("lyon", "first");
+    let (store, lyon) = (token_of(admin, "store"), token_of(admin, "lyon"));
+    register_and_delete(admin, "lyon", "lamp", "enabled");
+    list(admin, "lyon", "add", "listed");
+    assert_taken(&store, "lamp");
+    assert_taken(&store, "listed");
+    assert_creates(&store, "free", "store");
+    assert_gateway_cannot_enrol(admin, nodes[0].quic_addr().to_string(), "lamp").await;
+
+    place("lyon", "berlin");
+    register_and_delete(admin, "lyon", "fridge", "enabled");
+    for cell in ["berlin", "first"] {
+        place("store", cell);
+        for twin in ["lamp", "fridge", "listed"] {
+            assert_taken(&store, twin);
+        }
+    }
+    assert_creates(&lyon, "lamp", "lyon");
+    assert_eq!(put(admin, "twins/fridge", &json!({"site": "store"}))["site"], "store");
+    delete(admin, "fridge");
+    // No reservation stayed behind in the cell that the id has left.
+    place("store", "berlin");
+    assert_creates(&store, "fridge", "store");
+    for node in nodes {
+        node.shutdown().await;
+    }
+}

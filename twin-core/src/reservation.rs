@@ -1,0 +1,29 @@
+//! Keeps the id of a deleted device for its site.
+//!
+//! A device's key does not name a site, and works again as soon as its id has a twin. So when the twin is deleted, its credentials are stored
+//! with the site's name. No other site's token, gateway or AWS client can then create the twin. The back office can, since it reaches all sites.
+
+use crate::command::TwinCommand;
+use crate::ids::{SiteId, TwinId};
+use crate::refusal::Refusal;
+
+impl TwinCommand {
+    /// The site in which the command may create its twin, if its sender is limited to that site.
+    pub fn creates_for_site(&self) -> Option<&SiteId> {
+        match self.bare() {
+            Self::InSite { site, command } => command.names_site().filter(|named| *named == site),
+            Self::Attach { sender, may_create: true, .. } => Some(&sender.gateway.site),
+            Self::ChangeBoth { site, may_create: true, .. } => Some(site),
+            _ => None,
+        }
+    }
+
+    /// The answer to such a command where another site has reserved the id. The holder is not named: a site's token gets
+    /// [`Refusal::OtherSite`] with its own site, and for a gateway the twin is one that the back office has yet to register.
+    pub fn refusal_of_reserved_id(&self, twin: &TwinId) -> Refusal {
+        match self {
+            Self::InSite { site, .. } => Refusal::OtherSite { site: site.clone() },
+            _ => Refusal::NotFound { twin: twin.to_string() },
+        }
+    }
+}
