@@ -4,6 +4,7 @@
 mod access;
 mod alarms;
 mod all_cells;
+mod answer_sizes;
 mod audit;
 mod audited;
 mod backup_during_moves;
@@ -49,6 +50,7 @@ mod pki;
 mod problems;
 mod questions;
 mod renewal;
+mod reserved_ids;
 mod sections;
 mod site_removal;
 mod site_tokens;
