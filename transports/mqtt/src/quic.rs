@@ -84,7 +84,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             }
             Err(_) => return,
         };
-        let (stream, client) = (tokio::io::join(recv, send), client(&connection, peer));
+        let (stream, client) = (Box::new(tokio::io::join(recv, send)), client(&connection, peer));
         self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
         // The last words get lost where the connection ends with the stream. The client closes it when it has read them.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;

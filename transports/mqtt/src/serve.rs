@@ -19,6 +19,7 @@ use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewAudience};
 use twin_transports::auth::{CertificateKey, read_certificate};
 use twin_transports::frames::device::{CallOutcome, CallResult};
+use twin_transports::link::ByteStream;
 use twin_transports::server::SessionBackend;
 
 use crate::asking::{TwinCommandSender, unexpected};
@@ -128,30 +129,31 @@ impl<B: SessionBackend> MqttServerState<B> {
             certificate: shown(tls.peer_certificates()),
             alpn: tls.alpn_protocol().map(<[u8]>::to_vec),
         };
-        match &port.http {
+        let stream: Box<dyn ByteStream> = match &port.http {
             Some(serve) if matches!(client.alpn.as_deref(), None | Some(b"http/1.1")) => {
                 let opened = tokio::select! {
                     () = place.evicted() => return self.made_room(peer),
                     opened = timeout_at(until, websocket::open(stream)) => opened,
                 };
                 match opened {
-                    Ok(Ok(SniffedConnection::Mqtt(stream))) => {
-                        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
+                    Ok(Ok(SniffedConnection::Mqtt(stream))) => Box::new(stream),
+                    Ok(Ok(SniffedConnection::Bare(stream))) => Box::new(stream),
+                    Ok(Ok(SniffedConnection::Http(stream))) => return serve(stream, peer),
+                    Ok(Ok(SniffedConnection::Refused(why))) => return self.websocket_refused(peer, why),
+                    Ok(Err(_)) | Err(_) => {
+                        return tracing::debug!(%peer, "an HTTPS connection ended before its first request");
                     }
-                    Ok(Ok(SniffedConnection::Bare(stream))) => {
-                        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
-                    }
-                    Ok(Ok(SniffedConnection::Http(stream))) => serve(stream, peer),
-                    Ok(Ok(SniffedConnection::Refused(why))) => self.websocket_refused(peer, why),
-                    Ok(Err(_)) | Err(_) => tracing::debug!(%peer, "an HTTPS connection ended before its first request"),
                 }
             }
-            _ => self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await,
-        }
+            _ => Box::new(stream),
+        };
+        self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
     }
 
     /// Serves a client, from its CONNECT on, until its connection ends.
-    pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, stranger: PreLoginConnection<S>) {
+    ///
+    /// The stream is boxed so that sessions are compiled once, not once each for TLS, WebSocket, QUIC and forwarded streams.
+    pub(crate) async fn serve(&self, stranger: PreLoginConnection<Box<dyn ByteStream>>) {
         let PreLoginConnection { stream, client, is_sent_on, place, until } = stranger;
         let (mut wire, peer) = (PacketStream::new(stream), client.addr);
         let begun = tokio::select! {

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use openraft::Config;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use twin_storage::consensus::{Peer, Raft, ReplicaId, Vote};
-use twin_storage::{GroupStores as GroupFiles, StorageBudgets};
+use twin_storage::{GroupStores as GroupFiles, LogBudget, StorageBudgets};
 
 use super::log_keeper::LogPurger;
 use super::ticks::tick_while_the_core_hears;
@@ -55,6 +56,20 @@ pub struct GroupOptions<H> {
     pub peers: Option<GroupPeers>,
 }
 
+/// [`GroupOptions`] without the host's type.
+struct ReplicaOptions {
+    files: GroupFiles,
+    budgets: Arc<StorageBudgets>,
+    name: String,
+    replica: ReplicaId,
+    founders: Option<BTreeSet<ReplicaId>>,
+    peers: Option<GroupPeers>,
+    start_committer: StartCommitter,
+}
+
+type StartCommitter =
+    Box<dyn FnOnce(Raft, (Arc<StorageBudgets>, Arc<LogBudget>), CancellationToken) -> JoinHandle<()> + Send>;
+
 /// A running group.
 pub struct RaftGroup {
     raft: Raft,
@@ -69,6 +84,19 @@ impl RaftGroup {
     /// Starts the replica and its committer.
     pub async fn start<H: LeadershipHooks>(options: GroupOptions<H>) -> Result<Self, GroupError> {
         let GroupOptions { files, budgets, name, host, counters, planted, replica, founders, peers } = options;
+        let committer = move |raft, budgets, stop| Committer::start(raft, host, budgets, counters, planted, stop);
+        let start_committer = Box::new(committer);
+        Self::start_boxed(ReplicaOptions { files, budgets, name, replica, founders, peers, start_committer }).await
+    }
+
+    /// Neither generic nor `async`, so that openraft's core is compiled once, in this crate, instead of in every crate that starts a group.
+    #[inline(never)]
+    fn start_boxed(options: ReplicaOptions) -> BoxFuture<'static, Result<Self, GroupError>> {
+        Box::pin(Self::start_replica(options))
+    }
+
+    async fn start_replica(options: ReplicaOptions) -> Result<Self, GroupError> {
+        let ReplicaOptions { files, budgets, name, replica, founders, peers, start_committer } = options;
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
         let config = Arc::new(config(&name, peers.is_some()).validate().map_err(|error| failed(&error))?);
         let (log, log_budget) = (files.log.clone(), files.log.budget());
@@ -95,7 +123,7 @@ impl RaftGroup {
             raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
         }
         let of_group = (Arc::clone(&budgets), Arc::clone(&log_budget));
-        let committer = Committer::start(raft.clone(), host, of_group, counters, planted, stop.clone());
+        let committer = start_committer(raft.clone(), of_group, stop.clone());
         let log_keeper = LogPurger { raft: raft.clone(), budgets, log: log_budget, peers };
         let log_keeper = tokio::spawn(log_keeper.run(files.durable, stop.clone()));
         Ok(Self { raft, name, committer, log_keeper, ticks, stop })

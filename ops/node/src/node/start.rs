@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
 use twin_cluster::Cluster;
 use twin_core::ids::GatewayName;
@@ -36,11 +37,20 @@ impl Node {
         nodes: Option<Arc<dyn NodeRouting>>,
     ) -> Result<Self, NodeError> {
         let disk = options.storage();
-        let started = Box::pin(Self::start_all(options, nodes)).await;
+        let started = Self::start_boxed(options, nodes).await;
         started.map_err(|error| {
             let needed_bytes = disk.first_start_bytes_left().unwrap_or(disk.disk_reserve_bytes);
             error.or_no_room(&*disk.disk, needed_bytes)
         })
+    }
+
+    /// Not `async`, so that the start is compiled once, in this crate, instead of in every program and test that awaits it.
+    #[inline(never)]
+    fn start_boxed(
+        options: NodeOptions,
+        nodes: Option<Arc<dyn NodeRouting>>,
+    ) -> BoxFuture<'static, Result<Self, NodeError>> {
+        Box::pin(Self::start_all(options, nodes))
     }
 
     async fn start_all(options: NodeOptions, nodes: Option<Arc<dyn NodeRouting>>) -> Result<Self, NodeError> {
