@@ -15,12 +15,13 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::families::Family;
 use twin_storage::{FORMAT_READ, Storage, StorageOptions};
+use twin_testkit::until;
 use twin_wires::PartitionKind;
 
 use super::cells::{ask, make, make_site, put};
 use super::changes::{id, plan};
 use super::moves::led;
-use super::nodes::{Member, PATIENCE, Three, found, free, peers, until, value};
+use super::nodes::{Member, PATIENCE, Three, free, peers, value};
 use super::world::{document, twin};
 
 fn handles(nodes: &[Member]) -> Vec<Cluster> {
@@ -50,7 +51,7 @@ async fn fourth(three: &Three) -> (Member, JoinedCluster) {
 async fn berlin(nodes: &[Cluster], voters: usize) -> Vec<Cluster> {
     let part = |node: &Cluster| node.further_cell(node.cell_named("berlin").ok()??);
     let parts = || nodes.iter().filter_map(part).filter(Cluster::votes).collect::<Vec<_>>();
-    found("the cell has its voters", || Some(parts()).filter(|parts| parts.len() == voters)).await
+    until("the cell has its voters", || Some(parts()).filter(|parts| parts.len() == voters)).await
 }
 
 /// Asks for the recovery of `berlin` until there is an answer.

@@ -5,11 +5,12 @@ use twin_core::command::TwinCommand;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_testkit::until;
 use twin_wires::PartitionKind;
 
 use super::cells::{add_cell, ask, make, make_site, put};
 use super::moves::led;
-use super::nodes::{Three, until};
+use super::nodes::Three;
 use super::world::{document, twin};
 
 fn first_of(three: &Three) -> Vec<Cluster> {

@@ -5,15 +5,16 @@ use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_wires::PartitionKind;
 
-use super::nodes::{PATIENCE, Three, found, value};
+use super::nodes::{PATIENCE, Three, value};
 use super::world::{document, twin};
 
 /// The node that leads the cell now, of those that are looked at.
 pub(crate) async fn leader(cells: &[Cluster], may: impl Fn(usize) -> bool) -> usize {
     let leads = || cells.iter().enumerate().position(|(at, cell)| may(at) && cell.is_ready());
-    found("a node leads the cell", leads).await
+    until("a node leads the cell", leads).await
 }
 
 /// Writes to whichever node leads, until one takes it.
@@ -38,7 +39,7 @@ pub(super) async fn parts(three: &Three, name: &str) -> Vec<Cluster> {
         let of = |node: &Cluster| node.further_cell(node.cell_named(name).ok()??);
         three.nodes.iter().map(|node| of(&node.cluster)).collect()
     };
-    found("each node takes part in the cell", parts).await
+    until("each node takes part in the cell", parts).await
 }
 
 /// Adds a cell near a node; its parts. Where the lead moves meanwhile, the answer may be lost.

@@ -8,10 +8,11 @@ use twin_cluster::security::SecurityEvent;
 use twin_cluster::{Cluster, ClusterOptions};
 use twin_core::clock::SystemClock;
 use twin_storage::{Storage, StorageOptions};
+use twin_testkit::until;
 use twin_transports::endpoint::{client_endpoint, quic_client_config};
 use twin_transports::tls::SERVER_NAME;
 
-use super::nodes::{free, peers, until};
+use super::nodes::{free, peers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged_one() {

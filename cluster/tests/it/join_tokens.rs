@@ -9,10 +9,11 @@ use twin_cluster::membership::joining::JoinError;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::{DirectoryDisk, FORMAT_VERSION};
+use twin_testkit::until;
 use twin_wires::TestNetwork;
 
 use super::changes::{id, plan};
-use super::nodes::{Member, free, until};
+use super::nodes::{Member, free};
 
 /// The system's clocks, of which the one on the wall can be put forward.
 #[derive(Default)]

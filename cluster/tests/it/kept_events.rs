@@ -12,6 +12,7 @@ use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::event::{EventNo, TwinEventKind};
 use twin_core::numbers::{Boot, Seq, WallTime};
 use twin_core::refusal::Refusal;
+use twin_testkit::until;
 
 use crate::world::{World, sender};
 
@@ -86,14 +87,6 @@ async fn replayed(world: &World, twin: &'static str, after: EventNo) -> (Vec<u64
             assert!(lacks_some <= 1, "it is said once");
             return (numbers, lacks_some == 1);
         }
-    }
-}
-
-async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

@@ -10,10 +10,11 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TokenName};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind};
 
-use super::nodes::{PATIENCE, Three, surely, until};
+use super::nodes::{PATIENCE, Three, surely};
 use super::world::twin;
 
 fn site(id: &str) -> SiteId {

@@ -8,10 +8,11 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 
 use super::cells::{add_cell, ask, leader, make, make_site, parts};
-use super::nodes::{PATIENCE, Three, found, until};
+use super::nodes::{PATIENCE, Three};
 use super::world::{document, twin};
 
 /// Each node's parts of both cells.
@@ -250,7 +251,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         cells.begin(&site, "berlin", "a test").await;
         let held = || cells.first.iter().position(Cluster::holds_move);
         let at = tokio::select! {
-            at = found("the move is held", held) => at,
+            at = until("the move is held", held) => at,
             // Cancelled before the point, or taken past it by the next leader, on a machine that does much else.
             _ = cells.settled(&site, "berlin") => continue,
         };

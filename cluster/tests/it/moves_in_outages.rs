@@ -8,10 +8,11 @@ use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 
 use super::cells::{add_cell, make};
 use super::moves::{Cells, new_site};
-use super::nodes::{Member, PATIENCE, Three, found, peers, value};
+use super::nodes::{Member, PATIENCE, Three, peers, value};
 use super::world::twin;
 
 const LABELS: [&str; 3] = ["label-1", "label-2", "label-3"];
@@ -46,7 +47,7 @@ async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point
         let held = || cells.first.iter().position(Cluster::holds_move);
         // On a machine that does much else it may be cancelled before the point, or taken past it by the next leader.
         let place = tokio::select! {
-            at = found("the move is held", held) => return at,
+            at = until("the move is held", held) => return at,
             place = cells.settled(site, to) => place,
         };
         assert!(begun.elapsed() < PATIENCE, "no move is held at {point:?}");

@@ -1,10 +1,9 @@
 //! Nodes of a cluster for tests, each with its own storage and its own socket on 127.0.0.1.
 
 use std::fmt::Display;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use twin_cluster::membership::JoinedCluster;
@@ -18,6 +17,7 @@ use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::{DirectoryDisk, Disk, FORMAT_READ, Storage, StorageOptions, StorageStats};
+use twin_testkit::until;
 use twin_transports::tls::{NodeCertificates, NodeKey, SERVER_NAME};
 use twin_wires::TestNetwork;
 
@@ -38,19 +38,9 @@ pub(crate) struct Member {
     pub(crate) wire: SocketAddr,
 }
 
-/// A port that is free, and stays so while its node joins or restarts: it is below those that the system hands out, and no other
-/// test of this process gets it.
+/// An address that stays free while its node joins or restarts.
 pub(crate) fn free() -> SocketAddr {
-    const FIRST: u64 = 20_000;
-    const PORTS: u64 = 12_000;
-    static TRIED: AtomicU64 = AtomicU64::new(0);
-    // Processes begin far from each other.
-    let offset = u64::from(std::process::id()) * 7_919;
-    let next = || {
-        let port = FIRST + (offset + TRIED.fetch_add(1, Ordering::Relaxed)) % PORTS;
-        SocketAddr::from((Ipv4Addr::LOCALHOST, u16::try_from(port).unwrap()))
-    };
-    (0..PORTS).map(|_| next()).find(|addr| UdpSocket::bind(addr).is_ok()).expect("a free port")
+    twin_testkit::ports::free_local()
 }
 
 pub(crate) fn peers(directory: &std::path::Path, addr: SocketAddr, wire: SocketAddr) -> PeersOptions {
@@ -228,22 +218,6 @@ pub(crate) fn rand_number(key: &NodeKey) -> u64 {
     u64::from_be_bytes(key.sha256()[..8].try_into().unwrap()) >> 1
 }
 
-pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
-    found(what, || holds().then_some(())).await;
-}
-
-/// Looks until there is something, and returns that: a second look might find it gone.
-pub(crate) async fn found<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}: never");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Asks until it is done: a busy machine has elections of its own.
 pub(crate) async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Refusal>) -> T {
     let begun = Instant::now();
@@ -259,7 +233,7 @@ pub(crate) async fn surely<T>(mut ask: impl AsyncFnMut() -> Result<T, Refusal>) 
 /// The active node among those for which `may` holds.
 pub(crate) async fn active_of(nodes: &[Member], may: impl Fn(usize) -> bool) -> usize {
     let active = || (0..nodes.len()).find(|at| may(*at) && nodes[*at].cluster.role() == NodeRole::Active);
-    found("one is active", active).await
+    until("one is active", active).await
 }
 
 /// Moves the lead to a node. The nodes are `n1` and further, in their order.

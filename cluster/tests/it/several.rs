@@ -10,10 +10,11 @@ use twin_core::command::{Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_storage::{Storage, StorageOptions};
+use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
 
-use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, until, value};
+use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, value};
 use super::world::twin;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

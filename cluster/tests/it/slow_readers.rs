@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use twin_cluster::membership;
 use twin_cluster::membership::role::NodeRole;
+use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-use super::nodes::{Member, PATIENCE, until};
+use super::nodes::{Member, PATIENCE};
 
 /// More than all that is under way between two nodes at a time was ever bounded by.
 const ANSWER_BYTES: usize = 48 * 1024 * 1024;

@@ -10,9 +10,10 @@ use twin_cluster::membership::role::NodeRole;
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::DirectoryDisk;
+use twin_testkit::until;
 use twin_wires::{PartitionKind, TestNetwork};
 
-use super::nodes::{Member, active_of, found, prefer, surely, until};
+use super::nodes::{Member, active_of, prefer, surely};
 
 /// The system's clocks, which can be put forward.
 #[derive(Default)]
@@ -75,7 +76,7 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     wires.cut(nodes[lost].socket, PartitionKind::BothWays);
     until("its loss is seen", || seen(&nodes).is_some_and(|view| view.nodes[lost].state == NodeState::Away)).await;
     nodes.push(joined(&nodes, &clock, "n4", &wires).await);
-    let view = found("one is active", || seen(&nodes)).await;
+    let view = until("one is active", || seen(&nodes)).await;
     assert!(voters(&view).contains(&&*lost_name), "it may come back");
     // Long enough for the active one in any case, whenever it looks.
     until("the spare one votes in its place", || {

@@ -6,10 +6,11 @@ use std::sync::mpsc::channel;
 use tokio::runtime::Runtime;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
+use twin_testkit::until;
 use twin_wires::TestNetwork;
 
 use super::cells::{add_cell, make_site, put};
-use super::nodes::{Member, Three, surely, until};
+use super::nodes::{Member, Three, surely};
 
 /// Three nodes, of which the first commits on the only thread of the returned runtime. Raft has threads of its own.
 async fn three_with_own_runtime() -> (Three, Runtime) {

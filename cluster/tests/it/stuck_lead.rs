@@ -8,11 +8,12 @@ use twin_cluster::limits::LEAD_LEFT_INTERVAL;
 use twin_core::clock::SystemClock;
 use twin_core::ids::SiteId;
 use twin_faulty_disk::FaultyDisk;
+use twin_testkit::until;
 use twin_wires::TestNetwork;
 
 use super::cells::{add_cell, leader, make_site, put};
 use super::faulty_disk::NodeDisk;
-use super::nodes::{Member, Three, until};
+use super::nodes::{Member, Three};
 
 /// Three nodes, and the disk of each.
 async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {

@@ -6,11 +6,11 @@ use std::time::Duration;
 use openraft::storage::RaftLogStorage;
 use twin_storage::consensus::openraft;
 use twin_storage::{Backpressure, Family, GroupStores, Storage, StorageOptions};
+use twin_testkit::until;
 
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{
-    CELL, OTHER, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, eventually, fresh, log_id, open, options,
-    put,
+    CELL, OTHER, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, fresh, log_id, open, options, put,
 };
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn a_large_purge_is_spread_over_rounds_and_survives_a_restart_in_the_middl
     let state = log.get_log_state().await.expect("readable");
     assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(1, 4998)), Some(log_id(1, 5000))));
     let two_entries = 2 * 64;
-    eventually("the rest is purged", || reopened.budgets().log_bytes() <= two_entries).await;
+    until("the rest is purged", || reopened.budgets().log_bytes() <= two_entries).await;
 }
 
 #[tokio::test]

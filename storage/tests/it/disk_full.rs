@@ -7,9 +7,10 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 use twin_storage::consensus::{LeaderId, TypeConfig, openraft, openraft::impls};
 use twin_storage::{Backpressure, BackupError, Family, GroupStores, OpenError, Storage, StorageOptions};
+use twin_testkit::until;
 
 use crate::faulty_disk::FaultyDisk;
-use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, eventually, log_id, put};
+use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, log_id, put};
 
 /// Long enough to see that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
@@ -57,7 +58,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
     // In flight when the room ends: neither acked nor failed.
     let (sent, flushed) = TypeConfig::oneshot();
     log.append([large(2), large(3)], IOFlushed::signal(sent)).await.expect("taken");
-    eventually("the refusal", || budgets.disk_is_full()).await;
+    until("the refusal", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("no room");
     assert!(matches!(refused, Backpressure::Disk { free_bytes: 0, .. }), "{refused}");
     let text = refused.to_string();
@@ -76,7 +77,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
 
     disk.leave_room(None);
     tokio::time::timeout(PATIENCE, flushed).await.expect("in time").expect("called").expect("durable");
-    eventually("writes are taken again", || budgets.admit(1).is_ok()).await;
+    until("writes are taken again", || budgets.admit(1).is_ok()).await;
     apply(&mut state_machine, vec![large(2), large(3)]).await;
     storage.checkpoint().await.expect("there is room");
     assert_eq!(storage.stats().disk_waits.get(), 1);
@@ -94,7 +95,7 @@ async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
     append(&mut log, vec![large(2), large(3), large(4)]).await;
     disk.leave_room(Some(64 * 1024));
     apply(&mut state_machine, vec![large(2), large(3), large(4)]).await;
-    eventually("the checkpoint waits", || storage.stats().disk_waits.get() > 0).await;
+    until("the checkpoint waits", || storage.stats().disk_waits.get() > 0).await;
     assert_eq!(*durable.borrow(), Some(log_id(1, 1)), "a checkpoint that waits is not durable");
     // Frozen rows that wait are read like any other.
     let read = storage.reader().get(CELL, Family::TwinHot, b"key-4").expect("readable");
@@ -105,9 +106,9 @@ async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
         assert!(matches!(refused, Some(BackupError::DiskFull)), "{refused:?}");
     }
     disk.leave_room(None);
-    eventually("the checkpoint is durable", || *durable.borrow() == Some(log_id(1, 4))).await;
+    until("the checkpoint is durable", || *durable.borrow() == Some(log_id(1, 4))).await;
     assert!(storage.failure().borrow().is_none());
-    eventually("writes are taken again", || storage.budgets().admit(1).is_ok()).await;
+    until("writes are taken again", || storage.budgets().admit(1).is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,12 +119,11 @@ async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() 
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let budgets = storage.budgets();
     disk.leave_room(Some(RESERVE + 100_000));
-    eventually("it is looked", || budgets.disk_free_bytes() == Some(RESERVE + 100_000 - (RESERVE + 100_000) % 4096))
-        .await;
+    until("it is looked", || budgets.disk_free_bytes() == Some(RESERVE + 100_000 - (RESERVE + 100_000) % 4096)).await;
     assert_eq!(budgets.admit(1), Ok(()));
     // Others fill the disk.
     disk.leave_room(Some(RESERVE - 4096));
-    eventually("it is looked", || budgets.disk_is_full()).await;
+    until("it is looked", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("the reserve");
     assert!(matches!(refused, Backpressure::Disk { reserve_bytes: RESERVE, .. }), "{refused}");
     // Admitted before: goes through, without a wait.
@@ -132,7 +132,7 @@ async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() 
     storage.checkpoint().await.expect("it fits");
     assert_eq!(storage.stats().disk_waits.get(), 0);
     disk.leave_room(Some(2 * RESERVE));
-    eventually("writes are taken again", || budgets.admit(1).is_ok()).await;
+    until("writes are taken again", || budgets.admit(1).is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,7 +144,7 @@ async fn a_storage_that_waits_for_room_ends_when_it_is_told_to() {
         disk.leave_room(Some(0));
         let (sent, flushed) = TypeConfig::oneshot();
         log.append([large(2)], IOFlushed::signal(sent)).await.expect("taken");
-        eventually("it waits", || storage.stats().disk_waits.get() > 0).await;
+        until("it waits", || storage.stats().disk_waits.get() > 0).await;
         let ended = tokio::task::spawn_blocking(move || {
             if shut_down {
                 return storage.shutdown();
@@ -172,7 +172,7 @@ async fn a_life_begins_on_a_disk_without_a_free_byte() {
     disk.leave_room(Some(0));
     let (sent, flushed) = TypeConfig::oneshot();
     log.append([large(2), large(3)], IOFlushed::signal(sent)).await.expect("taken");
-    eventually("the log waits", || storage.budgets().log_waits_for_room()).await;
+    until("the log waits", || storage.budgets().log_waits_for_room()).await;
     drop(storage);
     flushed.await.expect("called").expect_err("it is not durable");
 

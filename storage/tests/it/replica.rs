@@ -8,8 +8,9 @@ use openraft::{Config, SnapshotPolicy};
 use twin_storage::consensus::openraft;
 use twin_storage::consensus::{Peer, Raft, ReplicaId, Snapshot, TypeConfig, Vote};
 use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, GroupStores, Storage};
+use twin_testkit::until;
 
-use crate::world::{CELL, PATIENCE, bytes, crash_copy, eventually, fresh, open, put};
+use crate::world::{CELL, PATIENCE, bytes, crash_copy, fresh, open, put};
 
 /// A sole voter has nobody to talk to.
 struct Nobody;
@@ -139,7 +140,7 @@ async fn a_snapshot_of_the_checkpoint_lets_the_log_go() {
     raft.trigger().snapshot().await.expect("running");
     raft.wait(Some(PATIENCE)).snapshot(upto, "the checkpoint").await.expect("in time");
     raft.wait(Some(PATIENCE)).purged(Some(upto), "up to it").await.expect("in time");
-    eventually("the log lets go", || storage.budgets().log_bytes() <= full / 10).await;
+    until("the log lets go", || storage.budgets().log_bytes() <= full / 10).await;
     raft.shutdown().await.expect("it runs");
     tokio::task::spawn_blocking(|| storage.shutdown()).await.expect("no panic").expect("clean");
     let storage = open(directory.path());

@@ -11,8 +11,9 @@ use twin_storage::redb::{Database, ReadableDatabase, ReadableTable, Table, Table
 use twin_storage::{
     Family, GroupStores, OpenError, SEAL_OVERHEAD_BYTES, SealOptions, StateKey, Storage, StorageOptions,
 };
+use twin_testkit::until;
 
-use crate::world::{CELL, append, apply, barrier, batch, crash_copy, eventually, put, state_database};
+use crate::world::{CELL, append, apply, barrier, batch, crash_copy, put, state_database};
 
 const VALUE: &str = "a value that appears nowhere else";
 const KEY: &str = "shelf-label-0001";
@@ -178,7 +179,7 @@ async fn no_nonce_is_used_twice_under_a_key() {
 /// Checks that no two values of a file have the same nonce under the same salt; how many there were. Adds the file's salts.
 async fn nonces(directory: &Path, name: &str, salts: &mut Vec<(Vec<u8>, u32)>) -> usize {
     let open = || if name == "state.redb" { state_database(directory) } else { Database::open(directory.join(name)) };
-    eventually("the file is closed", || open().is_ok()).await;
+    until("the file is closed", || open().is_ok()).await;
     let database = open().expect("closed");
     let read = database.begin_read().expect("readable");
     let mut heads = Vec::new();

@@ -95,14 +95,3 @@ pub(crate) async fn apply(machine: &mut StateMachine, entries: Vec<Entry>) {
     let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
     machine.apply(entries).await.expect("the storage works");
 }
-
-/// Waits for a condition, with a deadline.
-pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let mut tick = tokio::time::interval(Duration::from_millis(5));
-    let waiting = async {
-        while !holds() {
-            tick.tick().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}

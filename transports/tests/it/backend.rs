@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use twin_core::command::{CommandAnswer, DesiredDelta, StateBody, TwinCommand};
@@ -221,14 +220,5 @@ impl SessionBackend for Recorder {
 
     fn heartbeat(&self, _gateway: &GatewayId, _session: u64, heartbeat: Heartbeat) {
         self.heartbeats.lock().push(heartbeat);
-    }
-}
-
-/// Waits until the condition holds, at most ten seconds.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    while !condition() {
-        assert!(tokio::time::Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

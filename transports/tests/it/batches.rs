@@ -10,12 +10,13 @@ use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::codec::Frame;
 use twin_transports::frames::batch::{BatchAck, StateBatch};
 use twin_transports::frames::session::StreamClass;
 use twin_transports::limits::BATCHES_IN_FLIGHT_MAX;
 
-use crate::backend::{Answering, until};
+use crate::backend::Answering;
 use crate::batcher::{EventBatcher, StateBatcher};
 use crate::gateway::{Gateway, next};
 use crate::server::TestServer;

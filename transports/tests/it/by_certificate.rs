@@ -11,6 +11,7 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::time::timeout;
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
+use twin_testkit::until;
 use twin_transports::auth::{ClientCertificate, Credentials, GatewayKey, Identity, read_certificate_pem};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::endpoint::client_endpoint;
@@ -20,7 +21,6 @@ use twin_transports::link::Link;
 use twin_transports::refuse::{RefusalCode, SessionRefusal};
 use twin_transports::tls::{SERVER_NAME, client_config};
 
-use crate::backend::until;
 use crate::gateway::{Gateway, hello};
 use crate::server::{TestServer, WAIT};
 

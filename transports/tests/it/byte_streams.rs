@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use twin_core::ids::{GatewayName, SiteId};
+use twin_testkit::until;
 use twin_transports::auth::{Credentials, GatewaySecret};
 use twin_transports::codec::{FrameReader, FrameWriter};
 use twin_transports::entropy::SystemEntropy;
@@ -20,7 +21,6 @@ use twin_transports::link::{ByteStream, HandshakeFailure, Link, LinkError, RecvS
 use twin_transports::refuse::{RefusalCode, SessionRefusal};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME, STANDBY_ALPN};
 
-use crate::backend::until;
 use crate::server::WAIT;
 
 type Control = (FrameReader<RecvStream>, FrameWriter<SendStream>);

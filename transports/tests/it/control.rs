@@ -7,12 +7,13 @@ use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{AttachmentNo, Boot, CallNo, Stay, Version};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::codec::{Frame, encode_datagram};
 use twin_transports::frames::device::{Attach, AttachItem, Call, CallOutcome, CallResult, Detach, RoamedTwin};
 use twin_transports::frames::session::Heartbeat;
 use twin_transports::limits::CALLS_QUEUED_MAX;
 
-use crate::backend::{owner, until};
+use crate::backend::owner;
 use crate::batches::twin;
 use crate::gateway::Gateway;
 use crate::server::TestServer;

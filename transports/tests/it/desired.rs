@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::numbers::Version;
 use twin_core::refusal::Refusal;
+use twin_testkit::until;
 use twin_transports::codec::Frame;
 use twin_transports::frames::device::{Desired, DesiredReceived};
 
-use crate::backend::{Answering, owner, until};
+use crate::backend::{Answering, owner};
 use crate::batches::twin;
 use crate::control::{attach, held, roamed_twin};
 use crate::gateway::Gateway;

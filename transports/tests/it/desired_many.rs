@@ -8,13 +8,14 @@ use twin_core::numbers::{Boot, Seq, Stay, Version};
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::codec::Frame;
 use twin_transports::frames::batch::{StateBatch, StateMessage, WireBody};
 use twin_transports::frames::device::{Desired, DesiredReceived};
 use twin_transports::frames::session::StreamClass;
 use twin_transports::limits::{DELIVERED_INTERVAL, DELTA_BYTES_MAX, DESIRED_ITEMS_MAX};
 
-use crate::backend::{Recorder, owner, until};
+use crate::backend::{Recorder, owner};
 use crate::batches::twin;
 use crate::control::attach;
 use crate::gateway::{Gateway, hello, next};

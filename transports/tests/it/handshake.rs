@@ -5,6 +5,7 @@ use std::time::Duration;
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_testkit::until;
 use twin_transports::auth::{Credentials, GatewaySecret};
 use twin_transports::codec::Frame;
 use twin_transports::entropy::SystemEntropy;
@@ -12,7 +13,7 @@ use twin_transports::frames::session::{Hello, Open, Refused, StreamClass};
 use twin_transports::refuse::RefusalCode;
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
-use crate::backend::{owner, until};
+use crate::backend::owner;
 use crate::gateway::{Gateway, close_reason, hello};
 use crate::server::TestServer;
 

@@ -11,12 +11,13 @@ use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Value};
 use twin_core::view::{TwinView, ViewAudience};
+use twin_testkit::until;
 use twin_transports::codec::Frame;
 use twin_transports::frames::readings::{Get, Views};
 use twin_transports::frames::session::StreamClass;
 use twin_transports::limits::{READ_BYTES_MAX, READ_TWINS_MAX, READS_IN_FLIGHT_MAX};
 
-use crate::backend::{Answering, until};
+use crate::backend::Answering;
 use crate::batches::twin;
 use crate::gateway::{Gateway, Stream, next};
 use crate::server::TestServer;

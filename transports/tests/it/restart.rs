@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quinn::ConnectionError;
 use tokio::net::UdpSocket;
+use twin_testkit::ports::free_local;
 use twin_transports::auth::Credentials;
 use twin_transports::endpoint::{client_endpoint, connect};
 use twin_transports::server::{GatewayServer, ServerOptions};
@@ -64,7 +65,7 @@ async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
 async fn a_gateway_learns_of_a_killed_nodes_return_from_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let load = || NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
-    let (first, addr, credentials) = serve(&load(), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+    let (first, addr, credentials) = serve(&load(), free_local());
     let (path, open) = path_to(addr).await;
     let endpoint = client_endpoint(path).unwrap();
     let connection = connect(&endpoint, path, &credentials).await.unwrap();

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
+use twin_testkit::until;
 use twin_transports::auth::Credentials;
 use twin_transports::refuse::RefusalCode;
 use twin_transports::server::{GatewayServer, ServerHandle, ServerOptions};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
-use crate::backend::{Recorder, until};
+use crate::backend::Recorder;
 
 pub(crate) struct TestServer {
     pub(crate) backend: Arc<Recorder>,

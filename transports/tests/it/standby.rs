@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quinn::crypto::rustls::QuicClientConfig;
+use twin_testkit::until;
 use twin_transports::auth::Credentials;
 use twin_transports::endpoint::{client_endpoint, connect};
 use twin_transports::limits::TAKE_OVER_WAIT_MAX;
 use twin_transports::refuse::RefusalCode;
 use twin_transports::tls::{STANDBY_ALPN, client_config};
 
-use crate::backend::until;
 use crate::gateway::{Gateway, close_reason, hello};
 use crate::server::{TestServer, WAIT};
 

@@ -11,9 +11,10 @@ use twin_client::{
     SiteSettings, Twin, TwinFilter, Update, WaitFor, Wave,
 };
 use twin_gateway::{Credentials, Gateway, MethodAnswer, TwinId};
+use twin_testkit::blocking::until;
 
 use crate::proxy::{Fault, Proxy};
-use crate::world::{TIMEOUT, World, price, until};
+use crate::world::{TIMEOUT, World, price};
 
 #[test]
 fn a_twin_is_made_changed_under_a_condition_looked_back_on_and_deleted() {
@@ -74,7 +75,9 @@ fn a_change_of_many_twins_is_begun_followed_and_steered() {
         ..ChangePlan::default()
     };
     client.start_change(&plan).unwrap();
-    let change = until(|| client.change("prices").unwrap().filter(|change| change.counts.unwrap().pending == 2));
+    let change = until("two twins are pending", || {
+        client.change("prices").unwrap().filter(|change| change.counts.unwrap().pending == 2)
+    });
     assert_eq!((change.sites[0].counts.away, change.late.len()), (2, 2));
     assert_eq!(client.pause_change("prices").unwrap().state, ChangeState::Paused);
     assert_eq!(client.resume_change("prices").unwrap().state, ChangeState::Running);
@@ -113,7 +116,7 @@ fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_los
     let desired = gateway.desired();
     tokio::spawn(async move { while desired.recv().await.is_some() {} });
     drop(runtime);
-    until(|| client.twin("t").unwrap().filter(|twin| twin.connection_state == "Connected"));
+    until("the device is connected", || client.twin("t").unwrap().filter(|twin| twin.connection_state == "Connected"));
 
     let written = client.patch_twin_and_wait("t", &price(2), WaitFor::Delivered, TIMEOUT).unwrap();
     assert_eq!(written.reached, Some(ConvergenceState::Delivered));
@@ -124,7 +127,7 @@ fn a_device_of_a_new_site_is_waited_for_and_called_once_though_the_answer_is_los
     assert_eq!(client.site("store").unwrap().unwrap().gateways[0].name, "gw");
     client.remove_gateway("store", "gw").unwrap();
     assert!(client.delete_site("store", false).unwrap_err().is("site-not-empty"));
-    until(|| client.delete_site("store", true).unwrap().then_some(()));
+    until("the site is deleted", || client.delete_site("store", true).unwrap().then_some(()));
     assert_eq!(client.site("store").unwrap(), None);
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use tempfile::TempDir;
@@ -74,16 +74,4 @@ impl World {
 
 pub fn price(price: u64) -> Update {
     Update::desired(json!({ "price": price }))
-}
-
-/// Looks until there is something.
-pub fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(begun.elapsed() < TIMEOUT, "it did not happen");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }

@@ -1,24 +1,17 @@
 //! Tests of how a batch treats its client.
 
 use std::io::Write as _;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::json;
 use twin_node::{Node, NodeOptions};
+use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, Results, head, register, setting};
 use crate::world::World;
 
 /// Longer than a node waits for a client that takes nothing, and the system for one that acknowledges nothing.
 const PATIENCE: Duration = Duration::from_secs(90);
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_bounded_then_cut_off_and_holds_up_nobody() {

@@ -1,11 +1,12 @@
 //! Changes of many twins, from the REST to the devices and back.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
+use twin_testkit::blocking::wait_for;
 
 use crate::gateway::Store;
 use crate::http::Client;
@@ -16,15 +17,11 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// A change as the node shows it, once that holds.
 #[track_caller]
 fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        let change = client.get(path);
-        if change.status == 200 && holds(&change.json()) {
-            return change.json();
-        }
-        assert!(Instant::now() < deadline, "{path} never came to hold: {}", change.json());
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let read = || {
+        let response = client.get(path);
+        (response.status, response.json())
+    };
+    wait_for(path, read, |(status, change)| *status == 200 && holds(change)).1
 }
 
 #[tokio::test(flavor = "multi_thread")]

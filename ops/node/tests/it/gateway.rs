@@ -3,11 +3,12 @@
 use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, MethodAnswer, Options};
+use twin_testkit::blocking::wait_for;
 
 use crate::http::Client;
 use crate::world::World;
@@ -35,16 +36,11 @@ impl Store {
     /// Reads until `holds`.
     #[track_caller]
     pub fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
+        let read = || {
             let response = self.client.get(path);
-            let body = response.json();
-            if response.status == 200 && holds(&body) {
-                return body;
-            }
-            assert!(Instant::now() < deadline, "{path} never came to hold: {body}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            (response.status, response.json())
+        };
+        wait_for(path, read, |(status, body)| *status == 200 && holds(body)).1
     }
 }
 

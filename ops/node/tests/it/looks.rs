@@ -1,24 +1,17 @@
 //! Waiting for what is to come about by itself.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use twin_gateway::{Gateway, Status};
+use twin_testkit::blocking::wait_for;
 
 /// Longest wait for anything.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Looks until it holds.
+/// [`wait_for`], for a condition that the caller's location describes well enough.
 #[track_caller]
 pub fn until<T: std::fmt::Debug>(look: impl Fn() -> T, holds: impl Fn(&T) -> bool) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let seen = look();
-        if holds(&seen) {
-            return seen;
-        }
-        assert!(Instant::now() < deadline, "it never came to hold: {seen:?}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_for("a matching value", look, holds)
 }
 
 #[track_caller]

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
 use twin_core::path::Path;
+use twin_testkit::blocking::wait_for;
 
 use crate::gateway::Store;
 use crate::http::{Client, Response};
@@ -125,8 +126,5 @@ async fn a_wait_ends_at_its_timeout_with_another_value_and_with_the_twin() {
 }
 
 fn until_desired(client: &Client, price: u64) {
-    let deadline = Instant::now() + DEADLINE;
-    while client.get("twins/label/desired/price").json() != price {
-        assert!(Instant::now() < deadline);
-    }
+    wait_for("the desired price", || client.get("twins/label/desired/price").json(), |desired| *desired == price);
 }

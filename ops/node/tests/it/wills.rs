@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
@@ -13,6 +13,7 @@ use twin_core::clock::ManualClock;
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_node::{Node, NodeOptions};
+use twin_testkit::until;
 
 use crate::world::client_of;
 
@@ -58,14 +59,6 @@ impl Device {
     fn leave(mut self) {
         self.0.write_all(&[0xE0, 0]).unwrap();
         self.0.flush().unwrap();
-    }
-}
-
-async fn until(what: &str, holds: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 use twin_node::{Node, NodeOptions};
+use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, lines, problem};
 use crate::twinctl::{Operator, command};
@@ -263,10 +264,7 @@ fn scripts_get_every_refusal_with_its_line_and_a_summary() {
 fn a_node_that_was_never_there_is_not_waited_for() {
     let operator = Operator::new();
     fs::write(operator.path("twins"), "{\"id\":\"a\"}\n").unwrap();
-    let url = {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        format!("http://{}", listener.local_addr().unwrap())
-    };
+    let url = format!("http://{}", free_local());
     assert_eq!(operator.run(&url, &["import", "twins"]).code, 3);
     assert_eq!(operator.run(&url, &["export"]).code, 3);
     assert_eq!(operator.run(&url, &["import", "missing"]).code, 2);

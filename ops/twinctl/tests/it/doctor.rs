@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 use twin_node::{Node, NodeOptions};
+use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, json, problem};
 use crate::twinctl::{Operator, Ran, command};
@@ -116,9 +117,7 @@ fn tls_is_looked_at_and_its_faults_are_told_apart() {
 #[test]
 fn a_node_that_is_not_there_or_does_not_answer_is_told_apart() {
     let operator = Operator::new();
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("http://{}", closed.local_addr().unwrap());
-    drop(closed);
+    let url = format!("http://{}", free_local());
     let ran = operator.run(&url, &["doctor"]);
     assert_eq!(ran.code, 3);
     says(&ran, "WRONG", "reachable", &["nothing listens there", "systemctl status twind"]);

@@ -1,6 +1,6 @@
 //! Several nodes behind one `--url`.
 
-use std::net::TcpListener;
+use twin_testkit::ports::free_local;
 
 use crate::server::{Server, answer, events, json, lines, problem};
 use crate::twinctl::Operator;
@@ -9,7 +9,7 @@ const TWIN: &str = r#"{"deviceId":"a","etag":"e1","version":3}"#;
 
 #[test]
 fn the_next_node_is_asked_where_one_is_not_there() {
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let nobody = free_local();
     let server = Server::start([json("200 OK", TWIN), json("200 OK", TWIN)]);
     let operator = Operator::new();
     let list = format!("http://{nobody}, {}/", server.url());

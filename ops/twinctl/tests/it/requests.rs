@@ -1,9 +1,8 @@
 //! Tests of the requests that go over the wire, and of the output that the operator sees.
 
-use std::net::TcpListener;
-
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
+use twin_testkit::ports::free_local;
 
 use crate::server::{Server, json, problem};
 use crate::twinctl::{Operator, TOKEN, command};
@@ -217,7 +216,7 @@ fn an_answer_that_is_not_understood_exits_with_1() {
 
 #[test]
 fn a_node_that_is_not_there_exits_with_3() {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = free_local();
     let ran = Operator::new().run(&format!("http://{address}"), &["twin", "patch", "a", "{}"]);
     assert_eq!(ran.code, 3);
     assert!(ran.stderr.contains("can't reach") && !ran.stderr.contains("unknown"), "{ran:?}");

@@ -5,8 +5,9 @@ use std::path::Path;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::{twinctl, until};
+use crate::cluster::three::twinctl;
 use crate::process::Twind;
 use crate::restored::{back_up, restore};
 
@@ -39,12 +40,12 @@ async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_th
 
     let gateway = open(&node, &credentials, &state);
     let doctor = || twinctl(dir.path(), &node, &["doctor"]);
-    until("its doctor names the cause", doctor, |said| {
+    wait_for("its doctor names the cause", doctor, |said| {
         said.contains("a backup that was tried out: store/bs-1")
             && said.contains("empty data directory")
             && !said.contains("WAN")
     });
-    until(
+    wait_for(
         "the gateway does, too",
         || gateway.status().failure,
         |why| why.as_ref().is_some_and(|why| why.contains("lineage")),
@@ -52,5 +53,5 @@ async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_th
     assert!(gateway.shutdown().await);
     // The way out.
     reports(&node, &credentials, &dir.path().join("anew")).await;
-    until("nothing is wrong with it any more", doctor, |said| !said.contains("a backup that was tried out"));
+    wait_for("nothing is wrong with it any more", doctor, |said| !said.contains("a backup that was tried out"));
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Members, Options, Report, Severity, Value};
+use twin_testkit::ports::free_port;
+use twin_testkit::until;
 use twin_transports::limits::UNAUTHENTICATED_MAX;
 
 use crate::by_hand::{credentials, quic_addr};
-use crate::ports::free_port;
 use crate::process::Twind;
 use crate::way_in::WayIn;
 
@@ -47,11 +48,7 @@ impl Store {
     }
 
     async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
-        while !holds(self) {
-            assert!(tokio::time::Instant::now() < deadline, "not in time: {what}; {:?}", self.gateway.status());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        until(what, || if holds(self) { Ok(()) } else { Err(Box::new(self.gateway.status())) }).await;
     }
 }
 

@@ -1,8 +1,7 @@
 //! SIGHUP reads the certificate files again.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
+use twin_testkit::blocking::until;
 
 use crate::process::{Twind, twind};
 
@@ -12,13 +11,7 @@ fn a_hangup_reloads_certificates_which_is_audited_and_bad_ones_leave_the_node_as
     let log = dir.path().join("log");
     let data = dir.path().join("data");
     let node = Twind::start_logging(&data, std::fs::File::create(&log).unwrap());
-    let said = |text: &str| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !std::fs::read_to_string(&log).unwrap().contains(text) {
-            assert!(Instant::now() < deadline, "the node never said {text:?}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-    };
+    let said = |text: &str| until(text, || std::fs::read_to_string(&log).unwrap().contains(text));
     node.signal("-HUP");
     said("certificates reloaded");
     std::fs::remove_file(data.join("ca.key")).unwrap();

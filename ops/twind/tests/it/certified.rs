@@ -1,7 +1,8 @@
 //! Gateways with certificates, through kills of the node and of themselves.
 
 use std::fmt::Write as _;
-use std::time::{Duration, Instant};
+
+use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
 use crate::simulator::Simulator;
@@ -13,20 +14,14 @@ fn version(node: &Twind) -> u64 {
 
 /// Waits until the device has reported more than before.
 fn until_it_reports(node: &Twind) {
-    let (begun, before) = (Instant::now(), version(node));
-    while version(node) <= before {
-        assert!(begun.elapsed() < Duration::from_secs(60), "nothing was reported since version {before}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    let before = version(node);
+    wait_for("a new report", || version(node), |now| *now > before);
 }
 
 /// Waits until a session was refused or ended for this.
 fn until_refused(node: &Twind, code: &str) {
-    let begun = Instant::now();
-    while node.metric(&format!("twinmesh_sessions_refused_total{{code=\"{code}\"}}")) == 0 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "nobody was refused as {code}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let metric = format!("twinmesh_sessions_refused_total{{code=\"{code}\"}}");
+    wait_for(&metric, || node.metric(&metric), |refused| *refused > 0);
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::{Three, answer, until};
+use crate::cluster::three::{Three, answer};
 use crate::process::Twind;
 use crate::simulator::built;
 
@@ -28,19 +29,19 @@ fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone
         let (site, active) = (format!("before-{attempts}"), three.active());
         (put(three.any(), &site) == 201 && three.active() == active).then_some((site, active))
     };
-    let (before, first) = until("a site is made", make, Option::is_some).unwrap();
+    let (before, first) = wait_for("a site is made", make, Option::is_some).unwrap();
     let name = three.members[first].name.clone();
     for member in &three.members {
         let look = || wrote(member.process(), &before);
-        let (wrote_it, _) = until("all nodes answer", look, |(_, unreached)| *unreached == json!([]));
+        let (wrote_it, _) = wait_for("all nodes answer", look, |(_, unreached)| *unreached == json!([]));
         assert_eq!(wrote_it, [name.as_str()], "through {}", member.name);
     }
     three.members[first].kill();
     let second = (first + 1) % 3;
     let survivor = three.members[second].process();
-    until("another one takes over", || put(survivor, "after"), |status| *status < 300);
+    wait_for("another one takes over", || put(survivor, "after"), |status| *status < 300);
     let look = || wrote(survivor, "after");
-    let (wrote_it, unreached) = until("both that are left answer", look, |(_, unreached)| unreached[1].is_null());
+    let (wrote_it, unreached) = wait_for("both that are left answer", look, |(_, unreached)| unreached[1].is_null());
     assert!(
         !wrote_it.is_empty() && !wrote_it.contains(&name) && unreached == json!([name]),
         "{wrote_it:?} {unreached}"
@@ -50,7 +51,7 @@ fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone
     // Nobody leads, and what is left is read all the same.
     three.members[(first + 2) % 3].kill();
     let survivor = three.members[second].process();
-    until("nobody leads", || put(survivor, "never"), |status| *status == 503);
+    wait_for("nobody leads", || put(survivor, "never"), |status| *status == 503);
     assert_eq!(wrote(survivor, "after").1.as_array().unwrap().len(), 2);
     let token = three.folder.path().join("token");
     std::fs::write(&token, &three.token).unwrap();
@@ -62,5 +63,5 @@ fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone
 
     three.start_again(first);
     let survivor = three.members[second].process();
-    until("its log is there again", || wrote(survivor, &before).0, |wrote| *wrote == [name.clone()]);
+    wait_for("its log is there again", || wrote(survivor, &before).0, |wrote| *wrote == [name.clone()]);
 }

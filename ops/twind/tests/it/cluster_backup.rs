@@ -3,8 +3,9 @@
 use std::process::Command;
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::{Three, answer, until};
+use crate::cluster::three::{Three, answer};
 use crate::process::Twind;
 use crate::restored::restore;
 use crate::simulator::built;
@@ -24,7 +25,7 @@ fn a_backup_that_a_standby_hands_on_is_whole() {
         twinctl.arg("backup").arg(&backups).args(["--url", standby.ready["http"].as_str().unwrap(), "--token-file"]);
         twinctl.arg(&token).output().unwrap()
     };
-    until("a backup is taken", take, |taken| taken.status.success());
+    wait_for("a backup is taken", take, |taken| taken.status.success());
     let files: Vec<_> = std::fs::read_dir(&backups).unwrap().map(|file| file.unwrap().path()).collect();
     let [backup] = &files[..] else { panic!("{files:?}") };
     let to = three.folder.path().join("restored");

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::{Three, answer, invitation_of, until};
+use crate::cluster::three::{Three, answer, invitation_of};
 use crate::process::Twind;
 
 /// Has a node's drain begin or end, or has it lead.
@@ -19,7 +20,7 @@ fn put(node: &Twind, value: u64) -> u16 {
 /// Names of the nodes that are drained.
 fn draining(node: &Twind) -> Vec<String> {
     let nodes = || node.request("GET", "nodes", None).1["nodes"].as_array().cloned();
-    let nodes = until("the nodes are listed", nodes, Option::is_some).unwrap();
+    let nodes = wait_for("the nodes are listed", nodes, Option::is_some).unwrap();
     let drained = nodes.into_iter().filter(|node| node["draining"] == true);
     drained.map(|node| node["name"].as_str().unwrap().to_owned()).collect()
 }
@@ -30,31 +31,31 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
     let drained = three.active();
     let name = three.members[drained].name.clone();
     // Each again, as a busy machine has elections of its own.
-    until("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
-    until("all see that it is drained", || draining(three.any()), |names| *names == [name.clone()]);
+    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("all see that it is drained", || draining(three.any()), |names| *names == [name.clone()]);
     // Without the drain it would be elected in every second of these.
     for round in 0..4 {
         let node = three.members[drained].process();
-        let killed = until("another one leads", || three.active_of(node), |active| *active != drained);
+        let killed = wait_for("another one leads", || three.active_of(node), |active| *active != drained);
         three.members[killed].kill();
         let (node, other) = (three.members[drained].process(), 3 - drained - killed);
-        until("writes go on", || put(node, round), |status| *status < 300);
-        until("the third one leads", || three.active_of(node), |active| *active == other);
+        wait_for("writes go on", || put(node, round), |status| *status < 300);
+        wait_for("the third one leads", || three.active_of(node), |active| *active == other);
         three.start_again(killed);
         three.whole();
     }
     let prefer = || tell(three.any(), &name, "prefer");
-    until("nobody prefers a drained one", prefer, |status| *status == 409);
-    until("it is resumed", || tell(three.any(), &name, "resume"), |status| *status == 204);
-    until("it may lead again", || (prefer(), three.active()), |now| *now == (204, drained));
-    until("none is drained", || draining(three.any()), Vec::is_empty);
+    wait_for("nobody prefers a drained one", prefer, |status| *status == 409);
+    wait_for("it is resumed", || tell(three.any(), &name, "resume"), |status| *status == 204);
+    wait_for("it may lead again", || (prefer(), three.active()), |now| *now == (204, drained));
+    wait_for("none is drained", || draining(three.any()), Vec::is_empty);
 
-    until("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
     three.members[drained].kill();
     let gone = || tell(three.members[(drained + 1) % 3].process(), &name, "resume");
-    until("nobody tells a dead node anything", gone, |status| *status == 503);
+    wait_for("nobody tells a dead node anything", gone, |status| *status == 503);
     three.start_again(drained);
-    until("a start ends the drain", || draining(three.any()), Vec::is_empty);
+    wait_for("a start ends the drain", || draining(three.any()), Vec::is_empty);
     assert_eq!(answer(three.any(), "POST", "nodes/n9/drain", None).0, 404);
 }
 
@@ -63,19 +64,19 @@ fn a_drained_node_leads_while_no_other_can() {
     let mut three = Three::start();
     let drained = three.active();
     let name = three.members[drained].name.clone();
-    until("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
     let node = three.members[drained].process();
-    let active = until("another one leads", || three.active_of(node), |active| *active != drained);
+    let active = wait_for("another one leads", || three.active_of(node), |active| *active != drained);
     let behind = 3 - drained - active;
     three.members[behind].kill();
     let node = three.members[drained].process();
-    until("two go on", || put(node, 7), |status| *status < 300);
+    wait_for("two go on", || put(node, 7), |status| *status < 300);
     three.members[active].kill();
     three.start_again(behind);
     // The one that was away lacks what was acknowledged, and cannot be elected.
     let node = three.members[drained].process();
-    until("writes go on", || put(node, 8), |status| *status < 300);
-    until("the other one leads once it has caught up", || three.active_of(node), |active| *active == behind);
+    wait_for("writes go on", || put(node, 8), |status| *status < 300);
+    wait_for("the other one leads once it has caught up", || three.active_of(node), |active| *active == behind);
 }
 
 /// A second node of a cluster.
@@ -102,18 +103,18 @@ fn of_two_nodes_the_one_that_gets_the_lead_gets_the_vote() {
         (1, "n2", "prefer", json!([["learner", false], ["active", true]])),
         (2, "n2", "drain", json!([["active", true], ["draining", false]])),
     ] {
-        until(
+        wait_for(
             "the lead and the vote are there",
             || (tell(&first, name, how), states(&second)),
             |now| *now == (204, expected.clone()),
         );
         for node in [&first, &second] {
-            until("writes go on", || put(node, round), |status| *status == 200);
+            wait_for("writes go on", || put(node, round), |status| *status == 200);
         }
     }
-    until("it is resumed", || tell(&first, "n2", "resume"), |status| *status == 204);
-    until("the first one can go", || tell(&first, "n1", "drain"), |status| *status == 204);
+    wait_for("it is resumed", || tell(&first, "n2", "resume"), |status| *status == 204);
+    wait_for("the first one can go", || tell(&first, "n1", "drain"), |status| *status == 204);
     first.kill();
-    until("the other one goes on by itself", || put(&second, 3), |status| *status == 200);
+    wait_for("the other one goes on by itself", || put(&second, 3), |status| *status == 200);
     assert_eq!(second.request("GET", "twins/t", None).1["properties"]["desired"]["v"], 3);
 }

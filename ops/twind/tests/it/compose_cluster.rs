@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+use twin_testkit::blocking::wait_for;
+use twin_testkit::ports::free_port;
 
-use crate::cluster::three::until;
 use crate::compose::{NODE_STOPS_WITHIN_S, Plain, exposed, instruction, instructions, port};
-use crate::ports::free_port;
 use crate::process::{Twind, twind};
 use crate::simulator::built;
 
@@ -112,7 +112,7 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
         let mut members = nodes["nodes"].as_array().into_iter().flatten();
         nodes["lossesSurvived"] == 1 && members.all(|node| node["http"].is_string() && node["quic"].is_string())
     };
-    let nodes = until("all three vote, and say where they are", nodes, is_whole);
+    let nodes = wait_for("all three vote, and say where they are", nodes, is_whole);
     let names: Vec<&Value> = nodes["nodes"].as_array().unwrap().iter().map(|node| &node["name"]).collect();
     assert_eq!(names, NODES);
     // Clients outside the network can use the addresses that they get.
@@ -121,7 +121,7 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
         assert!(node["quic"].as_str().unwrap().starts_with("127.0.0.1:"), "{node}");
     }
     // `up` starts all containers again.
-    let again = until("an active node answers", || host.invite("n2"), |again| again.status.success());
+    let again = wait_for("an active node answers", || host.invite("n2"), |again| again.status.success());
     assert!(String::from_utf8_lossy(&again.stdout).contains("is a member"), "{again:?}");
 }
 

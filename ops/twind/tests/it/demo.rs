@@ -4,7 +4,8 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::cluster::three::until;
+use twin_testkit::blocking::wait_for;
+
 use crate::collector::Collector;
 use crate::process::twind;
 use crate::spans::spans;
@@ -106,7 +107,7 @@ fn ctrl_c_is_answered_while_the_nodes_start() {
         let caught = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
         caught.is_some_and(|caught| caught & 0b10 != 0)
     };
-    until("the demo listens for Ctrl-C", listens, |listens| *listens);
+    wait_for("the demo listens for Ctrl-C", listens, |listens| *listens);
     assert!(Command::new("kill").args(["-INT", &id]).status().unwrap().success());
     let mut said = BufReader::new(running.stderr.take().unwrap()).lines().map_while(Result::ok);
     assert!(said.any(|line| line.starts_with("twind: stopping: ")));

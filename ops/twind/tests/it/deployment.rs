@@ -106,7 +106,7 @@ fn the_images_root_holds_what_the_program_needs() {
     assert!(output.status.success(), "{said}");
     // As the image has it: not root, and TLS because it listens beyond loopback.
     Command::new("chown").arg("65532:65532").arg(root.join("data")).status().unwrap();
-    let port = crate::ports::free_port();
+    let port = twin_testkit::ports::free_port();
     let http = format!("0.0.0.0:{port}");
     let at = ["--data-dir", "/data", "--http", &http];
     let mut node = inside(&[&["dev", "--quic", "0.0.0.0:0", "--log", "error"], &at[..]].concat())

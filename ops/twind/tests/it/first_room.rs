@@ -4,8 +4,10 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::full_disk::{Disk, ask_at, until};
-use crate::ports::free_local;
+use twin_testkit::blocking::until;
+use twin_testkit::ports::free_local;
+
+use crate::full_disk::{Disk, ask_at};
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore};
 

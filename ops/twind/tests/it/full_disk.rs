@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
 use twin_node::limits::BATCH_PATIENCE;
+use twin_testkit::blocking::until;
+use twin_testkit::ports::free_local;
 use twin_visible_skip::skipped;
 
-use crate::ports::free_local;
 use crate::process::{Twind, twind};
 
 /// A file system of its own, of this size; gone at the end.
@@ -77,14 +78,6 @@ pub fn ask_at(addr: SocketAddr, path: &str) -> Option<(u16, Value)> {
 
 fn ask(node: &Twind, path: &str) -> (u16, Value) {
     ask_at(node.door.addr, path).unwrap()
-}
-
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn put(node: &Twind, twin: &str, value: u64) -> (u16, Value) {

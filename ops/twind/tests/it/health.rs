@@ -1,6 +1,7 @@
 //! `twind health`, beside nodes that are served in the clear, over TLS, or not at all.
 
-use crate::ports::free_local;
+use twin_testkit::ports::free_local;
+
 use crate::process::{Twind, twind};
 
 fn health(args: &[&str]) -> (bool, String) {

@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
 use crate::cluster::reporting::addresses;
-use crate::cluster::three::{Three, until};
+use crate::cluster::three::Three;
 use crate::mqtt::Node;
 use crate::mqtt::client::Client;
 use crate::process::{Twind, twind};
@@ -36,7 +37,7 @@ impl Observer {
             (lines.next().unwrap_or_default(), lines)
         };
         let mut last = None;
-        until("an observer is served", || last.insert(connect()).0.clone(), |status| status == "HTTP/1.1 200 OK");
+        wait_for("an observer is served", || last.insert(connect()).0.clone(), |status| status == "HTTP/1.1 200 OK");
         Self { lines: Box::new(last.unwrap().1), id: id.to_owned() }
     }
 
@@ -190,7 +191,7 @@ async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer
     let first = gateway.event(&shelf, "tick", &json!(0)).await.unwrap();
     first.acked().await.unwrap();
     let place = || Observer::back(three.any(), "twins/shelf/events", "").place_unless_over();
-    let place = until("an observer has its place", place, Option::is_some).unwrap();
+    let place = wait_for("an observer has its place", place, Option::is_some).unwrap();
     let mut told = Vec::new();
     for number in 1..=4 {
         for at in 0..3 {
@@ -205,7 +206,7 @@ async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer
             let active = three.active();
             three.members[active].kill();
             // The next are acknowledged by another one.
-            until("another one is active", || three.active(), |now| *now != active);
+            wait_for("another one is active", || three.active(), |now| *now != active);
             three.start_again(active);
             three.whole();
         }
@@ -222,7 +223,7 @@ async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer
             }
             Some(rest)
         };
-        let heard = until(&format!("all is heard through {}", member.name), hear, Option::is_some);
+        let heard = wait_for(&format!("all is heard through {}", member.name), hear, Option::is_some);
         assert_eq!(heard.unwrap(), told, "through {}", member.name);
     }
 }

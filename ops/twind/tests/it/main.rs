@@ -37,7 +37,6 @@ mod odd_files;
 mod one_uplink;
 mod open_files;
 mod passengers;
-mod ports;
 mod process;
 mod refusals;
 mod relay;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde_json::json;
 use tempfile::NamedTempFile;
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::until;
 use crate::process::Twind;
 
 /// Starts a node that may have so many files open.
@@ -37,7 +37,7 @@ fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
             drop(crowd);
             std::fs::read_to_string(log.path()).unwrap()
         };
-        until("some are turned away", come, |said| said.contains(line));
+        wait_for("some are turned away", come, |said| said.contains(line));
     }
 }
 
@@ -46,7 +46,9 @@ fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
     let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
     let node = start(512, dir.path(), &log);
     let said = || std::fs::read_to_string(log.path()).unwrap();
-    until("the low limit is said", said, |said| said.contains("may have few files open") && said.contains("files=512"));
+    wait_for("the low limit is said", said, |said| {
+        said.contains("may have few files open") && said.contains("files=512")
+    });
     // Each is answered and stays connected, without ever showing a token.
     let stays = |number| {
         let mut stream = TcpStream::connect(node.door.addr).unwrap();

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use twin_client::{ApiPath, Client, EventConnection, Method, Request};
+use twin_testkit::blocking::until;
+use twin_testkit::ports::free_local;
 
 use crate::door::RestEndpoint;
 
@@ -66,34 +68,29 @@ impl Twind {
         self.door.client(&self.token, TIMEOUT)
     }
 
-    /// Starts a node on free ports and waits for its ready line.
+    /// Starts a node and waits for its ready line. Its QUIC port is reserved, so it can restart on the same address.
     pub fn start(data_dir: &Path) -> Self {
         Self::start_with(data_dir, &[])
     }
 
     pub fn start_with(data_dir: &Path, more: &[&str]) -> Self {
-        Self::start_at(data_dir, "127.0.0.1:0", more)
+        Self::start_at(data_dir, &free_local().to_string(), more)
     }
 
-    /// Starts a node on the QUIC address that gateways already know. While there was no node, another socket of this machine may have been
-    /// given the port.
+    /// Starts a node on the QUIC address that gateways already know.
     pub fn start_at(data_dir: &Path, quic: &str, more: &[&str]) -> Self {
         Self::start_program(program(), data_dir, quic, more, Stdio::null())
     }
 
     /// Starts this `twind` on this QUIC address, with its log going to `log`.
     pub fn start_program(program: &Path, data_dir: &Path, quic: &str, more: &[&str], log: impl Into<Stdio>) -> Self {
-        let begun = Instant::now();
-        while let Err(error) = UdpSocket::bind(quic) {
-            assert!(begun.elapsed() < TIMEOUT, "{quic} is taken: {error}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        until(&format!("{quic} is free"), || UdpSocket::bind(quic).map(drop));
         Self::run(Self::serve(program, data_dir, quic, more, log.into()), data_dir)
     }
 
     /// With a log that nobody reads.
     pub fn start_unread(data_dir: &Path, more: &[&str]) -> Self {
-        Self::spawn(data_dir, "127.0.0.1:0", more, Stdio::piped(), &[])
+        Self::spawn(data_dir, more, Stdio::piped(), &[])
     }
 
     /// With its log in a file.
@@ -103,21 +100,21 @@ impl Twind {
 
     /// Starts a node that logs to `log`, with additional environment variables.
     pub fn start_logging_among(data_dir: &Path, log: std::fs::File, variables: &[(&str, &OsStr)]) -> Self {
-        Self::spawn(data_dir, "127.0.0.1:0", &[], log.into(), variables)
+        Self::spawn(data_dir, &[], log.into(), variables)
     }
 
     /// With more in its environment.
     pub fn start_among(data_dir: &Path, variables: &[(&str, &OsStr)]) -> Self {
-        Self::spawn(data_dir, "127.0.0.1:0", &[], Stdio::null(), variables)
+        Self::spawn(data_dir, &[], Stdio::null(), variables)
     }
 
     /// Sealed, with the key in the environment.
     pub fn start_sealed_by(data_dir: &Path, name: &str, value: &OsStr) -> Self {
-        Self::spawn(data_dir, "127.0.0.1:0", &["--encrypt-state"], Stdio::null(), &[(name, value)])
+        Self::spawn(data_dir, &["--encrypt-state"], Stdio::null(), &[(name, value)])
     }
 
-    fn spawn(data_dir: &Path, quic: &str, more: &[&str], stderr: Stdio, variables: &[(&str, &OsStr)]) -> Self {
-        let mut command = Self::serve(program(), data_dir, quic, more, stderr);
+    fn spawn(data_dir: &Path, more: &[&str], stderr: Stdio, variables: &[(&str, &OsStr)]) -> Self {
+        let mut command = Self::serve(program(), data_dir, &free_local().to_string(), more, stderr);
         command.envs(variables.iter().copied());
         Self::run(command, data_dir)
     }

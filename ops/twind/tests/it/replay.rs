@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::until;
 
 use crate::process::Twind;
 use crate::simulator::Simulator;
@@ -327,19 +328,12 @@ fn a_twin_deleted_under_a_replay_is_there_again() {
     simulator.recording("s.csv", &recorded.text);
     let _replay = simulator.start("200", &["s.csv"]);
     let reported = || node.request("GET", "twins/s", None).1["properties"]["reported"]["$version"].as_u64();
-    let until = |what: &str, holds: &dyn Fn() -> bool| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !holds() {
-            assert!(Instant::now() < deadline, "not in time: {what}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    };
-    until("it reports", &|| reported() > Some(1));
+    until("it reports", || reported() > Some(1));
     assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
     // The site's enrolment is open, so the next report's attach makes it again.
-    until("it is there again", &|| reported().is_some());
+    until("it is there again", || reported().is_some());
     let made_again = reported();
-    until("and reports", &|| reported() > made_again);
+    until("and reports", || reported() > made_again);
     node.kill();
 }
 

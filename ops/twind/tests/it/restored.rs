@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -12,6 +12,7 @@ use twin_client::{ApiPath, Method, Request};
 use twin_core::ids::TwinId;
 use twin_core::json::parse;
 use twin_gateway::{Credentials, Gateway, Options, Report};
+use twin_testkit::blocking::until;
 
 use crate::process::{Twind, twind};
 
@@ -164,14 +165,6 @@ fn all_twins(node: &Twind) -> BTreeMap<String, Value> {
 
 fn reported_n(twins: &BTreeMap<String, Value>, id: &TwinId) -> u64 {
     twins[id.as_str()]["properties"]["reported"]["n"].as_u64().unwrap_or(0)
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -1,13 +1,10 @@
 //! An old box that is plugged in again beside its replacement.
 
-use std::time::Duration;
-
 use twin_gateway::{Gateway, Options};
+use twin_testkit::until;
 
 use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Why the gateway has no session, if another one has taken its place, and for how many seconds it stays away.
 fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
@@ -15,17 +12,6 @@ fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
     let (_, seconds) = why.split_once("comes back in ")?;
     let seconds = seconds.split_once(" s").unwrap().0.parse().unwrap();
     Some((why, seconds))
-}
-
-async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

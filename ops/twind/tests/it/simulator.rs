@@ -19,14 +19,16 @@ pub fn program() -> &'static Path {
     PROGRAM.get_or_init(|| built("twin-sim"))
 }
 
-/// A program beside ours, built if it is missing. Its package has the same name.
+/// A program beside ours, built if it is missing.
 pub fn built(name: &str) -> PathBuf {
     let ours = Path::new(env!("CARGO_BIN_EXE_twind"));
     let program = ours.with_file_name(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     if !program.exists() {
         let profile = ours.parent().unwrap();
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "-p", name, "--bin", name, "--target-dir"]).arg(profile.parent().unwrap());
+        build.args(["build", "--bin", name, "--target-dir"]).arg(profile.parent().unwrap());
+        // From the workspace's root and without `-p`, so that dependencies keep their features and are not rebuilt.
+        build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
         if profile.ends_with("release") {
             build.arg("--release");
         }

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::until;
 use crate::process::Twind;
 use crate::stall::{Part, Stall};
 
@@ -145,7 +145,7 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
     // A stuck reactor answers nothing at all.
     if matches!(part, Part::Commit) {
         let ready = || node.raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-        until("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
+        wait_for("it is not ready", ready, |answer| answer.starts_with("HTTP/1.1 503"));
     }
 
     // As systemd does.

@@ -5,8 +5,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
-use crate::cluster::three::until;
 use crate::compose::NODE_STOPS_WITHIN_S;
 use crate::process::{Twind, twind};
 
@@ -112,7 +112,7 @@ fn a_unit_joins_a_cluster_with_the_token_that_systemd_hands_over() {
     let dir = tempfile::tempdir().unwrap();
     let first = Twind::start_with(&dir.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);
     let nodes = || first.request("GET", "nodes", None).1;
-    let peer = until("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
+    let peer = wait_for("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
     let (status, made) = first.request("POST", "nodes:invite", Some(json!({})));
     assert_eq!(status, 201, "{made}");
     // As systemd does with /etc/credstore/join.token.
@@ -129,7 +129,7 @@ fn a_unit_joins_a_cluster_with_the_token_that_systemd_hands_over() {
     let any = ["TWIND_HTTP", "TWIND_QUIC", "TWIND_PEER"].map(|name| (name, "127.0.0.1:0"));
     unit.envs(any).env("TWIND_NODE_NAME", "n2").env("TWIND_JOIN", peer["nodes"][0]["peer"].as_str().unwrap());
     let second = Twind::run(unit, &dir.path().join("twinmesh"));
-    until("it is a member", nodes, |nodes| nodes["nodes"][1]["name"] == "n2");
+    wait_for("it is a member", nodes, |nodes| nodes["nodes"][1]["name"] == "n2");
     second.kill();
 }
 

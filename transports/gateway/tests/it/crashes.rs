@@ -4,8 +4,9 @@ use std::path::Path;
 
 use serde_json::json;
 use twin_gateway::{Gateway, OUTBOX_FILE, Options, Report};
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 /// Copies the outbox file as a crash at this moment would leave it, without a clean close.
 fn crash(from: &Path) -> tempfile::TempDir {
@@ -45,7 +46,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
         let drain_timeout = std::time::Duration::ZERO;
         let options = Options { coalesce: false, drain_timeout, ..node.options("g1", &state_dir) };
         let gateway = Gateway::open(options).unwrap();
-        eventually("the session", || gateway.status().connected).await;
+        until("the session", || gateway.status().connected).await;
         for n in 1..=reports {
             for label in &labels {
                 gateway.report(label, &json!({ "n": round * reports + n })).await.unwrap();
@@ -58,7 +59,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
         kept.push(crashed);
     }
     let gateway = Gateway::open(node.options("g1", &state_dir)).unwrap();
-    eventually("all acks", || {
+    until("all acks", || {
         // A device must be heard again to be claimed from a stay of a run that crashed.
         for label in &labels {
             gateway.attach(label).unwrap();
@@ -134,11 +135,11 @@ async fn a_rolled_back_outbox_goes_on_under_a_new_identity_with_what_is_new() {
     second.shutdown().await;
     let gateway = Gateway::open(node.options("g1", image.path())).unwrap();
     let before = gateway.status().outbox;
-    eventually("a new identity", || gateway.status().outbox != before && gateway.status().connected).await;
+    until("a new identity", || gateway.status().outbox != before && gateway.status().connected).await;
     assert_eq!(node.world.reported(&label), r#"{"n":"newer"}"#, "the old report did not come back");
     gateway.report(&label, &json!({"n": "newest"})).await.unwrap();
     gateway.attach(&label).unwrap();
-    eventually("the report", || {
+    until("the report", || {
         gateway.attach(&label).unwrap();
         node.world.reported(&label) == r#"{"n":"newest"}"#
     })

@@ -4,9 +4,10 @@ use serde_json::json;
 use twin_core::json::to_compact;
 use twin_core::path::Path;
 use twin_gateway::MethodAnswer;
+use twin_testkit::until;
 use twin_transports::frames::device::CallOutcome;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 #[tokio::test]
 async fn a_desired_change_comes_down_and_its_ack_goes_up() {
@@ -20,7 +21,7 @@ async fn a_desired_change_comes_down_and_its_ack_goes_up() {
     let change = within("the snapshot", desired.recv()).await.unwrap();
     assert!(change.snapshot);
     assert_eq!(to_compact(&change.desired), r#"{"price":2}"#);
-    eventually("delivered", || node.world.convergence(&label).contains("delivered")).await;
+    until("delivered", || node.world.convergence(&label).contains("delivered")).await;
 
     node.world.patch_desired(&label, r#"{"price": 3, "led": true}"#);
     let change = within("the delta", desired.recv()).await.unwrap();
@@ -47,7 +48,7 @@ async fn what_was_missed_while_away_comes_as_one_delta() {
     let desired = gateway.desired();
     within("the snapshot", desired.recv()).await.unwrap();
     let stopped = node.stop().await;
-    eventually("the cut", || !gateway.status().connected).await;
+    until("the cut", || !gateway.status().connected).await;
     let node = stopped.start().await;
     node.world.patch_desired(&label, r#"{"price": 2}"#);
     node.world.patch_desired(&label, r#"{"price": 3, "old": null}"#);
@@ -67,12 +68,12 @@ async fn a_method_is_answered_once_however_often_the_call_comes() {
     let gateway = node.gateway("g1", dir.path());
     gateway.on_method("blink", |call| async move { MethodAnswer::new(200, call.payload) });
     gateway.attach(&label).unwrap();
-    eventually("attached", || gateway.status().attached == 1).await;
+    until("attached", || gateway.status().attached == 1).await;
     assert!(node.world.call("g1", 7, &label, "blink"));
     assert!(node.world.call("g1", 7, &label, "blink"));
     assert!(node.world.call("g1", 8, &label, "sing"));
     assert!(node.world.call("g1", 9, &id("stranger"), "blink"));
-    eventually("three answers", || node.world.call_results().len() >= 3).await;
+    until("three answers", || node.world.call_results().len() >= 3).await;
     let results = node.world.call_results();
     let outcome = |call| results.iter().filter(|r| r.call.get() == call).map(|r| r.outcome.clone()).collect::<Vec<_>>();
     assert_eq!(outcome(7), [CallOutcome::Answered { status: 200, payload: "please".into() }]);

@@ -10,9 +10,10 @@ use serde_json::json;
 use twin_faulty_disk::FaultyDisk;
 use twin_gateway::redb::StorageBackend;
 use twin_gateway::{AppendError, Gateway, OUTBOX_FILE, Options, OutboxDisk, Report, ReportError};
+use twin_testkit::until;
 use twin_visible_skip::skipped;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 /// Long enough to see that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
@@ -88,7 +89,7 @@ async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_th
 
     disk.leave_room(None);
     within("the promise", last).await.unwrap().unwrap();
-    eventually("reports are taken again", || !gateway.status().disk_full).await;
+    until("reports are taken again", || !gateway.status().disk_full).await;
     gateway.report(&label, &json!({"n": 22})).await.unwrap();
     let messages = gateway.status().backlog_messages;
     assert!(messages >= 22, "{messages}");
@@ -112,7 +113,7 @@ async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
     for _ in 0..50 {
         within("the ack", gateway.report(&label, &json!({"n": 0})).await.unwrap().acked()).await.unwrap();
     }
-    eventually("what was attached is durable", || gateway.status().flash_written_bytes > 0).await;
+    until("what was attached is durable", || gateway.status().flash_written_bytes > 0).await;
     disk.leave_room(Some(0));
     // What has to be written, and is more than the file keeps, finds that there is no room.
     let filler = twin_core::json::parse(json!({"filler": "x".repeat(4_000)}).to_string().as_bytes(), "test").unwrap();
@@ -121,7 +122,7 @@ async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
         let (gateway, fillers) = (gateway.clone(), fillers.collect());
         async move { gateway.report_all(fillers).await.map(drop) }
     });
-    eventually("no room", || gateway.status().disk_full).await;
+    until("no room", || gateway.status().disk_full).await;
     for n in 1..=50 {
         let receipt = within("the promise", gateway.report(&label, &json!({ "n": n }))).await.unwrap();
         within("the ack", receipt.acked()).await.unwrap();
@@ -221,7 +222,7 @@ async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_t
         // Refused by name meanwhile, or promised now.
         if let Err(refused) = within("an answer", last).await.unwrap() {
             assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
-            eventually("reports are taken again", || !gateway.status().disk_full).await;
+            until("reports are taken again", || !gateway.status().disk_full).await;
             gateway.report_at(&label, &json!({"n": 999}), "source", 1).await.unwrap();
         }
         within("all acks", gateway.drained()).await.unwrap();

@@ -7,11 +7,12 @@ use tokio::io::{AsyncReadExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use twin_core::ids::GatewayName;
 use twin_gateway::{Gateway, Lan, Options};
+use twin_testkit::until;
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
 use twin_transports::limits::LAN_FRAME_BYTES_MAX;
 
-use crate::node::{Node, World, eventually, within};
+use crate::node::{Node, World, within};
 
 /// Options of the gateway `g2`, which looks for this node, and knows that its neighbour carried it before.
 fn options(node: &Node, neighbour: &TcpListener, dir: &Path) -> Options {
@@ -60,7 +61,7 @@ async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_
         while let Ok((stream, _)) = neighbour.accept().await {
             let Some(mut passenger) = asked_to_carry(stream, "g1").await else { continue };
             let searches = standby.sent_on();
-            eventually("the next search", || standby.sent_on() > searches).await;
+            until("the next search", || standby.sent_on() > searches).await;
             let mut node = TcpStream::connect(active.addr()).await.unwrap();
             // An attempt that was given up has ended.
             drop(copy_bidirectional(&mut passenger, &mut node).await);
@@ -68,7 +69,7 @@ async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_
     };
     tokio::select! {
         () = carrying => panic!("nobody listens any more"),
-        () = eventually("a session", || gateway.status().connected) => {}
+        () = until("a session", || gateway.status().connected) => {}
     }
     assert_eq!(gateway.status().through.unwrap().as_str(), "g1");
 }
@@ -107,6 +108,6 @@ async fn a_gateway_that_is_refused_through_a_neighbour_says_so() {
     };
     tokio::select! {
         () = carrying => panic!("nobody listens any more"),
-        () = eventually("the refusal", says_so) => {}
+        () = until("the refusal", says_so) => {}
     }
 }

@@ -20,6 +20,8 @@ use twin_core::refusal::Refusal;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::Value;
 use twin_gateway::{Credentials, Gateway, Options};
+use twin_testkit::ports::free_local;
+use twin_testkit::until;
 use twin_transports::auth::{GatewayKey, GatewaySecret};
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::device::{Call, CallResult};
@@ -282,7 +284,7 @@ impl Node {
     /// Starts a node that asks for heartbeats at this interval.
     pub fn start_asking(world: Arc<World>, heartbeat_interval: Duration) -> Self {
         let dir = Arc::new(tempfile::tempdir().unwrap());
-        Self::start_in(world, dir, "127.0.0.1:0".parse().unwrap(), heartbeat_interval)
+        Self::start_in(world, dir, free_local(), heartbeat_interval)
     }
 
     fn start_in(
@@ -306,7 +308,7 @@ impl Node {
 
     /// Another node of this one's cluster, as a standby.
     pub fn standby(&self) -> Self {
-        let (addr, dir) = ("127.0.0.1:0".parse().unwrap(), Arc::clone(&self.dir));
+        let (addr, dir) = (free_local(), Arc::clone(&self.dir));
         let node = Self::start_in(Arc::clone(&self.world), dir, addr, HEARTBEAT_INTERVAL);
         node.serve_gateways(false);
         node
@@ -360,7 +362,7 @@ impl Stopped {
     pub async fn start(self) -> Node {
         // The socket may take a moment to be free.
         let Self { world, dir, addr } = self;
-        eventually("the port is free", || std::net::UdpSocket::bind(addr).is_ok()).await;
+        until("the port is free", || std::net::UdpSocket::bind(addr).is_ok()).await;
         Node::start_in(world, dir, addr, HEARTBEAT_INTERVAL)
     }
 }
@@ -371,15 +373,6 @@ pub fn id(text: &str) -> TwinId {
 
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// Waits for a condition.
-pub async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(tokio::time::Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep_until(tokio::time::Instant::now() + Duration::from_millis(5)).await;
-    }
-}
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(PATIENCE, future).await {

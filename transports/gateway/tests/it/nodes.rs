@@ -7,8 +7,9 @@ use serde_json::json;
 use tokio::net::UdpSocket;
 use twin_core::numbers::OwnerOrder;
 use twin_gateway::{Gateway, OpenError, Options};
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 use crate::silence::path_to;
 
 /// A socket that takes what is sent there, and never answers.
@@ -48,7 +49,7 @@ async fn gateways_go_to_the_next_active_node_as_often_as_it_changes() {
         for (n, gateway) in gateways.iter().enumerate() {
             gateway.report(&id(&format!("d{n}")), &json!({ "round": round })).await.unwrap();
         }
-        eventually("all have a session", || gateways.iter().all(|gateway| gateway.status().connected)).await;
+        until("all have a session", || gateways.iter().all(|gateway| gateway.status().connected)).await;
         active.serve_gateways(false);
         next.serve_gateways(true);
         active = next;
@@ -73,13 +74,13 @@ async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_
         format!("{silent} does not answer within"),
         format!("{} is a standby", standby.addr()),
     ];
-    eventually("all three are named", || {
+    until("all three are named", || {
         gateway.status().failure.is_some_and(|failure| wanted.iter().all(|answer| failure.contains(answer)))
     })
     .await;
     assert_eq!(gateway.status().refusal, None);
     standby.serve_gateways(true);
-    eventually("a session", || gateway.status().connected).await;
+    until("a session", || gateway.status().connected).await;
 }
 
 #[tokio::test]
@@ -93,7 +94,7 @@ async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
     // As a kill does: nobody says goodbye. The second one is elected a while later.
     network.lock().all_dead = true;
     let receipt = gateway.report(&id("d"), &json!({"n": 2})).await.unwrap();
-    eventually("the gateway looks for another", || second.sent_on() > 0).await;
+    until("the gateway looks for another", || second.sent_on() > 0).await;
     second.serve_gateways(true);
     within("the ack", receipt.acked()).await.unwrap();
     assert_eq!(first.world.reported_version(&id("d")), 3, "each report took effect once");
@@ -105,11 +106,11 @@ async fn a_gateway_goes_to_the_node_that_its_last_one_names_though_it_knew_of_no
     let second = first.standby();
     let dir = tempfile::tempdir().unwrap();
     let gateway = first.gateway("g1", dir.path());
-    eventually("a session", || gateway.status().connected).await;
+    until("a session", || gateway.status().connected).await;
     second.serve_gateways(true);
     first.world.hand_on("g1", &second);
     first.serve_gateways(false);
-    eventually("a session with the other", || gateway.status().counters.sessions == 2).await;
+    until("a session with the other", || gateway.status().counters.sessions == 2).await;
     within("the ack", gateway.report(&id("d"), &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
 }
 
@@ -120,10 +121,10 @@ async fn a_gateway_that_was_told_of_one_node_learns_of_the_others_and_keeps_them
     first.world.tell_nodes(&[&first, &second]);
     let dir = tempfile::tempdir().unwrap();
     let gateway = first.gateway("g1", dir.path());
-    eventually("a session", || gateway.status().connected).await;
+    until("a session", || gateway.status().connected).await;
     first.serve_gateways(false);
     second.serve_gateways(true);
-    eventually("a session with the other", || gateway.status().counters.sessions == 2).await;
+    until("a session with the other", || gateway.status().counters.sessions == 2).await;
     assert!(within("the shutdown", gateway.shutdown()).await);
     drop(gateway);
     let options = first.options("g1", dir.path());
@@ -139,16 +140,15 @@ async fn a_gateway_reports_to_no_cluster_that_was_given_up_for_one_that_it_has_m
     node.world.owned_by(owner(2));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
-    eventually("the owner is on the disk", || dir.path().join("nodes.json").exists()).await;
+    until("the owner is on the disk", || dir.path().join("nodes.json").exists()).await;
     gateway.shutdown().await;
     drop(gateway);
     node.world.owned_by(owner(1));
     let gateway = crate::sessions::reopened(node.options("g1", dir.path())).await;
-    eventually("the way out is named", || gateway.status().failure.is_some_and(|why| why.contains("--lineage 3")))
-        .await;
+    until("the way out is named", || gateway.status().failure.is_some_and(|why| why.contains("--lineage 3"))).await;
     assert_eq!(gateway.status().counters.sessions, 0);
     node.world.owned_by(owner(3));
-    eventually("a session", || gateway.status().connected).await;
+    until("a session", || gateway.status().connected).await;
 }
 
 #[test]

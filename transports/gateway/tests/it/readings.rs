@@ -11,12 +11,13 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_gateway::{Gateway, GetError};
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 async fn connected(node: &Node, dir: &std::path::Path) -> Gateway {
     let gateway = node.gateway("g1", dir);
-    eventually("the session", || gateway.status().connected).await;
+    until("the session", || gateway.status().connected).await;
     gateway
 }
 
@@ -98,11 +99,11 @@ async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session(
         let gateway = gateway.clone();
         async move { gateway.get(&id("d")).await }
     });
-    eventually("it is asked again", || refused.load(Ordering::Relaxed) > 2).await;
+    until("it is asked again", || refused.load(Ordering::Relaxed) > 2).await;
     node.world.cut("g1");
-    eventually("the next session", || gateway.status().counters.sessions == 2).await;
+    until("the next session", || gateway.status().counters.sessions == 2).await;
     let before = refused.load(Ordering::Relaxed);
-    eventually("it is asked again there", || refused.load(Ordering::Relaxed) > before).await;
+    until("it is asked again there", || refused.load(Ordering::Relaxed) > before).await;
     refused.store(1000, Ordering::Relaxed);
     let view = within("the reading", reading).await.unwrap().unwrap();
     assert_eq!(to_compact(&view.desired().unwrap()), r#"{"n":1}"#);
@@ -123,7 +124,7 @@ async fn a_reading_ends_with_the_gateway() {
         let gateway = gateway.clone();
         async move { gateway.get(&id("d")).await }
     });
-    eventually("it is asked", || asked.load(Ordering::Relaxed) > 0).await;
+    until("it is asked", || asked.load(Ordering::Relaxed) > 0).await;
     within("the shutdown", gateway.shutdown()).await;
     assert_eq!(within("the reading", reading).await.unwrap(), Err(GetError::NotConnected));
 }

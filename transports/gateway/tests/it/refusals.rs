@@ -7,8 +7,9 @@ use serde_json::json;
 use twin_core::command::{StateBody, TwinCommand};
 use twin_core::refusal::{Refusal, RuleViolation};
 use twin_gateway::{NotAcked, TwinLink};
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 fn rule() -> Refusal {
     Refusal::Rule(RuleViolation { code: "test".into(), pointer: "/reported".into(), message: "no".into(), limit: None })
@@ -52,7 +53,7 @@ async fn an_unregistered_device_waits_and_blocks_nobody() {
     let gateway = node.gateway("g1", dir.path());
     gateway.report(&unknown, &json!({"a": 1})).await.unwrap();
     within("the ack", gateway.report(&known, &json!({"a": 1})).await.unwrap().acked()).await.unwrap();
-    eventually("told", || gateway.link(&unknown) == TwinLink::NotRegistered).await;
+    until("told", || gateway.link(&unknown) == TwinLink::NotRegistered).await;
     assert_eq!((gateway.status().unregistered, gateway.dead_letters().len()), (1, 0));
     node.world.put(&unknown, "{}");
     within("the ack", gateway.drained()).await.unwrap();
@@ -105,11 +106,11 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     );
     assert_eq!(node.world.reported(&label), r#"{"by":"b"}"#);
     assert_eq!(a.dead_letters().len(), 1);
-    eventually("a knows of b", || matches!(a.link(&label), TwinLink::Conflict { .. })).await;
+    until("a knows of b", || matches!(a.link(&label), TwinLink::Conflict { .. })).await;
     // And it can roam back, after a moment in which it would only go to and fro.
     within("a's ack", a.report(&label, &json!({"by": "a again"})).await.unwrap().acked()).await.unwrap();
     assert_eq!(node.world.reported(&label), r#"{"by":"a again"}"#);
-    eventually("b is told, though it says nothing", || matches!(b.link(&label), TwinLink::Conflict { .. })).await;
+    until("b is told, though it says nothing", || matches!(b.link(&label), TwinLink::Conflict { .. })).await;
 }
 
 #[tokio::test]

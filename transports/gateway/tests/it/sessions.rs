@@ -6,8 +6,9 @@ use serde_json::json;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::json::to_compact;
 use twin_gateway::{Gateway, GetError, Options, Report, TwinLink};
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 #[tokio::test]
 async fn a_report_is_acked_and_stands_in_the_twin() {
@@ -22,7 +23,7 @@ async fn a_report_is_acked_and_stands_in_the_twin() {
     assert_eq!(gateway.status().backlog_messages, 0);
     let view = within("the reading", gateway.get(&label)).await.unwrap();
     assert_eq!(to_compact(&view.reported().unwrap()), r#"{"price":1.5,"unit":{"name":"kg"}}"#);
-    eventually("a heartbeat", || node.world.heartbeat().is_some_and(|heartbeat| heartbeat.devices == 1)).await;
+    until("a heartbeat", || node.world.heartbeat().is_some_and(|heartbeat| heartbeat.devices == 1)).await;
     assert!(within("the shutdown", gateway.shutdown()).await);
 }
 
@@ -64,7 +65,7 @@ async fn cuts_in_the_middle_lose_nothing_and_repeat_nothing() {
         gateway.report_many(reports.collect()).await.unwrap();
         if round % 10 == 0 {
             node.world.cut("g1");
-            eventually("the cut", || gateway.status().counters.sessions >= round / 10).await;
+            until("the cut", || gateway.status().counters.sessions >= round / 10).await;
         }
     }
     within("all acks", gateway.drained()).await.unwrap();
@@ -129,7 +130,7 @@ async fn a_wrong_secret_is_told_and_tried_again_slowly() {
     let mut options = node.options("g1", dir.path());
     options.credentials.product_key = "other".into();
     let gateway = Gateway::open(options).unwrap();
-    eventually("the refusal", || gateway.status().refusal.is_some_and(|(code, _)| code == "bad-credential")).await;
+    until("the refusal", || gateway.status().refusal.is_some_and(|(code, _)| code == "bad-credential")).await;
     assert!(!gateway.status().connected);
     assert!(
         !within("the shutdown", async {
@@ -146,11 +147,11 @@ async fn a_gateway_that_stops_says_how_it_leaves() {
     let node = Node::start_asking(World::new(true), Duration::from_secs(60));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
-    eventually("the first heartbeat", || node.world.heartbeat().is_some()).await;
+    until("the first heartbeat", || node.world.heartbeat().is_some()).await;
     within("the ack", gateway.report(&id("label-1"), &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
     let before = node.world.heartbeat().unwrap();
     assert!(within("the shutdown", gateway.shutdown()).await);
-    eventually("the last heartbeat", || node.world.heartbeat().is_some_and(|last| last.number > before.number)).await;
+    until("the last heartbeat", || node.world.heartbeat().is_some_and(|last| last.number > before.number)).await;
     let last = node.world.heartbeat().unwrap();
     assert_eq!((last.devices, last.backlog_messages, last.backlog_bytes), (1, 0, 0));
 }
@@ -162,7 +163,7 @@ async fn a_node_that_is_not_trusted_is_told() {
     let mut options = node.options("g1", dir.path());
     options.credentials.ca = other.credentials("g1").ca;
     let gateway = Gateway::open(options).unwrap();
-    eventually("the reason", || {
+    until("the reason", || {
         gateway.status().failure.is_some_and(|why| why.contains("the CA in the credentials is not that of the node"))
     })
     .await;
@@ -173,7 +174,7 @@ async fn a_node_that_is_not_trusted_is_told() {
 /// Opens it once the one before has let go of the file.
 pub async fn reopened(options: Options) -> Gateway {
     let mut opened = None;
-    eventually("the outbox is free", || {
+    until("the outbox is free", || {
         opened = Gateway::open(options.clone()).ok();
         opened.is_some()
     })

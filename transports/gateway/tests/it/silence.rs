@@ -9,8 +9,9 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::net::UdpSocket;
 use twin_gateway::Gateway;
+use twin_testkit::until;
 
-use crate::node::{Node, World, eventually, id, within};
+use crate::node::{Node, World, id, within};
 
 /// Decides which flows, by the gateway's address, get through.
 #[derive(Default)]
@@ -102,7 +103,7 @@ async fn a_hiccup_of_the_network_ends_no_session() {
     };
     let receipt = gateway.report(&id("d"), &json!({"n": 2})).await.unwrap();
     // The search for another way has begun, long before the session ends by itself: that is what the hiccup is to be longer than.
-    eventually("a second connection is tried", || network.lock().flows.len() > tried).await;
+    until("a second connection is tried", || network.lock().flows.len() > tried).await;
     {
         // New flows stay dead: otherwise the race might go either way.
         let mut network = network.lock();

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_wires::{NetworkImpairment, PartitionKind};
 
 use super::reporting::Reporting;
-use super::three::{Member, Three, answer, free_udp, twinctl, until};
+use super::three::{Member, Three, answer, free_udp, twinctl};
 use crate::full_disk::ask_at;
 use crate::process::Twind;
 
@@ -26,7 +27,7 @@ async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_o
             three.wires.cut(three.members[at].peer, cut);
             value += 1;
             let other = three.members[(at + 1) % 3].process();
-            until("the others take changes", || put(other, value), |status| matches!(status, 200 | 201));
+            wait_for("the others take changes", || put(other, value), |status| matches!(status, 200 | 201));
             for _ in 0..2 {
                 let (status, twin) = cut_off.request("GET", "twins/t", None);
                 let is_now = twin["properties"]["desired"]["v"] == value;
@@ -51,7 +52,7 @@ async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
     let reporting = Reporting::start(&three, "shelf");
     three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(15), lost_every: Some(20) });
     for value in 1..=10 {
-        until("changes are taken", || put(three.any(), value), |status| matches!(status, 200 | 201));
+        wait_for("changes are taken", || put(three.any(), value), |status| matches!(status, 200 | 201));
     }
     reporting.goes_on();
     three.wires.set_weather(NetworkImpairment::default());
@@ -69,7 +70,7 @@ fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
     let join = ["--join", &at, "--join-token-file", &file];
     let learner = Member::start_at(reached_at, "n4", data_dir, &three.token, &join);
     let state = || answer(three.any(), "GET", "nodes", None).1["nodes"][3].clone();
-    let catches_up = || until("it has a copy", state, |node| node["state"] == "learner" && node["lagEntries"] == 0);
+    let catches_up = || wait_for("it has a copy", state, |node| node["state"] == "learner" && node["lagEntries"] == 0);
     catches_up();
     let read = || learner.process().request("GET", "twins/t", None);
     for (value, cut) in [None, Some(PartitionKind::BothWays), Some(PartitionKind::Deaf), Some(PartitionKind::Mute)]
@@ -81,8 +82,8 @@ fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
             Some(cut) => three.wires.cut(peer, cut),
         }
         let put = || put(three.any(), value as u64);
-        until("it is missed", state, |node| node["state"] == "away");
-        until("the others take changes", put, |status| matches!(status, 200 | 201));
+        wait_for("it is missed", state, |node| node["state"] == "away");
+        wait_for("the others take changes", put, |status| matches!(status, 200 | 201));
         let is_now = |(status, twin): &(u16, Value)| *status == 200 && twin["properties"]["desired"]["v"] == value;
         if cut.is_none() {
             learner.process().signal("-CONT");
@@ -92,7 +93,7 @@ fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
             assert!(answer.0 == 503 || is_now(&answer), "{cut:?}: {answer:?}");
         }
         three.wires.heal();
-        until("it answers again", read, is_now);
+        wait_for("it answers again", read, is_now);
         catches_up();
     }
 }
@@ -104,21 +105,22 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     let door = three.members[at].process().door.addr;
     let becomes = |status: u16| {
         let ready = || ask_at(door, "/readyz").map(|(status, _)| status);
-        until("it says whether it is ready", ready, |now| *now == Some(status));
+        wait_for("it says whether it is ready", ready, |now| *now == Some(status));
     };
     becomes(200);
     three.wires.cut(three.members[at].peer, PartitionKind::BothWays);
     becomes(503);
     // It knows no active node, and finds those that do.
     let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
-    let found =
-        until("the others are seen to work", doctor, |found| found.contains("is cut off from the others, which work"));
+    let found = wait_for("the others are seen to work", doctor, |found| {
+        found.contains("is cut off from the others, which work")
+    });
     assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
     becomes(200);
     // A node that has just joined is ready as soon as a leader answers, and learns the age of its own copy a moment later.
     let stale = || three.members[at].process().request("GET", "sites?consistency=stale", None).0;
-    until("it knows how old its copy is", stale, |status| *status == 200);
+    wait_for("it knows how old its copy is", stale, |status| *status == 200);
     // The last one goes on naming the active node that it had.
     for other in [(at + 1) % 3, (at + 2) % 3] {
         three.members[other].kill();
@@ -128,7 +130,7 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     let (left, gone) = (&three.members[at], &three.members[(at + 1) % 3].name);
     let ask = |arguments: &[&str]| twinctl(three.folder.path(), left.process(), arguments);
     let is_alone = |listed: &String| listed.contains("NO NODE LEADS") && listed.matches("away").count() == 2;
-    let listed = until("both others are missed", || ask(&["node", "ls"]), is_alone);
+    let listed = wait_for("both others are missed", || ask(&["node", "ls"]), is_alone);
     assert!(listed.lines().any(|line| line.starts_with(&**gone) && line.contains("away")), "{listed}");
     let found = ask(&["doctor"]);
     assert!(found.contains("no node leads: ") && found.contains("twind recover"), "{found}");

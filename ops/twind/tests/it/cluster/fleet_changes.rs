@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, twinctl, until};
+use super::three::{Three, answer, twinctl};
 
 const TWINS: usize = 6_000;
 
@@ -31,7 +32,7 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
     for _ in 0..2 {
         // Killed in the midst of it, unless this machine is too busy to see that.
         let look = || answer(three.any(), "GET", "changes/prices", None).1;
-        until("it is on its way", look, |change| change["counts"]["pending"].as_u64() > Some(0));
+        wait_for("it is on its way", look, |change| change["counts"]["pending"].as_u64() > Some(0));
         let active = three.active();
         three.members[active].kill();
         let other = three.members[(active + 1) % 3].process();
@@ -42,7 +43,7 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
     let look = || answer(three.any(), "GET", "changes/prices?by=site", None).1;
     // The counts may be some seconds older than the state.
     let is_over = |change: &Value| change["state"] == "completed" && change["counts"]["pending"] == TWINS;
-    let change = until("all are changed", look, is_over);
+    let change = wait_for("all are changed", look, is_over);
     assert_eq!(change["sites"].as_array().map(Vec::len), Some(2));
     let question = "SELECT properties.desired.$version AS version, COUNT() AS twins FROM devices WHERE properties.desired.price = 2 \
                     GROUP BY properties.desired.$version";

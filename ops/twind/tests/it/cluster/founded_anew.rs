@@ -1,8 +1,9 @@
 //! The first node of three starts on an empty disk with its usual command, and so founds another cluster.
 
 use serde_json::Value;
+use twin_testkit::blocking::wait_for;
 
-use super::three::{free_udp, twinctl, until};
+use super::three::{free_udp, twinctl};
 use crate::mqtt::Node;
 use crate::mqtt::client::Client;
 use crate::mqtt::standby::join;
@@ -24,23 +25,27 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
         join(&first, &at, dir.path(), name, &["--peer", &own])
     });
     let nodes = || others[0].twind.request("GET", "nodes", None).1;
-    until("all three vote", nodes, |nodes: &Value| nodes["lossesSurvived"] == 1);
+    wait_for("all three vote", nodes, |nodes: &Value| nodes["lossesSurvived"] == 1);
 
     first.twind.kill();
     std::fs::remove_dir_all(&data_dir).unwrap();
     let stranger = Node::start_with(&data_dir, &command);
-    until("it is not ready", || readyz(&stranger), |said| said.contains(" 503 ") && said.contains("address-conflict"));
+    wait_for(
+        "it is not ready",
+        || readyz(&stranger),
+        |said| said.contains(" 503 ") && said.contains("address-conflict"),
+    );
     let sign_in = || Client::connect(&stranger).sign_in("lamp-7", &key, true);
     assert_eq!(sign_in(), [0, 3], "unavailable: the device comes again");
     let doctor = || twinctl(dir.path(), &stranger.twind, &["doctor"]);
-    until("its doctor says why", doctor, |said| said.contains("--replace NAME") && said.contains("at 127.0.0.1"));
+    wait_for("its doctor says why", doctor, |said| said.contains("--replace NAME") && said.contains("at 127.0.0.1"));
 
     let doctor = || twinctl(dir.path(), &others[1].twind, &["doctor"]);
-    until("the doctor of the others says so", doctor, |said| {
+    wait_for("the doctor of the others says so", doctor, |said| {
         said.contains("node n1 does not answer: a node of another cluster is at its address")
             && said.contains("--replace n1")
     });
-    until(
+    wait_for(
         "they are ready, and say so",
         || readyz(&others[0]),
         |said| said.contains(" 200 ") && said.contains("answers at the address of n1"),
@@ -50,6 +55,6 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
         other.twind.kill();
     }
     // Nobody speaks against it any more.
-    until("it is a cluster of its own", || readyz(&stranger), |said| said.contains(" 200 "));
+    wait_for("it is a cluster of its own", || readyz(&stranger), |said| said.contains(" 200 "));
     assert_eq!(sign_in(), [0, 5]);
 }

@@ -1,8 +1,9 @@
 //! A full disk on one node of several.
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, until};
+use super::three::Three;
 use crate::full_disk::Disk;
 use crate::process::Twind;
 
@@ -17,21 +18,21 @@ fn an_active_node_whose_disk_is_full_gives_the_lead_to_one_that_has_room() {
     // First less is left than a node takes writes with, then nothing.
     for (round, left) in [(1, 1 << 20), (2, 0)] {
         let prefer = || (three.any().request("POST", "nodes/n1/prefer", None).0, three.active());
-        until("the one with the small disk leads", prefer, |now| *now == (204, 0));
-        until("it takes writes", || put(three.members[0].process(), round), |status| matches!(status, 200 | 201));
+        wait_for("the one with the small disk leads", prefer, |now| *now == (204, 0));
+        wait_for("it takes writes", || put(three.members[0].process(), round), |status| matches!(status, 200 | 201));
         disk.leave(left);
         let other = three.members[1].process();
         let goes_on = || (put(other, 10 + round), three.active_of(other));
-        until("writes go on elsewhere", goes_on, |(status, active)| *status == 200 && *active != 0);
+        wait_for("writes go on elsewhere", goes_on, |(status, active)| *status == 200 && *active != 0);
         let disk_of_first = || other.request("GET", "nodes", None).1["nodes"][0]["disk"].clone();
-        until("the list of nodes tells", disk_of_first, |disk| disk == "full");
+        wait_for("the list of nodes tells", disk_of_first, |disk| disk == "full");
         if left > 0 {
             let ready =
                 || three.members[0].process().raw("GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
-            until("the full standby is ready", ready, |answer| answer.starts_with("HTTP/1.1 200"));
+            wait_for("the full standby is ready", ready, |answer| answer.starts_with("HTTP/1.1 200"));
         }
         disk.make_room();
-        until("it follows again", || put(three.members[0].process(), 20 + round), |status| *status == 200);
+        wait_for("it follows again", || put(three.members[0].process(), 20 + round), |status| *status == 200);
         three.whole();
     }
     three.members[0].stop();

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 use crate::process::Twind;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -23,10 +24,10 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
         let leads = |line: &str| {
             line.contains("another node is the active one") && line.contains(&format!("before=\"{name}\""))
         };
-        until("who led is named", log, |log| log.lines().any(|line| leads(line) && line.contains("silent_for_ms=")));
+        wait_for("who led is named", log, |log| log.lines().any(|line| leads(line) && line.contains("silent_for_ms=")));
         let is_silent =
             |line: &str| line.contains("says nothing any more") && line.contains(&format!("node=\"{name}\""));
-        until("who fell silent is named", log, |log| log.lines().any(is_silent));
+        wait_for("who fell silent is named", log, |log| log.lines().any(is_silent));
         for line in log().lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")) {
             assert!(!line.contains("NodeId(") && !line.contains("replica="), "{line}");
         }
@@ -63,7 +64,7 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
     assert!(matches!(put(three.members[old].process(), 1), 200 | 201));
     three.members[old].process().signal("-STOP");
     let other = three.members[(old + 1) % 3].process();
-    until("another one takes over", || put(other, 2), |status| *status == 200);
+    wait_for("another one takes over", || put(other, 2), |status| *status == 200);
     reporting.goes_on();
     // Each time with another name, as a busy machine may lose the answer of one that was made.
     let attempts = Cell::new(0);
@@ -71,7 +72,7 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
         let name = format!("since-{}", attempts.replace(attempts.get() + 1));
         other.request("POST", "tokens", Some(json!({"name": name, "scope": "read"})))
     };
-    let made = until("a token is made", made, |(status, _)| *status == 201).1;
+    let made = wait_for("a token is made", made, |(status, _)| *status == 201).1;
     let (token, paused_http) = (made["token"].as_str().unwrap(), &three.members[old].http);
     let read_with_it = || {
         let asked = ureq::get(format!("http://{paused_http}/api/v1/twins/t"));
@@ -97,8 +98,8 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
             assert!(matches!(status, 200 | 503), "it refuses a token that it has not heard of: {status}");
         }
     });
-    until("it answers again", || paused.request("GET", "twins/t", None), |(status, _)| *status == 200);
-    until("it knows the token", read_with_it, |status| *status == 200);
+    wait_for("it answers again", || paused.request("GET", "twins/t", None), |(status, _)| *status == 200);
+    wait_for("it knows the token", read_with_it, |status| *status == 200);
     let last = reporting.finish().await;
     let (_, twin) = answer(three.any(), "GET", "twins/shelf", None);
     let reported = &twin["properties"]["reported"];

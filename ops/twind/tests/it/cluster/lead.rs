@@ -1,6 +1,8 @@
 //! Tests of how operators choose the active node.
 
-use super::three::{Three, twinctl, until};
+use twin_testkit::blocking::wait_for;
+
+use super::three::{Three, twinctl};
 use crate::process::Twind;
 
 #[test]
@@ -11,17 +13,17 @@ fn the_lead_goes_where_operators_want_it() {
     let next = (three.active() + 1) % 3;
     // Each again, as a busy machine has elections of its own.
     let preferred = || (lead(three.any(), &names[next], "prefer"), three.active());
-    until("the preferred one is active", preferred, |now| *now == (204, next));
+    wait_for("the preferred one is active", preferred, |now| *now == (204, next));
     let drained = || (lead(three.any(), &names[next], "drain"), three.active());
-    until("the drained one is not active", drained, |(status, now)| *status == 204 && *now != next);
-    until("nobody prefers one that is not there", || lead(three.any(), "n9", "prefer"), |status| *status == 404);
+    wait_for("the drained one is not active", drained, |(status, now)| *status == 204 && *now != next);
+    wait_for("nobody prefers one that is not there", || lead(three.any(), "n9", "prefer"), |status| *status == 404);
 
     let killed = (three.active() + 1) % 3;
     three.members[killed].kill();
     let nodes = || three.any().request("GET", "nodes", None).1;
-    until("its loss is seen", nodes, |nodes| nodes["lossesSurvived"] == 0);
+    wait_for("its loss is seen", nodes, |nodes| nodes["lossesSurvived"] == 0);
     let prefer = || lead(three.any(), &names[killed], "prefer");
-    until("a dead node does not lead", prefer, |status| *status == 503);
+    wait_for("a dead node does not lead", prefer, |status| *status == 503);
 }
 
 #[test]
@@ -29,7 +31,7 @@ fn nobody_is_told_that_a_node_leads_where_another_one_took_the_lead() {
     let three = Three::start();
     let mut refused = false;
     // Until one was asked for while it still counted as there: it stands still, as one does that has just started.
-    until(
+    wait_for(
         "the lead went elsewhere",
         || {
             three.whole();
@@ -56,8 +58,8 @@ fn the_doctor_names_a_cluster_that_keeps_electing_though_it_has_a_leader() {
         three.any().request("POST", &format!("nodes/{next}/prefer"), None);
         seen()
     };
-    until("six elections", move_lead, |count| *count >= 6);
+    wait_for("six elections", move_lead, |count| *count >= 6);
     let doctor = || twinctl(folder.path(), three.any(), &["doctor"]);
-    let said = until("the doctor finds a leader", doctor, |said| said.contains("any one may be lost"));
+    let said = wait_for("the doctor finds a leader", doctor, |said| said.contains("any one may be lost"));
     assert_eq!(said.matches("the cluster elected a leader").count(), 1, "{said}");
 }

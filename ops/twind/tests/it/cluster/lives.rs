@@ -4,9 +4,10 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
-use super::three::{Three, answer, free_udp, gives_up, invitation_of, until};
+use super::three::{Three, answer, free_udp, gives_up, invitation_of};
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore, try_back_up};
 
@@ -67,7 +68,7 @@ async fn a_backup_that_is_restored_beside_its_cluster_takes_nothing_from_it() {
     // Through a standby.
     let standby = (three.active() + 1) % 3;
     let take = || try_back_up(three.members[standby].process(), &backup).err();
-    until("a backup is taken", take, Option::is_none);
+    wait_for("a backup is taken", take, Option::is_none);
     let put = |node: &Twind, text: &str| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": text}}))).0;
     assert!(matches!(put(three.any(), "open"), 200 | 201));
 
@@ -118,7 +119,7 @@ fn nodes_join_a_restored_backup_and_have_everything_in_it() {
     // Nothing of it is left to the restored node alone.
     three.members[0].kill();
     let other = three.members[1].process();
-    until("another one leads", || three.active_of(other), |active| *active != 0);
+    wait_for("another one leads", || three.active_of(other), |active| *active != 0);
     let (_, sign) = answer(other, "GET", "twins/sign", None);
     assert_eq!((&sign["tags"]["aisle"], &sign["properties"]["desired"]["text"]), (&json!(7), &json!("open")), "{sign}");
     assert_eq!(answer(other, "GET", "sites/shop", None).1["enrolment"], "open");
@@ -181,7 +182,7 @@ fn the_only_voter_asks_whether_its_cluster_went_on_before_it_does() {
     let join = ["--node-name", "n2", "--peer", &two, "--join", &at, "--join-token-file", &file];
     let learner = Twind::start_with(&dir("n2"), &join);
     let nodes = || voter.request("GET", "nodes", None).1["nodes"][1].clone();
-    until("the other one has a copy", nodes, |node| node["state"] == "learner" && node["lagMs"].is_u64());
+    wait_for("the other one has a copy", nodes, |node| node["state"] == "learner" && node["lagMs"].is_u64());
     voter.kill();
     learner.kill();
     let recovered = twind(&["recover", "--data-dir"]).arg(dir("n2")).arg("--to").arg(dir("new")).output().unwrap();

@@ -4,9 +4,10 @@ use serde_json::json;
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 
 const GATEWAYS: usize = 200;
 /// On a machine that does much else, nodes miss each other's heartbeats whatever gateways do.
@@ -56,7 +57,7 @@ async fn gateways_that_all_come_back_at_once_cost_no_further_election() {
         let lost = three.active();
         three.members[lost].kill();
         let term = || answer(three.any(), "GET", "nodes", None).1["nodes"][(lost + 1) % 3]["groups"][0]["term"].clone();
-        until("another one is active", || three.active(), |active| *active != lost);
+        wait_for("another one is active", || three.active(), |active| *active != lost);
         let elected = term();
         crowd.report(attempt).await;
         if elected == term() {

@@ -3,8 +3,9 @@
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Member, Three, answer, free_udp, gives_up, invitation_of, twinctl, until};
+use super::three::{Member, Three, answer, free_udp, gives_up, invitation_of, twinctl};
 use crate::process::{Twind, twind};
 
 fn nodes(three: &Three) -> Value {
@@ -33,7 +34,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
             three.whole();
             replace(&three, &member.name)
         };
-        let refused = until("a living node stays", ask, |answer| answer.0 != 201);
+        let refused = wait_for("a living node stays", ask, |answer| answer.0 != 201);
         assert_eq!((refused.0, refused.1), (409, json!("node-needed")), "{}", member.name);
     }
 
@@ -42,7 +43,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     // Those that are left are needed, and the lost one is not.
     let are_needed = |nodes: &Value| named(nodes, |node| node["needed"] == (node["name"] != *three.members[lost].name));
     let is_seen = |nodes: &Value| nodes["lossesSurvived"] == 0 && are_needed(nodes).len() == 3;
-    until("its loss is seen", || nodes(&three), is_seen);
+    wait_for("its loss is seen", || nodes(&three), is_seen);
     // What is left is just a majority.
     let remove_other = || {
         let other = &three.members[3 - lost - three.active()].name;
@@ -51,13 +52,13 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     let is_about_standby = |(status, said): &(u16, Value)| {
         !matches!(status, 503 | 504) && !said.to_string().contains("is the active node")
     };
-    let said = until("the cluster needs the other one", remove_other, is_about_standby);
+    let said = wait_for("the cluster needs the other one", remove_other, is_about_standby);
     assert!(said.0 == 409 && said.1["detail"].as_str().unwrap().contains("no majority"), "{said:?}");
 
     // The new node dies as soon as the cluster has let it in, before it has noted that.
     let name = three.members[lost].name.clone();
     let (at, file) = three.invitation("n4");
-    let token = until("a lost node is replaced", || replace(&three, &name), |answer| answer.0 == 201).2;
+    let token = wait_for("a lost node is replaced", || replace(&three, &name), |answer| answer.0 == 201).2;
     std::fs::write(&file, token.as_str().unwrap()).unwrap();
     let (peer, data_dir) = (free_udp(), three.folder.path().join("n4"));
     let wire = three.wires.to(peer).unwrap();
@@ -75,7 +76,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     let fourth = Member::start_at((peer, wire), "n4", data_dir, &three.token, &join);
     let old = std::mem::replace(&mut three.members[lost], fourth);
     let whole = || nodes(&three);
-    let whole = until("it has the place", whole, |nodes| {
+    let whole = wait_for("it has the place", whole, |nodes| {
         nodes["lossesSurvived"] == 1 && named(nodes, |node| node["name"] == *old.name).is_empty()
     });
     let votes = named(&whole, |node| node["voter"] == true);
@@ -89,7 +90,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         let refused = audit["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "node-refused");
         refused.filter(|entry| entry["target"] == *old.name).count()
     };
-    let audit = until("its refusal is in the audit log", audit, |audit| refusals(audit) > 0);
+    let audit = wait_for("its refusal is in the audit log", audit, |audit| refusals(audit) > 0);
     assert_eq!(refusals(&audit), 1, "{audit}");
 
     // One that runs when it is removed.
@@ -104,15 +105,18 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         status
     };
     // 404: it was removed, and the answer was lost.
-    until("a standby is removed", remove, |status| matches!(status, 204 | 404));
+    wait_for("a standby is removed", remove, |status| matches!(status, 204 | 404));
     let gone = three.members.remove(gone);
     assert_eq!(gone.ends(), Some(1), "it stops by itself");
-    let left =
-        until("one of the two votes", || nodes(&three), |nodes| named(nodes, |node| node["voter"] == true).len() == 1);
+    let left = wait_for(
+        "one of the two votes",
+        || nodes(&three),
+        |nodes| named(nodes, |node| node["voter"] == true).len() == 1,
+    );
     assert_eq!(left["nodes"].as_array().unwrap().len(), 2);
     for member in &three.members {
         let put = || member.process().request("PUT", "twins/t", Some(json!({}))).0;
-        until("writes go on", put, |status| matches!(status, 200 | 201));
+        wait_for("writes go on", put, |status| matches!(status, 200 | 201));
     }
 }
 
@@ -129,9 +133,9 @@ fn two_nodes_are_told_that_they_survive_no_loss() {
     let said = |arguments: &[&str]| twinctl(folder.path(), &first, arguments);
     let is_listed =
         |listed: &String| listed.contains("n2") && listed.contains("writes stop with the loss of one voting node");
-    until("the list says so", || said(&["node", "ls"]), is_listed);
+    wait_for("the list says so", || said(&["node", "ls"]), is_listed);
     let is_found = |found: &String| {
         found.contains("writes stop with the loss of one more node") && found.contains("invite a third node")
     };
-    until("the doctor says so", || said(&["doctor"]), is_found);
+    wait_for("the doctor says so", || said(&["doctor"]), is_found);
 }

@@ -5,8 +5,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 use crate::door::Duplex;
 use crate::process::Twind;
 
@@ -67,7 +68,7 @@ fn waiting(node: &Twind, price: u64) -> JoinHandle<String> {
         answer
     });
     let made = || node.request("GET", "twins/t/desired/price", None);
-    until("it is made, or refused", made, |(_, now)| *now == price || asking.is_finished());
+    wait_for("it is made, or refused", made, |(_, now)| *now == price || asking.is_finished());
     asking
 }
 
@@ -77,10 +78,10 @@ fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
     let (name, node) = (&three.members[active].name, three.members[active].process());
     let begun = begin(node);
     let tell = |what: &str| three.any().request("POST", &format!("nodes/{name}/{what}"), None).0;
-    until("it gives the lead away", || tell("drain"), |status| *status == 204);
-    until("another one leads", || three.active_of(node), |now| *now != active);
+    wait_for("it gives the lead away", || tell("drain"), |status| *status == 204);
+    wait_for("another one leads", || three.active_of(node), |now| *now != active);
     let since = Instant::now();
-    until("it may lead again later", || tell("resume"), |status| *status == 204);
+    wait_for("it may lead again later", || tell("resume"), |status| *status == 204);
     (begun, since)
 }
 

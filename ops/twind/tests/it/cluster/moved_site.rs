@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
-use super::three::{Three, until};
+use super::three::Three;
 
 /// The site's place once it is on its way no more.
 fn settled(three: &Three) -> Value {
     let site = || three.any().request("GET", "sites/store", None);
-    let site = until("the move is over", site, |(status, site)| *status == 200 && site["place"]["moving"].is_null());
+    let site = wait_for("the move is over", site, |(status, site)| *status == 200 && site["place"]["moving"].is_null());
     site.1["place"].clone()
 }
 
@@ -22,13 +23,13 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
     let berlin = json!({"name": "berlin"});
     // 400: it was added, and the answer was lost.
     let add = || three.any().request("POST", "cells", Some(berlin.clone()));
-    until("there is a second cell", add, |(status, _)| matches!(status, 201 | 400));
+    wait_for("there is a second cell", add, |(status, _)| matches!(status, 201 | 400));
     let mut moved = 0;
     for round in 0..6 {
         let to = ["berlin", "first"][round % 2];
         let place = json!({"place": {"cell": to, "reason": "a test"}});
         let begin = || three.any().request("PUT", "sites/store", Some(place.clone()));
-        until("the move begins", begin, |(status, _)| *status == 200);
+        wait_for("the move begins", begin, |(status, _)| *status == 200);
         // At another step each time.
         std::thread::sleep(Duration::from_millis(15 * round as u64));
         let killed = round % 3;
@@ -46,16 +47,16 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
     let last = reporting.finish().await;
     for member in &three.members {
         let read = || member.process().request("GET", "twins/shelf", None);
-        let (_, twin) = until("the twin is read", read, |(status, _)| *status == 200);
+        let (_, twin) = wait_for("the twin is read", read, |(status, _)| *status == 200);
         let reported = &twin["properties"]["reported"];
         assert_eq!((&reported["n"], &reported["$version"]), (&json!(last), &json!(last + 1)), "{}", member.name);
     }
 
     // The failover of a further cell is in the log too.
     let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
-    let leader = until("a node leads the second cell", leader, Value::is_string);
+    let leader = wait_for("a node leads the second cell", leader, Value::is_string);
     three.members.iter_mut().find(|member| leader.as_str() == Some(&*member.name)).unwrap().kill();
     let logs = || [0, 1, 2].map(|at| three.members[at].log()).concat();
     let says_who = |line: &str| line.contains("another node leads the cell") && line.contains("cell=\"berlin\"");
-    until("who leads now is named", logs, |logs| logs.lines().any(says_who));
+    wait_for("who leads now is named", logs, |logs| logs.lines().any(says_who));
 }

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_wires::{NetworkImpairment, TestNetwork};
 
 use super::reporting::Reporting;
-use super::three::{Three, answer, twinctl, until};
+use super::three::{Three, answer, twinctl};
 
 /// Address of this machine that the nodes advertise to gateways, and at which the store's lines end.
 const FRONT: [u8; 4] = [127, 0, 0, 2];
@@ -29,7 +30,7 @@ fn leaders(three: &Three) -> [String; 2] {
         }
         None
     };
-    until("two nodes lead the two cells", ask, Option::is_some).unwrap()
+    wait_for("two nodes lead the two cells", ask, Option::is_some).unwrap()
 }
 
 /// Makes the line to the leader of one cell short and all others long, and gives the store's explanation.
@@ -55,11 +56,11 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
     for (name, near) in [("east", "n2"), ("west", "n3")] {
         // 400: it was added, and the answer was lost.
         let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near})));
-        until("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
+        wait_for("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
     }
     let place = |place: Value| {
         let put = || three.any().request("PUT", "sites/store", Some(json!({ "place": place })));
-        until("the site is placed", put, |(status, _)| *status < 300).1["place"].clone()
+        wait_for("the site is placed", put, |(status, _)| *status < 300).1["place"].clone()
     };
     assert_eq!(place(json!({"cell": "east"}))["why"], "pinned");
     explain_near(&three, &lines, 1);
@@ -67,7 +68,7 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
     reporting.goes_on();
 
     let is_measured = |said: &Value| said["measuredBy"].is_string() && said["rule"] == "pinned";
-    let pinned = until("the store is measured", || explain_near(&three, &lines, 1), is_measured);
+    let pinned = wait_for("the store is measured", || explain_near(&three, &lines, 1), is_measured);
     assert_eq!((&pinned["place"]["cell"], pinned["cells"].as_array().unwrap().len()), (&json!("east"), 3));
 
     // There and back again. Where a lead moved in between, the rule has judged by other lines, and is asked anew.
@@ -83,13 +84,13 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
             said
         };
         let is_there = |said: &Value| said["place"]["cell"] == cell && said["place"]["moving"].is_null();
-        let said = until("the store is in its nearest cell", look, is_there);
+        let said = wait_for("the store is in its nearest cell", look, is_there);
         assert_eq!(said["place"]["why"], "nearest", "{said}");
         assert!(said["place"]["reason"].as_str().unwrap().contains("ms away"), "{said}");
         reporting.goes_on();
     }
     let shown = || twinctl(three.folder.path(), three.any(), &["site", "explain", "store"]);
-    let shown = until("twinctl shows all cells", shown, |shown| shown.contains("measured by gateway g-"));
+    let shown = wait_for("twinctl shows all cells", shown, |shown| shown.contains("measured by gateway g-"));
     assert!(shown.starts_with("site store: in cell east") && shown.contains("\nwest "), "{shown}");
     println!("{shown}");
 

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, gives_up, until};
+use super::three::{Three, answer, gives_up};
 
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
@@ -22,7 +23,7 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
     three.whole();
     // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
     let drain = || three.any().request("POST", &format!("nodes/{}/drain", three.members[at].name), None);
-    until("it does not lead", drain, |(status, _)| *status == 204);
+    wait_for("it does not lead", drain, |(status, _)| *status == 204);
     for value in 0..50 {
         answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": value}})));
         if value >= 47 {
@@ -35,14 +36,14 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
     std::fs::rename(&image, &data_dir).unwrap();
     three.start_again(at);
     let began_anew = |log: &String| log.contains("this node begins anew with a copy");
-    until("it begins anew", || three.members[at].log(), began_anew);
+    wait_for("it begins anew", || three.members[at].log(), began_anew);
     let nodes = || three.any().request("GET", "nodes", None).1;
     let took_its_place = |nodes: &Value| {
         let all = nodes["nodes"].as_array().map_or(&[][..], |nodes| nodes);
         let votes = |node: &Value| node["name"] == *three.members[at].name && node["voter"] == true;
         nodes["lossesSurvived"] == 1 && all.len() == 3 && all.iter().any(votes)
     };
-    until("it votes under its new number, and the old one is gone", nodes, took_its_place);
+    wait_for("it votes under its new number, and the old one is gone", nodes, took_its_place);
     // It is needed for this.
     three.members[(at + 1) % 3].kill();
     let (status, twin) = answer(three.members[at].process(), "GET", "twins/t", None);
@@ -59,16 +60,20 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     let mut three = Three::start();
     // 400: it was added, and the answer was lost.
     let berlin = json!({"name": "berlin"});
-    until(
+    wait_for(
         "the cell is added",
         || three.any().request("POST", "cells", Some(berlin.clone())).0,
         |status| matches!(status, 201 | 400),
     );
     let site = json!({"place": {"cell": "berlin"}});
-    until("it has a site", || three.any().request("PUT", "sites/store", Some(site.clone())).0, |status| *status < 300);
+    wait_for(
+        "it has a site",
+        || three.any().request("PUT", "sites/store", Some(site.clone())).0,
+        |status| *status < 300,
+    );
     let put = |three: &Three, value: i64| {
         let twin = json!({"site": "store", "desired": {"v": value}});
-        until(
+        wait_for(
             "it takes writes",
             || three.any().request("PUT", "twins/t", Some(twin.clone())).0,
             |status| *status < 300,
@@ -76,7 +81,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     };
     put(&three, 0);
     let nodes = |three: &Three| three.any().request("GET", "nodes", None).1;
-    until("all cells survive a loss", || nodes(&three), is_whole);
+    wait_for("all cells survive a loss", || nodes(&three), is_whole);
     let leads = |three: &Three| {
         let (_, cells) = answer(three.any(), "GET", "cells", None);
         cells["cells"].as_array().unwrap().iter().map(|cell| cell["leader"].clone()).collect::<Vec<_>>()
@@ -87,11 +92,11 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     three.members[at].stop();
     copy(&data_dir, &image);
     three.start_again(at);
-    until("all cells survive a loss", || nodes(&three), is_whole);
+    wait_for("all cells survive a loss", || nodes(&three), is_whole);
     // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
     let name = three.members[at].name.clone();
     let drain = || three.members[at].process().request("POST", &format!("nodes/{name}/drain"), None);
-    until("it leads no cell", drain, |(status, _)| *status < 300);
+    wait_for("it leads no cell", drain, |(status, _)| *status < 300);
     // Only the further cell knows of these.
     for value in 1..50 {
         put(&three, value);
@@ -103,12 +108,12 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
     three.start_again(at);
-    until("it begins anew", || three.members[at].log(), |log| log.contains("this node begins anew with a copy"));
-    until("it votes again in all cells", || nodes(&three), is_whole);
+    wait_for("it begins anew", || three.members[at].log(), |log| log.contains("this node begins anew with a copy"));
+    wait_for("it votes again in all cells", || nodes(&three), is_whole);
     // It is needed for this.
     three.members[(at + 1) % 3].kill();
     let read = || three.members[at].process().request("GET", "twins/t/desired/v", None);
-    until("its vote counts", read, |(status, value)| *status == 200 && *value == 49);
+    wait_for("its vote counts", read, |(status, value)| *status == 200 && *value == 49);
 }
 
 #[test]

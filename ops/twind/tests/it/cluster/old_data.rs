@@ -9,9 +9,10 @@ use std::process::Command;
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Credentials, Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
-use super::three::{Member, Three, answer, until};
+use super::three::{Member, Three, answer};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-3.tar.gz");
 
@@ -26,7 +27,7 @@ fn status_with(token: &Path, node: &Member) -> u16 {
             Err(error) => panic!("{error}"),
         }
     };
-    until("an active node answers", ask, |status| !matches!(status, 503 | 504))
+    wait_for("an active node answers", ask, |status| !matches!(status, 503 | 504))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,7 +41,7 @@ async fn a_killed_node_of_format_3_becomes_a_cluster_with_everything_in_it() {
     // Nothing of it is left to the first node alone.
     three.members[0].kill();
     let other = &three.members[1];
-    until("another one leads", || three.active_of(other.process()), |active| *active != 0);
+    wait_for("another one leads", || three.active_of(other.process()), |active| *active != 0);
     let get = |path: &str| answer(other.process(), "GET", path, None).1;
     let sign = get("twins/sign");
     assert_eq!(

@@ -5,8 +5,9 @@ use std::process::Stdio;
 
 use serde_json::{Value, json};
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, gives_up, invitation_of, until};
+use super::three::{Three, answer, gives_up, invitation_of};
 use crate::process::{Twind, twind};
 use crate::sealed::key_file;
 
@@ -32,7 +33,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
         let is_told = entry["detail"].as_str().is_some_and(|detail| detail.contains("does not speak as nodes do"));
         entry["what"] == "node-refused" && entry["from"] == "127.0.0.1" && is_told
     };
-    until("it is in the audit log", lines, |lines| lines.iter().any(is_gateway));
+    wait_for("it is in the audit log", lines, |lines| lines.iter().any(is_gateway));
     gateway.shutdown().await;
     let claims = ["--advertise-peer", "10.9.8.7:9443"];
     let refused =
@@ -45,7 +46,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     assert!(refused("n4", "c", &at, &unused).contains("not a join token"));
     // In the log of the node that led then, and a moment after the answer.
     let is_named = |entry: &Value| entry["what"] == "node-refused" && entry["target"].is_string();
-    let audit = until("a node is in the audit log", lines, |lines| lines.iter().any(is_named));
+    let audit = wait_for("a node is in the audit log", lines, |lines| lines.iter().any(is_named));
     let said: Vec<&Value> = audit.iter().filter(|entry| entry["what"] == "node-refused").collect();
     // Where it speaks from, not the address that it gives.
     let from = |entry: &&Value| entry["from"].as_str().is_some_and(|from| from == "127.0.0.1");
@@ -56,9 +57,9 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     let lost = (three.active() + 1) % 3;
     three.members[lost].kill();
     let nodes = || three.any().request("GET", "nodes", None).1;
-    until("its loss is seen", nodes, |nodes| nodes["nodes"][lost]["state"] == "away");
+    wait_for("its loss is seen", nodes, |nodes| nodes["nodes"][lost]["state"] == "away");
     let remove = || answer(three.any(), "DELETE", &format!("nodes/{}", three.members[three.active()].name), None);
-    let (status, needed) = until("it still leads", remove, |(_, said)| !said.to_string().contains("no majority"));
+    let (status, needed) = wait_for("it still leads", remove, |(_, said)| !said.to_string().contains("no majority"));
     assert!(needed.to_string().contains("is the active node"), "{needed}");
     assert_eq!((status, &needed["code"]), (409, &json!("node-needed")));
     assert_eq!(answer(three.any(), "DELETE", "nodes/n9", None).0, 404);
@@ -101,7 +102,7 @@ fn a_node_with_a_copy_of_anothers_data_directory_stops() {
     let at = three.members[standby].wire.to_string();
     assert!(said.contains("runs with a copy of this data directory") && said.contains(&at), "{said}");
     let nodes = || three.any().request("GET", "nodes", None).1;
-    until("the first one is known where it is", nodes, |nodes| {
+    wait_for("the first one is known where it is", nodes, |nodes| {
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         nodes.len() == 3 && nodes.iter().any(|node| node["name"] == *name && node["peer"] == *at)
     });
@@ -116,7 +117,7 @@ fn a_node_that_is_reached_at_its_old_address_as_well_as_at_a_new_one_is_not_take
     let (name, at) = (three.members[standby].name.clone(), three.members[standby].wire.to_string());
     three.start_again(standby);
     let nodes = || three.members[standby].process().request("GET", "nodes", None).1;
-    until("it is known at the new address", nodes, |nodes| {
+    wait_for("it is known at the new address", nodes, |nodes| {
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         nodes.iter().any(|node| node["name"] == *name && node["peer"] == *at)
     });

@@ -1,27 +1,44 @@
-//! Programs of the previous release beside those of this build: its nodes are upgraded, and its gateways meet cells.
+//! Programs of earlier releases beside those of this build: their nodes are upgraded, and their gateways meet cells.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_visible_skip::skipped;
 
 use super::reporting::addresses;
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 use crate::process::program;
 use crate::simulator::Simulator;
 
 /// Rows that a recording grows by in each step.
 const ROWS: u64 = 20;
 
-/// The folder with the previous release's programs; `None`: there is none, which is said.
-fn released() -> Option<PathBuf> {
-    let folder = std::env::var_os("TWINMESH_RELEASED").map(PathBuf::from);
-    if folder.is_none() {
-        skipped("the previous release: TWINMESH_RELEASED names no folder that `.ci/released` has filled");
+/// A release that `.ci/released` builds.
+#[derive(Clone, Copy)]
+struct Release {
+    commit: &'static str,
+    supports_cells: bool,
+}
+
+const BEFORE_CELLS: Release = Release { commit: "56b42b77", supports_cells: false };
+const WITH_CELLS: Release = Release { commit: "d45e8361", supports_cells: true };
+
+impl Release {
+    /// The folder with the release's programs. Reports the test as skipped if there is none.
+    fn programs(self) -> Option<PathBuf> {
+        let folder = std::env::var_os("TWINMESH_RELEASED").map(|folder| Path::new(&folder).join(self.commit));
+        let folder = folder.filter(|folder| folder.is_dir());
+        if folder.is_none() {
+            skipped(&format!(
+                "release {}: TWINMESH_RELEASED names no folder that `.ci/released` has built it in",
+                self.commit
+            ));
+        }
+        folder
     }
-    folder
 }
 
 /// A released gateway that replays a growing recording, with the same outbox each time.
@@ -46,7 +63,7 @@ impl GrowingReplay {
         }
         self.simulator.recording("pump.csv", &recording);
         let mut running = self.simulator.start("max", &["pump.csv"]);
-        until("the replay ends", || running.has_ended(), |has_ended| *has_ended);
+        wait_for("the replay ends", || running.has_ended(), |has_ended| *has_ended);
         let ended = running.ended();
         assert_eq!(ended.code, Some(0), "{ended:?}");
         let (_, twin) = answer(three.any(), "GET", "twins/pump", None);
@@ -81,15 +98,15 @@ impl LanStore {
             let gateways = site["gateways"].as_array().into_iter().flatten();
             gateways.filter(|gateway| gateway["connected"] == true && gateway["link"] == *via).count() == 2
         };
-        until("a proxy carries two followers", || answer(three.any(), "GET", "sites/store", None).1, has_proxy);
+        wait_for("a proxy carries two followers", || answer(three.any(), "GET", "sites/store", None).1, has_proxy);
         let versions = || -> Vec<u64> {
             let (_, page) = answer(three.any(), "GET", "twins?site=store", None);
             let twins = page["twins"].as_array().unwrap_or_else(|| panic!("{page}"));
             let of_lan = twins.iter().filter(|twin| twin["deviceId"] != "pump");
             of_lan.map(|twin| twin["properties"]["reported"]["$version"].as_u64().unwrap()).collect()
         };
-        let before = until("all devices are attached", versions, |versions| versions.len() == 3);
-        until("all devices report", versions, |now| now.iter().zip(&before).all(|(now, before)| now > before));
+        let before = wait_for("all devices are attached", versions, |versions| versions.len() == 3);
+        wait_for("all devices report", versions, |now| now.iter().zip(&before).all(|(now, before)| now > before));
         assert!(self.0.iter_mut().all(|gateway| gateway.try_wait().unwrap().is_none()));
     }
 }
@@ -110,16 +127,16 @@ fn move_to_new_cell(three: &Three) {
         three.any().request("POST", "cells", Some(json!({"name": "berlin", "near": "n2"})));
         three.any().request("GET", "cells", None).1
     };
-    until("there is a second cell", add, |cells| cells["cells"][1]["name"] == "berlin");
+    wait_for("there is a second cell", add, |cells| cells["cells"][1]["name"] == "berlin");
     // Asked again where a busy machine has cancelled the move.
     let place = || three.any().request("PUT", "sites/store", Some(json!({"place": {"cell": "berlin"}}))).1;
-    until("the site is there", place, |site| site["place"]["cell"] == "berlin" && site["place"]["moving"].is_null());
+    wait_for("the site is there", place, |site| site["place"]["cell"] == "berlin" && site["place"]["moving"].is_null());
 }
 
 /// The position of the node that leads the cell `berlin`.
 fn leader_of_berlin(three: &Three) -> usize {
     let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
-    let leader = until("a node leads the second cell", leader, Value::is_string);
+    let leader = wait_for("a node leads the second cell", leader, Value::is_string);
     three.members.iter().position(|member| leader == *member.name).unwrap()
 }
 
@@ -131,8 +148,27 @@ fn restart_as(three: &mut Three, at: usize, program: &Path) {
 }
 
 #[test]
-fn a_released_cluster_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateways_run() {
-    let Some(released) = released() else { return };
+fn a_cluster_from_before_cells_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateways_run() {
+    upgrade_node_by_node(BEFORE_CELLS);
+}
+
+#[test]
+fn a_cluster_with_cell_support_is_upgraded_node_by_node_and_gets_a_cell_while_releases_are_mixed() {
+    upgrade_node_by_node(WITH_CELLS);
+}
+
+#[test]
+fn gateways_from_before_cells_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
+    find_cell_through_wrong_node(BEFORE_CELLS);
+}
+
+#[test]
+fn gateways_with_cell_support_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
+    find_cell_through_wrong_node(WITH_CELLS);
+}
+
+fn upgrade_node_by_node(release: Release) {
+    let Some(released) = release.programs() else { return };
     let mut three = Three::start_program(&released.join("twind"), None, &[]);
     let mut store = LanStore::start(&released, &three, &addresses(&three));
     let mut replay = GrowingReplay::new(&released, &three, &addresses(&three));
@@ -146,13 +182,19 @@ fn a_released_cluster_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateway
         goes_on(&three);
     }
 
-    // One node is not upgraded: a cell is refused, and the others can still go back.
-    let add = || {
-        three.any().request("POST", "nodes/n1/prefer", None);
-        three.any().request("POST", "cells", Some(json!({"name": "berlin"})))
-    };
-    let names_old_node = |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 has a release");
-    assert_eq!(until("the cell is refused", add, names_old_node).0, 400);
+    // One node is not upgraded: its release decides whether a cell can be added, and the others can still go back.
+    if release.supports_cells {
+        move_to_new_cell(&three);
+        goes_on(&three);
+    } else {
+        let add = || {
+            three.any().request("POST", "nodes/n1/prefer", None);
+            three.any().request("POST", "cells", Some(json!({"name": "berlin"})))
+        };
+        let names_old_node =
+            |(_, problem): &(u16, Value)| problem["detail"].to_string().contains("node n3 has a release");
+        assert_eq!(wait_for("the cell is refused", add, names_old_node).0, 400);
+    }
     restart_as(&mut three, 0, &released.join("twind"));
     goes_on(&three);
 
@@ -166,9 +208,8 @@ fn a_released_cluster_is_upgraded_node_by_node_and_gets_a_cell_while_its_gateway
     goes_on(&three);
 }
 
-#[test]
-fn released_gateways_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
-    let Some(released) = released() else { return };
+fn find_cell_through_wrong_node(release: Release) {
+    let Some(released) = release.programs() else { return };
     let three = Three::start();
     three.admit_gateway("unused");
     move_to_new_cell(&three);

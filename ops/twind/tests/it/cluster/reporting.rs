@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, until};
+use super::three::Three;
 
 /// Reports a rising number, and notes what was acknowledged.
 pub struct Reporting {
@@ -53,7 +54,7 @@ impl Reporting {
     /// Waits until something that was reported from now on is acknowledged.
     pub fn goes_on(&self) {
         let now = self.acked();
-        until("reports are acknowledged", || self.acked(), |acked| *acked > now + 1);
+        wait_for("reports are acknowledged", || self.acked(), |acked| *acked > now + 1);
     }
 }
 

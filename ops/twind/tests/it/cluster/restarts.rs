@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 
 /// Changes a twin all the time, through whichever node answers.
 struct BackOffice {
@@ -53,7 +54,7 @@ impl BackOffice {
     /// Waits until something that it begins from now on is done.
     fn goes_on(&self) {
         let now = self.done.load(Ordering::Relaxed);
-        until("changes are made", || self.done.load(Ordering::Relaxed), |done| *done > now + 1);
+        wait_for("changes are made", || self.done.load(Ordering::Relaxed), |done| *done > now + 1);
     }
 
     /// The last value.
@@ -74,7 +75,7 @@ async fn a_paused_standby_stops_nobody_and_a_rolling_restart_costs_retries_only(
     };
     let paused = (three.active() + 1) % 3;
     three.members[paused].process().signal("-STOP");
-    until("it is missed", || three.seen_without(paused), |nodes| nodes["lossesSurvived"] == 0);
+    wait_for("it is missed", || three.seen_without(paused), |nodes| nodes["lossesSurvived"] == 0);
     go_on();
     three.members[paused].process().signal("-CONT");
     three.whole();

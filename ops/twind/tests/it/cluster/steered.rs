@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_core::json::to_compact;
 use twin_gateway::{Gateway, MethodAnswer, Options};
+use twin_testkit::blocking::wait_for;
 
 use super::reporting::addresses;
-use super::three::{Three, answer, until};
+use super::three::{Three, answer};
 
 /// Longer than anything takes here.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -37,7 +38,7 @@ async fn desired_changes_and_method_calls_reach_the_gateway_through_a_change_of_
 
     // The gateway may just be on its way to the next node.
     let call = || three.any().request("POST", "twins/shelf/methods/blink", Some(json!({"payload": 3})));
-    let answered = until("the device answers", call, |(status, _)| *status == 200).1;
+    let answered = wait_for("the device answers", call, |(status, _)| *status == 200).1;
     assert_eq!(answered, json!({"status": 200, "payload": 3}));
     gateway.shutdown().await;
 }

@@ -9,27 +9,15 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twin_gateway::Credentials;
+use twin_testkit::blocking::wait_for;
+use twin_testkit::ports::free_local;
 use twin_wires::TestNetwork;
 
-use crate::ports::free_local;
 use crate::process::{Twind, program, twind};
 use crate::simulator::built;
 
 /// Longer than elections take on a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(300);
-
-/// Asks until the answer is as it should be.
-pub fn until<T: std::fmt::Debug>(what: &str, mut ask: impl FnMut() -> T, good: impl Fn(&T) -> bool) -> T {
-    let begun = Instant::now();
-    loop {
-        let answer = ask();
-        if good(&answer) {
-            return answer;
-        }
-        assert!(begun.elapsed() < PATIENCE, "{what}: {answer:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 /// Waits for a process to exit with an error by itself, and returns its output.
 pub fn gives_up(mut process: Child) -> String {
@@ -49,13 +37,13 @@ pub fn gives_up(mut process: Child) -> String {
 /// The answer of a cluster that has an active node. A busy machine has elections of its own, and the request may be sent again.
 pub fn answer(node: &Twind, method: &str, path: &str, body: Option<Value>) -> (u16, Value) {
     let ask = || node.request(method, path, body.clone());
-    until("an active node answers", ask, |(status, _)| !matches!(status, 503 | 504))
+    wait_for("an active node answers", ask, |(status, _)| !matches!(status, 503 | 504))
 }
 
 /// Invites a node to a single-node cluster: returns the address to join, and the file with a new token.
 pub fn invitation_of(first: &Twind, folder: &Path) -> (String, String) {
     let nodes = || first.request("GET", "nodes", None).1;
-    let nodes = until("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
+    let nodes = wait_for("it is known where nodes join", nodes, |nodes| nodes["nodes"][0]["peer"].is_string());
     let token = folder.join("join.token");
     let (status, made) = first.request("POST", "nodes:invite", Some(json!({})));
     assert_eq!(status, 201, "{made}");
@@ -153,7 +141,7 @@ impl Member {
     /// Waits until the node's own copy has this value at a path. A standby may lag behind what was acknowledged.
     pub fn has_copied(&self, path: &str, value: &Value) {
         let read = || self.process().request("GET", &format!("{path}?consistency=stale"), None);
-        until("its own copy has the write", read, |(status, copied)| *status == 200 && copied == value);
+        wait_for("its own copy has the write", read, |(status, copied)| *status == 200 && copied == value);
     }
 
     /// As an operator stops it.
@@ -174,7 +162,7 @@ impl Member {
             let udp = [&self.quic, &self.peer.to_string()].iter().all(|addr| UdpSocket::bind(addr).is_ok());
             udp && TcpListener::bind(&self.http).is_ok()
         };
-        until("its ports are free", is_free, |is_free| *is_free);
+        wait_for("its ports are free", is_free, |is_free| *is_free);
     }
 
     /// A process with its disk, at the addresses that it had, of which nobody expects that it serves.
@@ -270,7 +258,7 @@ impl Three {
             let name = format!("{name}-{}", attempts.replace(attempts.get() + 1));
             self.any().request("POST", "sites/store/gateways", Some(json!({ "name": name })))
         };
-        let (_, credentials) = until("a gateway is let in", admit, |(status, _)| *status == 201);
+        let (_, credentials) = wait_for("a gateway is let in", admit, |(status, _)| *status == 201);
         Credentials::from_json(&credentials.to_string()).unwrap()
     }
 
@@ -282,7 +270,7 @@ impl Three {
     /// Waits until writes would survive the loss of a node.
     pub fn whole(&self) -> Value {
         let nodes = || self.any().request("GET", "nodes", None);
-        until("all three vote and answer", nodes, |(status, nodes)| *status == 200 && nodes["lossesSurvived"] == 1).1
+        wait_for("all three vote and answer", nodes, |(status, nodes)| *status == 200 && nodes["lossesSurvived"] == 1).1
     }
 
     /// The nodes, as one sees them that is not at this position.
@@ -298,7 +286,7 @@ impl Three {
     /// The index of the active node, as `node` sees it.
     pub fn active_of(&self, node: &Twind) -> usize {
         let nodes =
-            until("one is active", || node.request("GET", "nodes", None).1, |nodes| nodes["active"].is_string());
+            wait_for("one is active", || node.request("GET", "nodes", None).1, |nodes| nodes["active"].is_string());
         self.members.iter().position(|member| nodes["active"] == *member.name).unwrap()
     }
 

@@ -1,9 +1,9 @@
 //! Checks that a screen can be used on a phone, by a screen reader, in the dark and on paper.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::browser::Browser;
-use crate::cluster::three::until;
 
 /// Width of a phone's screen.
 const PHONE_PIXELS: u64 = 390;
@@ -27,16 +27,16 @@ impl Browser {
         let phone = json!({ "width": PHONE_PIXELS, "height": 800, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", &phone);
         let width = || self.run("return document.documentElement.scrollWidth");
-        until("the page fits a phone", width, |width| width.as_u64().is_some_and(|width| width <= PHONE_PIXELS));
+        wait_for("the page fits a phone", width, |width| width.as_u64().is_some_and(|width| width <= PHONE_PIXELS));
         self.devtools("Emulation.clearDeviceMetricsOverride", &json!({}));
 
-        until("all that a screen reader meets has a name", || self.nameless(), Vec::is_empty);
+        wait_for("all that a screen reader meets has a name", || self.nameless(), Vec::is_empty);
 
         for (media, scheme, is_ink_dark) in [("screen", "dark", false), ("print", "dark", true), ("", "light", true)] {
             let features = json!([{ "name": "prefers-color-scheme", "value": scheme }]);
             self.devtools("Emulation.setEmulatedMedia", &json!({ "media": media, "features": features }));
             let readable = json!({ "faint": [], "isInkDark": is_ink_dark });
-            until(&format!("texts can be read: {media} {scheme}"), || self.run(CONTRAST), |seen| *seen == readable);
+            wait_for(&format!("texts can be read: {media} {scheme}"), || self.run(CONTRAST), |seen| *seen == readable);
         }
     }
 

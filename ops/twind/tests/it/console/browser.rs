@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use rustix::process::geteuid;
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_visible_skip::skipped;
 use ureq::Agent;
-
-use crate::cluster::three::until;
 
 /// WebDriver's name for the member that holds an element's id.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
@@ -91,7 +90,7 @@ impl Browser {
 
     /// Waits until the page shows this.
     pub fn shows(&self, text: &str) {
-        until(&format!("the page shows {text:?}"), || self.text(), |shown| shown.contains(text));
+        wait_for(&format!("the page shows {text:?}"), || self.text(), |shown| shown.contains(text));
     }
 
     /// Types into an element. An error: there is none, or it is hidden or disabled.
@@ -103,7 +102,7 @@ impl Browser {
 
     /// Types into an element, once there is one that takes it.
     pub fn keys(&self, element: (&str, &str), keys: &str) {
-        until(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
+        wait_for(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
     }
 
     /// Follows a link by its text.
@@ -126,7 +125,7 @@ impl Browser {
             }
             page
         };
-        until(&format!("{text:?} shows {shown:?}"), look, |page| page.contains(shown));
+        wait_for(&format!("{text:?} shows {shown:?}"), look, |page| page.contains(shown));
     }
 
     /// Types into the field with this id.

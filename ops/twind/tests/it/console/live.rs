@@ -1,9 +1,9 @@
 //! The screens of a store and of a device follow one stream of events.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::browser::Browser;
-use crate::cluster::three::until;
 use crate::process::Twind;
 
 /// A script that keeps the page from asking after a while by itself, and notes each stream that it opens.
@@ -20,7 +20,7 @@ const WATCH_STREAMS: &str = "
 fn follows(browser: &Browser, addresses: &[&str]) -> Value {
     let script = "const open = streams.filter(stream => !stream.signal.aborted);
         return [open.map(stream => stream.address), open.map(stream => 'Last-Event-ID' in stream.headers)]";
-    until("these streams are open", || browser.run(script), |open| open[0] == json!(addresses))[1].take()
+    wait_for("these streams are open", || browser.run(script), |open| open[0] == json!(addresses))[1].take()
 }
 
 fn hide(browser: &Browser, is_hidden: bool) {
@@ -54,13 +54,13 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     // A stream that was closed for long begins anew, and a busy machine may take that long.
     let show_again = || {
         let is_live = || browser.run("return import('/console/live.js').then(live => live.isLive())");
-        until("the stream has begun", is_live, |is_live| *is_live == true);
+        wait_for("the stream has begun", is_live, |is_live| *is_live == true);
         hide(browser, true);
         follows(browser, &[]);
         hide(browser, false);
         follows(browser, &[device])
     };
-    until("the stream is resumed", show_again, |resumed| *resumed == json!([true]));
+    wait_for("the stream is resumed", show_again, |resumed| *resumed == json!([true]));
     browser.press("Sign out");
     follows(browser, &[]);
 }

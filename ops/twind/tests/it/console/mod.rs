@@ -10,9 +10,10 @@ use std::process::Command;
 use serde_json::json;
 
 use self::browser::Browser;
-use crate::cluster::three::{Three, answer, until};
+use crate::cluster::three::{Three, answer};
 use crate::process::Twind;
 use crate::simulator::built;
+use twin_testkit::blocking::wait_for;
 
 /// Text that would do something if it were taken for markup.
 const MARKUP: &str = "<img src=x onerror=window.hit=1>";
@@ -65,9 +66,9 @@ fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) -> String {
         let link = link_of(node, token);
         browser.open("about:blank");
         browser.open(&link);
-        (link, until("the page is there", || browser.text(), |text| text.contains("Sign ")))
+        (link, wait_for("the page is there", || browser.text(), |text| text.contains("Sign ")))
     };
-    until("a link signs in", sign_in, |(_, text)| text.contains("Sign out")).0
+    wait_for("a link signs in", sign_in, |(_, text)| text.contains("Sign out")).0
 }
 
 #[test]
@@ -146,9 +147,9 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
     // 400: it was added, and the answer was lost.
     let added = || ask("POST", "cells", json!({ "name": "berlin" }));
-    until("a cell is added", added, |status| matches!(status, 201 | 400));
+    wait_for("a cell is added", added, |status| matches!(status, 201 | 400));
     let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));
-    until("a store is in it", placed, |status| matches!(status, 200 | 201));
+    wait_for("a store is in it", placed, |status| matches!(status, 200 | 201));
 
     browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
     browser.sign_in(&three.token);
@@ -158,11 +159,11 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     browser.shows("The audit log has none");
     let ways =
         || browser.run("return document.querySelector('[aria-label^=Round]')?.innerText.match(/\\d ms/g)?.length");
-    until("each node has a way to each other one", ways, |ways| *ways == 6);
+    wait_for("each node has a way to each other one", ways, |ways| *ways == 6);
     browser.is_accessible();
     three.members[2].kill();
     browser.shows("is away. Do not restart");
-    until("the ways to the lost node are gone", ways, |ways| *ways == 2);
+    wait_for("the ways to the lost node are gone", ways, |ways| *ways == 2);
 }
 
 #[test]
@@ -243,7 +244,7 @@ fn a_change_of_many_devices_is_begun_watched_and_reverted() {
     assert_eq!(level(), 1, "so far nothing was changed");
     browser.press("Begin");
     browser.shows("0.0 % of 1 device has it; 1 store not done");
-    until("the lamp has its new level", level, |level| *level == 7);
+    wait_for("the lamp has its new level", level, |level| *level == 7);
     browser.shows("No answer yet");
     let picture = browser.run("return document.querySelector('.timeline svg').ariaLabel");
     assert!(picture.as_str().unwrap().starts_with("Have it: from 0.0 %"), "{picture}");
@@ -251,5 +252,5 @@ fn a_change_of_many_devices_is_begun_watched_and_reverted() {
     browser.press("Revert");
     browser.press("Revert it");
     browser.shows("sets back brighter");
-    until("the lamp has its level back", level, |level| *level == 1);
+    wait_for("the lamp has its level back", level, |level| *level == 1);
 }

@@ -1,10 +1,10 @@
 //! Changes that begin with a price list in the console.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::browser::Browser;
 use super::sign_in_by_link;
-use crate::cluster::three::until;
 use crate::process::Twind;
 
 /// Reads a price list as the page does: returns its rows, or the error message.
@@ -61,7 +61,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     browser.shows("Line 4: ");
     assert_eq!(desired("milk", "price"), 1, "so far nothing was changed");
     browser.press("Begin without these lines");
-    until("the price is set", || desired("milk", "price"), |price| *price == 2.79);
+    wait_for("the price is set", || desired("milk", "price"), |price| *price == 2.79);
     assert_eq!((desired("milk", "unit"), desired("bread", "price")), (json!("Stück"), json!(1)));
     browser.press("Pause");
     browser.press("Resume");

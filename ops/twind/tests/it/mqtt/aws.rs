@@ -5,13 +5,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
 use super::client::Client;
 use super::sdk::Device;
 use super::{Node, unused_host};
 use crate::by_hand::{credentials, quic_addr};
-use crate::cluster::three::until;
 
 /// A node with a thing `lamp-8`, and its certificate.
 pub fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {
@@ -381,7 +381,7 @@ fn what_clients_listen_to_has_a_bound_in_memory() {
     };
     assert!(clients.len() > 20, "there is room for a thousand of them");
     drop((clients.pop(), refused));
-    until("there is room again", || listens(99).0, |granted| *granted >= 50);
+    wait_for("there is room again", || listens(99).0, |granted| *granted >= 50);
 }
 
 #[test]

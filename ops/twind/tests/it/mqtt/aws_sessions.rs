@@ -4,6 +4,7 @@ use std::process::{Command, Stdio};
 
 use mqtt_proto::v5::{Connect, Disconnect, DisconnectReasonCode};
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_visible_skip::skipped;
 
 use super::Node;
@@ -11,7 +12,6 @@ use super::aws::{connected, node, topic};
 use super::certificate::Certificate;
 use super::client::{Client, Packet5};
 use super::standby::two;
-use crate::cluster::three::until;
 
 /// Signs in as `app`; whether there was a session.
 fn comes(node: &Node, certificate: &Certificate, clean: bool) -> (bool, Client) {
@@ -117,10 +117,10 @@ fn another_node_goes_on_with_a_clients_session() {
     first.let_touch("lamp-8", &certificate, false);
     let (_, mut client) = comes(&second, &certificate, false);
     client.subscribe(&topic("lamp-8", "update/delta"));
-    until("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
+    wait_for("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
     assert_eq!(client.read(), None, "the node that served it serves no longer");
     let again = || Client::connect_as(&first, &certificate).try_sign_in("app", "", "", false);
-    assert_eq!(until("it is served", again, |answer| matches!(answer, Some([_, 0]))), Some([1, 0]));
+    assert_eq!(wait_for("it is served", again, |answer| matches!(answer, Some([_, 0]))), Some([1, 0]));
     let (is_resumed, mut client) = comes(&second, &certificate, false);
     assert!(is_resumed);
     second.desire("lamp-8", json!({ "price": 3 }));

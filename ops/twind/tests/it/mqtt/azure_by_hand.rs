@@ -8,11 +8,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::{Map, Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::certificate::Certificate;
 use super::client::Client;
-use crate::cluster::three::until;
 
 const DESIRED: &str = "$iothub/twin/PATCH/properties/desired/#";
 const CALLS: &str = "$iothub/methods/POST/#";
@@ -100,7 +100,7 @@ fn patch(client: &mut Client) -> Value {
 }
 
 fn is_delivered(node: &Node, at: &str) {
-    until("it is delivered", || node.twin("lamp-7"), |twin| twin["convergence"][at]["state"] == "delivered");
+    wait_for("it is delivered", || node.twin("lamp-7"), |twin| twin["convergence"][at]["state"] == "delivered");
 }
 
 /// Waits until the property is delivered with QoS 0, while the device pings.
@@ -110,7 +110,7 @@ fn is_delivered_to(device: &mut Client, node: &Node, at: &str) {
         assert_eq!(device.read().unwrap().0, 0xD0);
         node.twin("lamp-7")
     };
-    until("it is delivered", look, |twin| twin["convergence"][at]["state"] == "delivered");
+    wait_for("it is delivered", look, |twin| twin["convergence"][at]["state"] == "delivered");
 }
 
 #[test]

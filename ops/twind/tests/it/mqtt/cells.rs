@@ -3,6 +3,7 @@
 use std::panic::AssertUnwindSafe;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::azure_by_hand::token;
 use super::certificate::Certificate;
@@ -10,12 +11,12 @@ use super::client::Client;
 use super::hub_by_hand::Office;
 use super::standby::join;
 use super::{Node, unused_host};
-use crate::cluster::three::{free_udp, until};
+use crate::cluster::three::free_udp;
 
 /// Asks until the answer has one of these statuses: the lead may move at any time, and a node be about to hear of what was made.
 fn done(node: &Node, method: &str, path: &str, body: &Value, statuses: &[u16]) -> Value {
     let ask = || node.twind.request(method, path, Some(body.clone()));
-    until(path, ask, |(status, _)| statuses.contains(status)).1
+    wait_for(path, ask, |(status, _)| statuses.contains(status)).1
 }
 
 /// Three nodes with a cell `berlin` beside the first, and its store.
@@ -32,7 +33,7 @@ fn three(dir: &tempfile::TempDir) -> [Node; 3] {
         let (_, listed) = first.twind.request("GET", "nodes", None);
         listed["nodes"].as_array().map_or(0, |nodes| nodes.iter().filter(|node| node["voter"] == true).count())
     };
-    until("three nodes vote", votes, |votes| *votes == 3);
+    wait_for("three nodes vote", votes, |votes| *votes == 3);
     // 400: it was added, and the answer was lost.
     done(&first, "POST", "cells", &json!({"name": "berlin", "near": "n2"}), &[201, 400]);
     done(&third, "PUT", "sites/store", &json!({"place": {"cell": "berlin"}}), &[200, 201]);
@@ -48,14 +49,14 @@ fn comes(connect: impl Fn() -> Client, (id, user, password): (&str, &str, &str))
         client = Some(coming);
         code
     };
-    until("the device is let in", sign_in, |code| *code == 0);
+    wait_for("the device is let in", sign_in, |code| *code == 0);
     client.unwrap()
 }
 
 /// Has a dialogue with a node, and again where it breaks off: the lead may move in its midst, and devices then come again.
 fn dialogue(what: &str, speak: impl Fn()) {
     let spoken = || std::panic::catch_unwind(AssertUnwindSafe(&speak)).is_ok();
-    until(what, spoken, |is_whole| *is_whole);
+    wait_for(what, spoken, |is_whole| *is_whole);
 }
 
 #[test]
@@ -74,7 +75,7 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
 
     let reported = |node: &Node, twin: &str| {
         let read = || node.twind.request("GET", &format!("twins/{twin}/reported/at"), None);
-        until(twin, read, |(status, _)| *status == 200).1
+        wait_for(twin, read, |(status, _)| *status == 200).1
     };
     for (at, node) in nodes.iter().enumerate() {
         dialogue("a plain device", || {
@@ -118,11 +119,11 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let office = Office::of_site(&nodes[0], "store");
     let ask = |request: &str, body: &Value| {
         let ask = || office.ask(request, "", &body.to_string());
-        until(request, ask, |(status, _)| *status == 200).1
+        wait_for(request, ask, |(status, _)| *status == 200).1
     };
     // 409: it was made, and the answer was lost.
     let make = || office.ask("PUT /devices/hub-new", "", &json!({"deviceId": "hub-new"}).to_string());
-    let (status, made) = until("a device is made", make, |(status, _)| matches!(status, 200 | 409));
+    let (status, made) = wait_for("a device is made", make, |(status, _)| matches!(status, 200 | 409));
     let made = if status == 200 { made } else { ask("GET /devices/hub-new", &Value::Null) };
     assert_eq!(made["deviceId"], "hub-new", "{made}");
     assert_eq!(done(&nodes[1], "GET", "twins/hub-new", &Value::Null, &[200])["site"], "store");
@@ -140,8 +141,8 @@ fn devices_of_a_further_cell_are_served_in_every_dialect_at_any_node() {
     let sha256 = done(&nodes[2], "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
     // 404: it was revoked, and the answer was lost.
-    until("revoked", || nodes[2].twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
-    until(
+    wait_for("revoked", || nodes[2].twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
+    wait_for(
         "the node hears of it",
         || Client::connect_as(&nodes[0], &certificate).try_sign_in("any", "", "", true),
         |answer| matches!(answer, Some([_, 5])),
@@ -163,13 +164,19 @@ fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
     done(node, "POST", "sites/store/mqtt-devices", &json!({"id": "stolen", "certificate": replacing.pem}), &[200]);
     let thing = json!({"id": "thing", "certificate": certificate.pem});
     let sha256 = done(node, "POST", "sites/store/aws-things", &thing, &[200])["certificateSha256"].clone();
-    let answer_to = |sign_in: &dyn Fn() -> u8| until("the node knows", sign_in, |code| matches!(code, 0 | 5));
+    let answer_to = |sign_in: &dyn Fn() -> u8| wait_for("the node knows", sign_in, |code| matches!(code, 0 | 5));
 
     for cell in ["first", "berlin"] {
-        until("deleted", || node.twind.request("DELETE", "twins/stolen", None).0, |status| matches!(status, 204 | 404));
+        wait_for(
+            "deleted",
+            || node.twind.request("DELETE", "twins/stolen", None).0,
+            |status| matches!(status, 204 | 404),
+        );
         // A move that meets a long election is cancelled, and asked for again.
         let moved = || node.twind.request("PUT", "sites/store", Some(json!({"place": {"cell": cell}}))).1;
-        until("the store has moved", moved, |site| site["place"]["cell"] == cell && site["place"]["moving"].is_null());
+        wait_for("the store has moved", moved, |site| {
+            site["place"]["cell"] == cell && site["place"]["moving"].is_null()
+        });
         dialogue("a plain device", || {
             let mut lamp = comes(|| Client::connect(node), ("lamp", "lamp", &key));
             lamp.publish("twins/lamp/reported", &json!({ "in": cell }).to_string());
@@ -190,7 +197,7 @@ fn a_store_moves_with_its_devices_and_keeps_out_whom_it_kept_out() {
 
     let path = format!("sites/store/aws-certificates/{}", sha256.as_str().unwrap());
     // 404: it was revoked, and the answer was lost.
-    until("revoked", || node.twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
+    wait_for("revoked", || node.twind.request("DELETE", &path, None).0, |status| matches!(status, 204 | 404));
     dialogue("the node hears of it", || {
         assert_eq!(answer_to(&|| Client::connect_as(node, &certificate).sign_in_as("any", "", "", true)[1]), 5);
     });

@@ -1,13 +1,14 @@
 //! Devices that come to a node which the others cannot reach.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 use twin_wires::{PartitionKind, TestNetwork};
 
 use super::Node;
 use super::certificate::Certificate;
 use super::client::Client;
 use super::standby::join;
-use crate::cluster::three::{answer, free_udp, until};
+use crate::cluster::three::{answer, free_udp};
 
 #[test]
 fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
@@ -21,7 +22,7 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
     let (second, third) = (joins(1), joins(2));
     let nodes = || first.twind.request("GET", "nodes", None).1;
     let are_three = |nodes: &Value| nodes["lossesSurvived"] == 1 && nodes["active"].is_string();
-    let nodes = until("all three vote and answer", nodes, are_three);
+    let nodes = wait_for("all three vote and answer", nodes, are_three);
     let at = (0..3).find(|at| nodes["active"] == format!("n{}", at + 1)).unwrap();
     let active = [&first, &second, &third][at];
 
@@ -34,7 +35,7 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
         [device.try_sign_in("any", "lamp-7", "wrong", true), client.try_sign_in("app", "", "", true)]
     };
     let refused: [Option<[u8; 2]>; 2] = [Some([0, 5]); 2];
-    until("they are refused", || sign_in(connect()), |answers| *answers == refused);
+    wait_for("they are refused", || sign_in(connect()), |answers| *answers == refused);
 
     let connected = connect();
     wires.cut(peers[at], PartitionKind::BothWays);
@@ -43,5 +44,5 @@ fn a_node_that_is_cut_off_refuses_no_device_by_what_it_last_knew() {
     let come_again = |answer: &Option<[u8; 2]>| answer.is_none_or(|answer| answer == [0, 3]);
     assert!(answers.iter().all(come_again), "{answers:?}");
     wires.heal();
-    until("they are refused again", || sign_in(connect()), |answers| *answers == refused);
+    wait_for("they are refused again", || sign_in(connect()), |answers| *answers == refused);
 }

@@ -7,12 +7,13 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
 use super::client::{Client, tls, trusting};
 use super::sdk::{Device, node_js_with, python_with};
 use super::{Node, unused_host};
-use crate::cluster::three::{answer, free_udp, until};
+use crate::cluster::three::{answer, free_udp};
 use crate::process::twind;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/mqtt/azure_hub.py");
@@ -41,7 +42,7 @@ pub fn policy(node: &Node, name: &str, more: Value) -> String {
         }
         made
     };
-    let (status, made) = until("an active node answers", make, |(status, _)| !matches!(status, 503 | 504));
+    let (status, made) = wait_for("an active node answers", make, |(status, _)| !matches!(status, 503 | 504));
     assert_eq!(status, 201, "{made}");
     made["token"].as_str().unwrap().to_owned()
 }
@@ -219,13 +220,13 @@ fn a_call_that_the_device_has_takes_no_place_from_others_that_wait() {
     let Some(mut office) = BackOffice::start(&node, "office", &key) else { return };
     let waiting = || node.twind.metric("twinmesh_changes_waiting");
     let calling = std::thread::spawn(move || office.do_(json!(["call", "lamp-7", "m", { "x": 1 }, 300, 300])));
-    until("the call waits for the device", waiting, |waiting| *waiting == 1);
+    wait_for("the call waits for the device", waiting, |waiting| *waiting == 1);
     let mut lamp = Client::connect_as(&node, &certificate);
     assert_eq!(lamp.sign_in_as("lamp-7", "hub/lamp-7/?api-version=2021-04-12", "", true), [0, 0]);
     lamp.subscribe("$iothub/methods/POST/#");
     let (topic, payload, _) = lamp.hear();
     assert_eq!(payload, json!({ "x": 1 }));
-    until("it waits for the answer alone", waiting, |waiting| *waiting == 0);
+    wait_for("it waits for the answer alone", waiting, |waiting| *waiting == 0);
     assert!(!calling.is_finished());
     lamp.publish(&format!("$iothub/methods/res/200/?$rid={}", topic.split_once("/?$rid=").unwrap().1), "1");
     assert_eq!(calling.join().unwrap()["status"], 200);

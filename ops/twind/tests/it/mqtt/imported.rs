@@ -1,12 +1,12 @@
 //! Fleets that come with what their hub exported.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::certificate::Certificate;
 use super::client::Client;
 use super::sdk::Device;
-use crate::cluster::three::until;
 
 const FIRST: &str = "Zmlyc3Qga2V5IG9mIGEgaHVi";
 const SECOND: &str = "c2Vjb25kIGtleSBvZiBhIGh1Yg==";
@@ -69,7 +69,7 @@ fn devices_sign_in_with_what_they_had_at_their_hub_and_those_that_cannot_are_nam
     assert_eq!((status, &device["key"], &device["status"]), (200, &json!(FIRST), &json!("enabled")));
     assert_eq!(sign_in(&node, "valve-3", FIRST), 0);
     let audit = || node.twind.request("GET", "audit", None).1.to_string();
-    until("it is told", audit, |audit| audit.contains("credentials of 3 devices"));
+    wait_for("it is told", audit, |audit| audit.contains("credentials of 3 devices"));
     if let Some(mut device) = Device::start(&node, "valve-1", FIRST) {
         device.do_(json!(["patch", { "fw": "1.0.4" }]));
         assert_eq!(node.reported("valve-1")["fw"], "1.0.4");

@@ -3,15 +3,15 @@
 use std::cell::RefCell;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::hub::{BackOffice, node, policy};
 use super::sdk::Device;
-use crate::cluster::three::until;
 
 fn completed(office: &mut BackOffice, job: &str, statistics: (&str, Value)) {
     let office = RefCell::new(office);
     let look = || office.borrow_mut().do_(json!(["get_job", job]));
-    until("the job completes", look, |job| job["status"] == "completed" && job[statistics.0] == statistics.1);
+    wait_for("the job completes", look, |job| job["status"] == "completed" && job[statistics.0] == statistics.1);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn the_sdk_for_node_schedules_a_method_and_reads_what_each_device_answered() {
     device.do_(json!(["patch", { "t": 1 }]));
     // The device subscribes behind its answer.
     let call = || node.twind.request("POST", "twins/lamp/methods/reboot", Some(json!({})));
-    until("it answers", call, |(status, _)| *status == 200);
+    wait_for("it answers", call, |(status, _)| *status == 200);
     let counts =
         json!({ "deviceCount": 2, "succeededCount": 1, "failedCount": 1, "runningCount": 0, "pendingCount": 0 });
     for job in ["first", "second"] {

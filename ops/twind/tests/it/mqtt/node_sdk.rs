@@ -1,11 +1,11 @@
 //! Azure's SDKs for Node: a device's subscribes with QoS 0 and asks for its twin before it listens, unlike that for Python.
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::hub::{BackOffice, node, policy};
 use super::sdk::Device;
-use crate::cluster::three::until;
 
 #[test]
 fn a_device_of_the_sdk_for_node_reports_hears_and_answers_also_after_the_node_was_killed() {
@@ -27,7 +27,7 @@ fn a_device_of_the_sdk_for_node_reports_hears_and_answers_also_after_the_node_wa
     // It subscribes behind the answer, and comes again by itself.
     let call = |node: &Node| {
         let call = || node.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({ "payload": { "x": 1 } })));
-        until("it answers", call, |(status, _)| *status != 409)
+        wait_for("it answers", call, |(status, _)| *status != 409)
     };
     let (status, answer) = call(&node);
     assert_eq!((status, &answer["payload"]), (200, &json!({ "did": "reboot", "with": { "x": 1 } })), "{answer}");

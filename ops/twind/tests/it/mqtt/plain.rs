@@ -1,10 +1,10 @@
 //! Any MQTT client, on our own topics.
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::client::Client;
-use crate::cluster::three::until;
 use crate::full_disk::Disk;
 
 #[test]
@@ -74,7 +74,7 @@ fn the_audit_log_has_what_a_device_may_not_do() {
         let node = Node::start(dir.path());
         let key = node.register("lamp-7");
         Client::signed_in(&node, "lamp-7", &key, true).send(first, &body);
-        until(told, || node.security(), |audit| audit.contains(told));
+        wait_for(told, || node.security(), |audit| audit.contains(told));
     }
 }
 
@@ -118,7 +118,7 @@ fn two_devices_of_one_name_are_told_of_also_where_they_share_an_address() {
     let second = Client::signed_in(&node, "lamp-7", &key, true);
     assert!(!node.security().contains("credential-conflict"), "one that lost its network comes again so");
     let third = Client::signed_in(&node, "lamp-7", &key, true);
-    until("it is told", || node.security(), |audit| audit.contains("credential-conflict"));
+    wait_for("it is told", || node.security(), |audit| audit.contains("credential-conflict"));
     drop((first, second, third));
 }
 
@@ -145,7 +145,7 @@ fn a_will_is_published_where_the_connection_is_lost_and_not_after_a_disconnect()
     assert_eq!(gone["payload"], json!({ "from": "hall" }));
     assert_eq!(node.reported("lamp-7")["online"], true, "it took its leave");
     assert_eq!(sign_in(reported, offline).0, [0, 0]);
-    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+    wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
 /// A device that has reported that it is online, and whose will is that it is not.
@@ -165,7 +165,7 @@ fn the_will_of_a_device_that_is_locked_out_is_published() {
     let _stays = online(&node, "lamp-7");
     let disabled = json!({ "id": "lamp-7", "status": "disabled" });
     assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(disabled)).0, 200);
-    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+    wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
 #[test]
@@ -174,12 +174,12 @@ fn a_will_that_a_full_disk_refuses_is_published_once_there_is_room() {
     let node = Node::start(&disk.data_dir());
     let lost = online(&node, "lamp-7");
     disk.leave(1 << 20);
-    until("writes are refused", || node.twind.request("PUT", "twins/t", Some(json!({}))).0, |status| *status == 429);
+    wait_for("writes are refused", || node.twind.request("PUT", "twins/t", Some(json!({}))).0, |status| *status == 429);
     drop(lost);
-    until("its session has given up", || node.twind.metric("twinmesh_mqtt_devices"), |devices| *devices == 0);
+    wait_for("its session has given up", || node.twind.metric("twinmesh_mqtt_devices"), |devices| *devices == 0);
     assert_eq!(node.reported("lamp-7")["online"], true);
     disk.make_room();
-    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+    wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }
 
 #[test]

@@ -5,11 +5,12 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
 use super::client::Client;
 use super::{Node, unused_host};
-use crate::cluster::three::{answer, free_udp, until};
+use crate::cluster::three::{answer, free_udp};
 
 /// The founder of a cluster, which has the only vote, and a node with a copy.
 pub fn two(dir: &tempfile::TempDir) -> (Node, Node) {
@@ -45,7 +46,7 @@ fn comes_again(node: &Node, key: &str) -> Client {
         client.replace(Client::connect(node));
         client.borrow_mut().try_sign_in("any", "lamp-7", key, true)
     };
-    until("the device is served", sign_in, |answer| matches!(answer, Some([_, 0])));
+    wait_for("the device is served", sign_in, |answer| matches!(answer, Some([_, 0])));
     client.into_inner()
 }
 
@@ -85,7 +86,7 @@ fn a_standby_serves_devices_through_the_active_node() {
     };
     let has_both =
         |audit: &Value| told(audit, "credential-refused", other) && told(audit, "credential-conflict", third);
-    until("both are in the audit log", audit, has_both);
+    wait_for("both are in the audit log", audit, has_both);
 }
 
 #[test]
@@ -94,7 +95,7 @@ fn devices_come_again_when_another_node_is_active_and_wait_while_none_is() {
     let (first, second) = two(&dir);
     let key = first.register("lamp-7");
     let mut through = Client::signed_in(&second, "lamp-7", &key, true);
-    until("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
+    wait_for("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);
     assert_eq!(through.read(), None, "the node that served it serves no longer");
     comes_again(&second, &key).publish("twins/lamp-7/reported", r#"{"at":2}"#);
     let mut through = comes_again(&first, &key);

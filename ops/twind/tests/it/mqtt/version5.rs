@@ -6,10 +6,10 @@ use mqtt_proto::v5::{
 };
 use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName};
 use serde_json::{Value, json};
+use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::client::{Client, Packet5};
-use crate::cluster::three::until;
 
 fn connect(key: &str) -> Connect {
     let mut connect = Connect::new("".into(), 60);
@@ -148,5 +148,5 @@ fn a_client_of_mqtt_5_may_ask_for_its_will_as_it_leaves() {
     leaving.last_will = Some(LastWill::new(QoS::Level1, topic, r#"{"online":false}"#.into()));
     let (mut client, _) = sign_in(&node, leaving);
     client.send5(Disconnect::new(DisconnectReasonCode::DisconnectWithWillMessage));
-    until("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
+    wait_for("its will is done", || node.reported("lamp-7"), |reported| reported["online"] == false);
 }

@@ -4,6 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 
 use serde_json::json;
+use twin_testkit::blocking::wait_for;
 
 use super::certificate::Certificate;
 use super::client::{tls, trusting};
@@ -11,7 +12,7 @@ use super::hub::node;
 use super::sdk::Device;
 use super::standby::join_as;
 use super::{Node, unused_host};
-use crate::cluster::three::{free_udp, until};
+use crate::cluster::three::free_udp;
 
 /// The device reads its twin, reports, hears changes, answers a call and sends a message by its WebSocket to `at`; `active` has the lead.
 fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) {
@@ -25,7 +26,7 @@ fn does_all(active: &Node, mut device: Device, takes_calls: &serde_json::Value) 
     while device.hears("desired")["price"] != 4 {}
     device.do_(takes_calls.clone());
     let call = || active.twind.request("POST", "twins/lamp-7/methods/reboot", Some(json!({ "payload": { "x": 1 } })));
-    let (status, answer) = until("it takes calls", call, |(status, _)| *status != 409);
+    let (status, answer) = wait_for("it takes calls", call, |(status, _)| *status != 409);
     assert_eq!((status, &answer["payload"]), (200, &json!({ "did": "reboot", "with": { "x": 1 } })), "{answer}");
     let mut events = active.events();
     device.do_(json!(["send", "{\"t\":1}", {}]));

@@ -4,10 +4,11 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
+use twin_testkit::blocking::wait_for;
 
 use super::store::{lan, report};
 use crate::cluster::reporting::addresses;
-use crate::cluster::three::{Three, answer, until};
+use crate::cluster::three::{Three, answer};
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,7 +23,7 @@ async fn the_active_node_and_the_holder_of_the_uplink_may_die_at_the_same_moment
     let running = simulator.start("1", &["--lan", "127.0.0.9:0", "pump.csv"]);
     let site = |three: &Three| answer(three.any(), "GET", "sites/store", None).1;
     let held_by = |site: &Value, name: &str| site["uplink"]["holder"] == name;
-    until("it holds the uplink", || site(&three), |site| held_by(site, holder.name.as_str()));
+    wait_for("it holds the uplink", || site(&three), |site| held_by(site, holder.name.as_str()));
     let open = |number: usize| {
         let name = format!("g{number}");
         let credentials = three.admit_gateway(&name);
@@ -35,7 +36,7 @@ async fn the_active_node_and_the_holder_of_the_uplink_may_die_at_the_same_moment
     };
     let others: Vec<_> = (1..=3).map(open).collect();
     let connections = |site: &Value| site["uplink"]["connections"].as_u64();
-    until(
+    wait_for(
         "it carries the others",
         || site(&three),
         |site| {
@@ -57,7 +58,7 @@ async fn the_active_node_and_the_holder_of_the_uplink_may_die_at_the_same_moment
     three.members[active].kill();
     drop(running);
     all_report(2).await;
-    until(
+    wait_for(
         "another one carries the rest",
         || site(&three),
         |site| !held_by(site, holder.name.as_str()) && connections(site) == Some(1),

@@ -21,11 +21,11 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use twin_gateway::{Gateway, Lan, Options};
+use twin_testkit::ports::free_port;
 use twin_transports::limits::PASSENGERS_MAX;
 
 pub use self::store::{PATIENCE, Store, device, lan};
 use crate::by_hand::{credentials, quic_addr};
-use crate::ports::free_port;
 use crate::process::Twind;
 use crate::simulator::{self, Simulator};
 

@@ -12,6 +12,7 @@ use twin_core::clock::{Clock, SystemClock};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_gateway::{Gateway, Lan, Options};
+use twin_testkit::wait_for;
 
 use crate::by_hand::{credentials, quic_addr};
 use crate::process::Twind;
@@ -115,16 +116,8 @@ impl Store {
         self.node.request("GET", "sites/s", None).1
     }
 
-    pub async fn until(&self, what: &str, mut holds: impl FnMut(&Value) -> bool) -> Value {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
-        loop {
-            let site = self.site();
-            if holds(&site) {
-                return site;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "not in time: {what}; {site:#}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+    pub async fn until(&self, what: &str, holds: impl FnMut(&Value) -> bool) -> Value {
+        wait_for(what, async || self.site(), holds).await
     }
 
     /// Waits until one of so many connected gateways carries all others. Gives its number.

@@ -26,6 +26,7 @@ use self::http::{Client, read_chunk, read_head, read_response};
 use super::nodes::{ActiveNode, ByteStream, NodeRouting};
 use crate::rest::ForwardedStreams;
 use crate::{Node, NodeOptions};
+use twin_testkit::blocking::until;
 
 /// Bytes that the link buffers in each direction.
 const LINK_BYTES: usize = 16 * 1024;
@@ -197,16 +198,6 @@ impl Two {
 
 fn address(node: &Node) -> SocketAddr {
     node.http_url().strip_prefix("http://").unwrap().parse().unwrap()
-}
-
-/// Waits until something holds.
-#[track_caller]
-fn until(what: &str, holds: impl Fn() -> bool) {
-    let begun = std::time::Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < DEADLINE, "{what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,21 @@
+//! Every bound of the test kit, with its reason.
+
+use std::time::Duration;
+
+/// Timeout of every wait. It only turns a hang into a failure with a message: no passing test comes near it.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// Shortest pause between two probes.
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// Longest pause in an async wait, whose probe usually reads memory.
+pub(crate) const ASYNC_PAUSE_MAX: Duration = Duration::from_millis(10);
+/// Longest pause in a blocking wait, whose probe is usually a request that costs an unoptimised node milliseconds.
+pub(crate) const BLOCKING_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Between those bounds, a pause is the time waited so far divided by this.
+pub(crate) const PAUSE_DIVISOR: u32 = 4;
+
+/// The lowest port that is reserved.
+pub(crate) const PORT_FIRST: u16 = 10_000;
+/// Ports that a process reserves at a time, at the cost of one open socket.
+pub(crate) const BLOCK_PORTS: u16 = 100;
+/// Number of blocks. They end below 32,768, where Linux's ephemeral ports begin.
+pub(crate) const BLOCKS: u16 = 220;
