@@ -1,38 +1,40 @@
 //! The cluster: what turns storage and transport into a twin service.
 //!
-//! One Raft group runs on all nodes. It holds the directory (nodes, sites, tokens) and the first cell (the twins). Its committer alone
-//! proposes to it, under the chain rule. The leader is the active node: it hosts the grains and serves gateways; the others stand by.
-//! [`Cluster`] is the handle to all of it, for REST and for gateway sessions.
+//! Each cell is a Raft group (`twin_consensus`) whose leader hosts the grains of its twins and serves their gateways. The first cell runs on
+//! all nodes, and also holds the registry. Three handles say what a caller may touch:
 //!
-//! The group itself is `twin_consensus`. Each folder has one job, and uses only those above it:
+//! - [`NodeHandle`]: this node, with its storage, its links to other nodes and its replicas;
+//! - [`CellHandle`]: this node's replica of one cell, with its twins, [`Sites`], [`GatewayBackend`] and [`MqttDevices`];
+//! - [`RegistryHandle`]: nodes, cells, tokens, and the cell of each site.
 //!
-//! - `changes`: rows and rules of changes of many twins;
-//! - `nearness`: the rule by which sites go to their nearest cell;
-//! - `directory`: nodes, sites and tokens;
-//! - `events`: who hears of what is committed;
-//! - `grains`: active twins;
-//! - `cell`: the group that stores twins, on this node;
-//! - `gateways`: credentials, sessions, method calls;
-//! - `routing`: which node is active;
-//! - [`membership`]: how nodes come and go;
-//! - `service`: what REST and sessions call.
+//! Capabilities in other crates, such as changes and queries, use the interface in [`feature`].
+//!
+//! ARCHITECTURE.md has the map of this crate's folders.
 
+mod auto_placement;
 mod cell;
-mod changes;
+mod cell_recovery;
 mod directory;
 mod events;
+pub mod feature;
 mod gateways;
 mod grains;
 pub mod limits;
 pub mod membership;
+mod moves;
+mod mqtt_devices;
 mod nearness;
+mod node;
 pub mod one_cell;
 pub mod recovery;
 mod refusals;
+mod registry;
+mod replica;
 mod routing;
-mod rows;
+pub mod rows;
 pub mod secrets;
-mod service;
+mod sessions;
+mod sites;
 mod stats;
 pub mod stored_cells;
 mod stored_copy;
@@ -43,15 +45,12 @@ use twin_core::numbers::CellId;
 
 pub use twin_consensus::PlantedBug;
 
+pub use auto_placement::{AutoMovePauseGuard, AutoPlacement, CellDistance, PlacementExplanation, PlacementReason};
 pub use cell::WillPage;
-pub use changes::{
-    AzureJobFields, ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, ChangeTwinCounts, PauseReason, RolloutWave,
-    SiteChangeShare, WaveAdvanceRule,
-};
-pub use directory::CellChangeError;
 pub use directory::aws_certificates::ThingAccess;
 pub use directory::aws_sessions::AwsSession;
 pub use directory::moves::PlacedBy;
+pub use directory::{CellChangeError, FIRST_CELL_NAME};
 pub use directory::{
     ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_of_member, tokens,
 };
@@ -60,14 +59,13 @@ pub use gateways::{
     CredentialKind, GatewayStatus, GatewaysSummary, IdempotentCallAnswer, MethodAnswer, RSSI_STEPS_DBM,
 };
 pub use membership::{DiskView, GroupView, NodeView};
-pub use service::nearness::{AutoMovePauseGuard, CellDistance, PlacementExplanation, PlacementReason};
-pub use service::{
-    AddressConflict, CellView, ChangeCounts, ChangeError, ChangeList, ChangeState, ChangeView, Cluster, ClusterOptions,
-    ClusterStats, DeletionHandle, DeviceCells, DeviceJobsPage, DeviceOutcome, DevicesChanged, ExportCursor, ExportPage,
-    ExportQuery, GatewayView, LateTwin, ListFault, ListedTwin, MergedAnswer, MergedRow, MethodCall, MoveBreakpoint,
-    MqttDevice, NewGateway, PartialAnswer, PlacementView, QueryError, QueryPage, QueryRequest, QueryRow, RoundTrip,
-    SiteAlarm, SiteCounts, SitePage, SiteView, StartError, TwinPage, TwinQuery, UnmetUplinkRequirement, UplinkView,
-};
+pub use moves::MoveBreakpoint;
+pub use mqtt_devices::{DeviceCells, MqttDevice, MqttDevices};
+pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
+pub use registry::{CellView, FeatureError, RegistryHandle};
+pub use replica::{CellHandle, ClusterStats, MethodCall, SiteAlarm, SiteCounts, TwinPage, TwinQuery};
+pub use sessions::{GatewayBackend, UnmetUplinkRequirement, UplinkView};
+pub use sites::{DeletionHandle, DevicesChanged, GatewayView, NewGateway, PlacementView, SitePage, SiteView, Sites};
 pub use twin_hash::twin_hash;
 
 /// Types for the traffic between nodes.

@@ -203,13 +203,17 @@ pub const LIST_PAGE_BYTES: usize = 8 * 1024 * 1024;
 pub const LIST_LOADED_TWINS: usize = 32;
 /// Questions that go through all twins at a time. Each takes a core for as long as it lasts, and others wait.
 pub const SCANS_MAX: usize = 2;
+/// Retry time of a caller that got no permit to scan all twins.
+pub const RETRY_SCAN_MS: u64 = 1000;
+/// Pause before a driver that panicked is restarted, or pending jobs are read again: a fault that repeats must not take a core.
+pub const DRIVER_RESTART_PAUSE: Duration = Duration::from_millis(twin_consensus::limits::RETRY_UNAVAILABLE_MS);
+/// Interval at which a feature that waits for another node checks whether that node still leads the cell.
+pub const FEATURE_LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a question waits for its turn.
 pub const QUESTION_WAIT: Duration = Duration::from_secs(10);
 /// Twins whose rows a question reads at a time: some 100 KiB, and as many look-ups in memory under the lock that writers need, which take
 /// tens of microseconds.
 pub const QUESTION_PAGE_TWINS: usize = 256;
-/// A page of an answer ends when its rows have so many bytes: JSON is several times as long.
-pub const ANSWER_PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// A page of sites ends with the site that brings its gateways to so many: some 3 MB as JSON.
 pub const PAGE_GATEWAYS_MAX: usize = 4096;
 /// A device that lacks a desired value for this long is late: radio labels that sleep have it within minutes.
@@ -218,56 +222,6 @@ pub const LATE_AFTER: Duration = Duration::from_secs(15 * 60);
 pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 /// Counting all twins pauses so many times as long as it reads: it takes a tenth of a core at most.
 pub const COUNT_PAUSE_TIMES: u32 = 9;
-/// Changes of many twins that have not ended. Each has a task on the leader, and one look a second.
-pub const CHANGES_OPEN_MAX: usize = 32;
-/// Ended changes that are remembered whatever their age: a row each, and one for each of their sites.
-pub const CHANGES_ENDED_MAX: usize = 100;
-/// How long each twin's state in a change is kept after its end, so that it can be reverted: a mistake of Friday night is found after the weekend.
-pub const CHANGE_WHOLE_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// Ended changes that are remembered while they are younger than that: one every ten minutes. The leader reads all their rows for each new one.
-pub const CHANGES_RECENT_MAX: usize = 1000;
-/// The newest ended changes, of which each twin's state is kept whatever their age: a clock that jumps ahead cannot take them.
-pub const CHANGES_WHOLE_MAX: usize = 16;
-/// Most twins whose state ended changes keep together, the newest change aside: some 100 bytes each, on all nodes.
-pub const CHANGES_WHOLE_TWINS_MAX: u64 = 10_000_000;
-/// Most twins of a change.
-pub const CHANGE_TWINS_MAX: u64 = 10_000_000;
-/// Twins of a change that are looked for at a time: their rows fill some entries.
-pub const CHANGE_GATHERED_TWINS: usize = 4096;
-/// Twins of a change that are under way at a time: as many as a busy disk takes in some rounds.
-pub const CHANGE_TWINS_AT_ONCE_MAX: usize = 256;
-/// Pages of twins that are changed already which one step passes over: a new leader finds its place in a large site within a few steps.
-pub const CHANGE_PAGES_PASSED_MAX: usize = 16;
-/// How long the leader of another cell may take for a task of a change: counting ten million twins takes minutes on a small machine.
-pub const CHANGE_TASK_TIMEOUT: Duration = Duration::from_secs(600);
-/// Bytes of a list's values, as JSON, after which none are added to a task: well below the bound of a message between nodes.
-pub const CHANGE_TASK_BYTES: usize = 1024 * 1024;
-/// How long a part of a list waits for a site that moves: longer than a move that makes no progress takes to be cancelled.
-pub const CHANGE_LIST_PATIENCE: Duration = Duration::from_secs(20);
-/// Method calls of one change that are under way at a time, in all cells together: a reboot of all devices takes down few at once.
-pub const CHANGE_CALLS_MAX: usize = 1000;
-/// Method calls of all changes that are under way in a cell: single calls keep the other half of [`METHOD_CALLS_MAX`].
-pub const CHANGE_CALLS_OF_CELL_MAX: usize = METHOD_CALLS_MAX / 2;
-/// Method calls of all changes that are under way through one gateway: half of the handlers that the SDK runs at once.
-pub const CHANGE_CALLS_OF_GATEWAY_MAX: usize = 128;
-/// Tasks that cells are given for one page of `devices.jobs`: a page that finds little ends early, and the next one goes on.
-pub const DEVICE_JOBS_TASKS_MAX: usize = 64;
-/// Difference from the other nodes' clocks at which a leader starts no change by its own: far more than synchronised clocks drift.
-pub const CHANGE_CLOCK_OFFSET_MS_MAX: u64 = 60_000;
-/// Interval at which a change's progress is checked.
-pub const CHANGE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Counting the twins of a change pauses so many times as long as it takes.
-pub const CHANGE_COUNT_PAUSE_TIMES: u32 = 4;
-/// Greatest age of a change's counts.
-pub const CHANGE_COUNTS_AGE_MAX: Duration = Duration::from_secs(10);
-/// Counts of a change that are kept for its picture over time: one for each few pixels, and some 10 KB in an answer.
-pub const CHANGE_SAMPLES_MAX: usize = 120;
-/// Interval at which the time that a wave's devices have had to answer is saved: a new leader repeats no more than that.
-pub const CHANGE_SETTLED_KEPT: Duration = Duration::from_secs(60);
-/// How long the devices of a wave may take to answer, unless the change says otherwise: radio labels that sleep do so within minutes.
-pub const CHANGE_SETTLE_DEFAULT: Duration = Duration::from_secs(30 * 60);
-/// Late twins of a change that are shown by name. A question finds all.
-pub const CHANGE_LATE_SHOWN_MAX: usize = 100;
 /// Method calls of a node that wait for an answer.
 pub const METHOD_CALLS_MAX: usize = 10_000;
 /// Most sites of a cluster (10,000 are planned for).
@@ -304,8 +258,6 @@ pub const RETRY_GATE_MS: u64 = 50;
 pub const REMOVAL_TWINS_AT_ONCE_MAX: usize = 64;
 /// Twins that are counted to say what hangs on a site.
 pub const SITE_HANGING_SHOWN_MAX: usize = 1000;
-/// Sites that a page of an export looks at where only ids with a prefix are wanted: two reads each.
-pub const EXPORT_PAGE_SITES_MAX: usize = 64;
 /// Wills of devices that are read at a time.
 pub const WILLS_PAGE: usize = 256;
 

@@ -21,15 +21,15 @@ use twin_core::numbers::{CellId, Floor};
 use twin_core::recovery::{CounterRaise, LINEAGES_PASSED_MAX};
 use twin_core::rows::{RowError as TwinRowError, RowKind};
 use twin_storage::families::home_slot::{HOME_SLOTS, HomeSlot};
-use twin_storage::families::{Family, KeyError, cell, cluster, gateway, home_slot, site, site_device, site_twin};
+use twin_storage::families::{Family, KeyError, RowOwner, RowType, SiteLocator, cell, cluster, home_slot, site};
 use twin_storage::{LogTailError, Storage};
 
 use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
-use crate::changes::{ChangeRow, ChangeTwinRow};
 use crate::directory::aws_certificates::AwsCertificateRow;
 use crate::directory::certificates::DeviceCertificateRow;
 use crate::directory::{CellRow, ClusterRow, EnrolmentPolicy, NodeRow, SiteRow};
+use crate::feature::Features;
 use crate::rows::{RowError, decode, encode};
 
 /// Rows that cannot be brought into a new lineage.
@@ -77,6 +77,9 @@ pub enum RecoveryError {
         /// Position of the disk among the further disks, from 1.
         number: usize,
     },
+    /// A row of a feature that this release does not have.
+    #[error("rows of type {0} belong to a feature that this release does not support: use the release that wrote them")]
+    UnsupportedRows(&'static str),
     /// A row of a twin.
     #[error("in the backup {0}")]
     Twin(#[from] TwinRowError),
@@ -114,6 +117,8 @@ pub struct LineageRecovery {
     from: u64,
     to: u64,
     raise: CounterRaise,
+    /// The features, which convert their own rows.
+    features: Features,
     /// Slots whose floor was among the rows.
     floors: Vec<bool>,
     /// Sites of which there was anything in a cell.
@@ -128,11 +133,11 @@ pub struct LineageRecovery {
 
 impl LineageRecovery {
     /// Creates a recovery from the backup's lineage to a later one.
-    pub fn new(from: u64, to: u64) -> Result<Self, RecoveryError> {
+    pub fn new(from: u64, to: u64, features: Features) -> Result<Self, RecoveryError> {
         let refused = RecoveryError::Lineage { from, to };
         let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;
         let (hanging, sites, floors) = (BTreeSet::new(), BTreeSet::new(), vec![false; usize::from(HOME_SLOTS)]);
-        Ok(Self { from, to, raise, floors, hanging, sites, site_epoch_floor: 0, keeps_nodes: false })
+        Ok(Self { from, to, raise, features, floors, hanging, sites, site_epoch_floor: 0, keeps_nodes: false })
     }
 
     /// The new cluster takes the old one's place: where that goes on, it must not start. A restored backup is a cluster of its own.
@@ -147,12 +152,16 @@ impl LineageRecovery {
 
     /// A row of the backup, as it is in the new lineage. The same row may come again: what it was in the backup counts.
     pub fn row(&mut self, family: Family, key: &[u8], value: Bytes) -> Result<Bytes, RecoveryError> {
-        self.hanging.extend(match family {
-            Family::SiteTwin => Some(site_twin::decode(key)?.0),
-            Family::SiteDevice => Some(site_device::decode(key)?.0),
-            Family::Gateway => Some(gateway::decode(key)?.site),
-            _ => None,
-        });
+        let row_type = RowType::of(family, key)?;
+        if matches!(row_type.owner, RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key)) {
+            self.hanging.insert(row_type.site_of(key)?);
+        }
+        if !self.features.handles(row_type) {
+            return Err(RecoveryError::UnsupportedRows(row_type.name));
+        }
+        if let Some(feature) = self.features.owner_of(row_type) {
+            return Ok((feature.restore_row)(row_type, value, self.raise)?);
+        }
         let kind = match family {
             Family::TwinHot => RowKind::Hot,
             Family::TwinHead => RowKind::Head,
@@ -196,34 +205,16 @@ impl LineageRecovery {
                     cluster::ClusterRowKind::AwsCertificate(_) => {
                         encode(&decode::<AwsCertificateRow>("certificate", &value)?.raised(self.raise))
                     }
-                    cluster::ClusterRowKind::Change(_) => encode(&decode::<ChangeRow>("change", &value)?.restored()),
-                    cluster::ClusterRowKind::ChangeTwin(..) => {
-                        encode(&decode::<ChangeTwinRow>("change's twin", &value)?.raised(self.raise))
-                    }
                     cluster::ClusterRowKind::History(_) => History::raised(&value, self.raise)?,
-                    // Of the others none is in a backup.
-                    cluster::ClusterRowKind::ChangeSite(..)
-                    | cluster::ClusterRowKind::Claim(_)
-                    | cluster::ClusterRowKind::Event(..)
-                    | cluster::ClusterRowKind::EventsGone
-                    | cluster::ClusterRowKind::AwsSession(..)
-                    | cluster::ClusterRowKind::SiteMove(_)
-                    | cluster::ClusterRowKind::SiteMark(_)
-                    | cluster::ClusterRowKind::SitePart(..)
-                    | cluster::ClusterRowKind::Will(_) => value,
+                    _ => value,
                 });
             }
             Family::Node if !self.keeps_nodes => {
                 let row: NodeRow = decode("node", &value)?;
                 return Ok(encode(&NodeRow { peer: String::new(), ..row }));
             }
-            // None has a counter that others compare.
-            Family::SiteTwin
-            | Family::SiteDevice
-            | Family::Gateway
-            | Family::Node
-            | Family::Token
-            | Family::Feature => return Ok(value),
+            // The other rows hold no version.
+            _ => return Ok(value),
         };
         Ok(self.raise.row(kind, &value)?)
     }
@@ -255,29 +246,29 @@ impl LineageRecovery {
 
 #[cfg(test)]
 mod tests {
-    use twin_core::fleet_change::{FleetChangedProperty, PropertyAfterChange};
     use twin_core::numbers::Incarnation;
-    use twin_core::numbers::Version;
-    use twin_core::path::Path;
     use twin_core::rows::{HomeRow, decode as decode_twin, encode as encode_twin};
-    use twin_storage::families::home;
+    use twin_storage::families::{home, site_twin};
 
     use super::*;
-    use crate::changes::{ChangeStage, PauseReason};
     use crate::directory::aws_certificates::ThingRow;
 
     #[test]
     fn a_lineage_follows_only_a_lower_one() {
-        assert!(LineageRecovery::new(1, 2).is_ok() && LineageRecovery::new(3, 9).is_ok());
+        assert!(
+            LineageRecovery::new(1, 2, Features::default()).is_ok()
+                && LineageRecovery::new(3, 9, Features::default()).is_ok()
+        );
         for (from, to) in [(1, 1), (2, 1), (1, 2 + LINEAGES_PASSED_MAX)] {
-            let refused = LineageRecovery::new(from, to).expect_err("it does not follow").to_string();
+            let refused =
+                LineageRecovery::new(from, to, Features::default()).expect_err("it does not follow").to_string();
             assert!(refused.contains(&(from + 1).to_string()), "{refused}");
         }
     }
 
     #[test]
     fn every_slot_has_a_floor_in_the_new_lineage() {
-        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let slot = HomeSlot::new(7).expect("there is one");
         let row = encode(&HomeSlotRow { floor: Floor::new(5), claims_from: 0 });
         let raised = recovery.row(Family::HomeSlot, &home_slot::key(slot), row).expect("a row of ours");
@@ -290,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_devices_certificate_is_its_in_the_new_lineage_too() {
-        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let lamp = twin_core::ids::TwinId::new("lamp-7").expect("a name");
         let home = HomeRow { site: SiteId::default_site(), incarnation: Incarnation::new(7) };
         let home = recovery.row(Family::Home, &home::key(&lamp), encode_twin(&home)).expect("a row of ours");
@@ -314,35 +305,8 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_many_twins_waits_in_the_new_lineage_and_knows_its_properties_again() {
-        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
-        let id = twin_core::ids::ChangeId::new("prices").expect("a name");
-        let row = ChangeRow::for_tests(ChangeStage::Changing);
-        let mut restored = |row: &ChangeRow| {
-            let row = recovery.row(Family::Cluster, &cluster::change(&id), encode(row)).expect("a row of ours");
-            decode::<ChangeRow>("change", &row).expect("a row of ours")
-        };
-        assert_eq!(restored(&row), ChangeRow { hold: Some(PauseReason::Restored), is_restored: true, ..row.clone() });
-        let mut calls = row.clone();
-        calls.plan.method = Some(crate::ChangeMethod { name: "reboot".to_owned(), payload: None, timeout_ms: 1 });
-        assert_eq!(restored(&calls).stage, ChangeStage::Cancelled);
-        let over = ChangeRow { stage: ChangeStage::Completed, ..row };
-        assert_eq!(restored(&over), over);
-        let (site, twin) = (SiteId::default_site(), twin_core::ids::TwinId::new("t").expect("a name"));
-        let touched = |version| FleetChangedProperty {
-            path: Path::from_keys(["price"]),
-            left: PropertyAfterChange::Desired(Version::new(version)),
-            before: None,
-        };
-        let row = encode(&ChangeTwinRow::Changed(vec![touched(7)]));
-        let row = recovery.row(Family::Cluster, &cluster::change_twin(1, &site, &twin), row).expect("a row of ours");
-        let row: ChangeTwinRow = decode("change's twin", &row).expect("a row of ours");
-        assert_eq!(row, ChangeTwinRow::Changed(vec![touched((1 << 32) + 7)]));
-    }
-
-    #[test]
     fn a_site_that_went_while_it_was_read_is_one_whose_deletion_is_under_way() {
-        let mut recovery = LineageRecovery::new(1, 2).expect("it follows");
+        let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let sites = ["gone", "gone-late", "stays"].map(|name| SiteId::new(name).expect("a name"));
         let twin = twin_core::ids::TwinId::new("t").expect("a name");
         for site in &sites {

@@ -3,6 +3,9 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::directory::next_row_number;
+pub use crate::refusals::unreadable;
+
 /// Format version of every row here. A new one is needed only when a record can't just grow at its end.
 const FORMAT: u8 = 1;
 
@@ -34,7 +37,7 @@ pub enum RowError {
 }
 
 /// Encodes a row.
-pub(crate) fn encode(row: &impl Serialize) -> bytes::Bytes {
+pub fn encode(row: &impl Serialize) -> bytes::Bytes {
     let mut bytes = vec![FORMAT];
     // Writing plain records to memory cannot fail.
     if let Err(error) = rmp_serde::encode::write(&mut bytes, row) {
@@ -44,7 +47,7 @@ pub(crate) fn encode(row: &impl Serialize) -> bytes::Bytes {
 }
 
 /// Decodes a row.
-pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, RowError> {
+pub fn decode<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, RowError> {
     match bytes.split_first() {
         None => Err(RowError::Empty { what }),
         Some((&FORMAT, body)) => rmp_serde::from_slice(body).map_err(|source| RowError::Damaged { what, source }),

@@ -9,24 +9,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::{CellId, Floor};
-use twin_storage::families::{Family, cell, cluster, site};
+use twin_core::record;
+use twin_storage::families::{Family, RowOwner, RowType, SiteLocator, cell, cluster, site};
 use twin_storage::{BackupRow, Storage};
 
 use crate::FIRST_CELL;
 use crate::cell::HomeSlotRow;
-use crate::changes::ChangeRow;
 use crate::directory::{CellRow, ClusterRow, NodeRow, SiteRow};
 use crate::recovery::RecoveryError;
 use crate::rows::{decode, encode};
-use crate::stored_copy::{OfflineCellCopy, RowOwner};
+use crate::stored_copy::{OfflineCellCopy, OwnerId};
 
 /// Copies of all cells that have sites.
 pub struct StoredCells {
     copies: BTreeMap<CellId, OfflineCellCopy>,
     /// The cell whose rows of a site count, and the site's row there.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
-    /// Numbers of the changes of many twins that the copy of the registry knows. The next ones get the numbers behind them again.
-    changes: BTreeSet<u64>,
+    /// The numbers that the copy of the registry has given out, by row type. Higher ones will be given out again.
+    numbers: BTreeSet<(&'static str, u64)>,
     first: CellRow,
 }
 
@@ -74,10 +74,10 @@ impl StoredCells {
         }
         let placed = all::<SiteRow>(&registry, Family::Site, "site")?;
         check_none_missing(&registry, &cells, &placed, &copies)?;
-        let changes = change_numbers(&registry)?;
+        let numbers = parent_numbers(&registry)?;
         copies.insert(FIRST_CELL, registry);
         let sites = sites(&copies, placed, cluster.site_epoch_floor)?;
-        Ok(Some(Self { copies, sites, changes, first }))
+        Ok(Some(Self { copies, sites, numbers, first }))
     }
 
     /// Gives each row of the one cell to `put`. Blocks.
@@ -91,7 +91,7 @@ impl StoredCells {
         for (cell, copy) in self.copies.iter().rev() {
             for family in Family::ALL {
                 copy.each(family, |key, value| {
-                    if self.counts(*cell, &RowOwner::of(family, &key, &value)?)? {
+                    if self.counts(*cell, &OwnerId::of(family, &key, &value)?)? {
                         put(family, key, value)
                     } else {
                         Ok(())
@@ -112,15 +112,16 @@ impl StoredCells {
         put(Family::Cell, cell::key(FIRST_CELL), encode(&self.first))
     }
 
-    fn counts(&self, cell: CellId, subject: &RowOwner) -> Result<bool, RecoveryError> {
+    fn counts(&self, cell: CellId, subject: &OwnerId) -> Result<bool, RecoveryError> {
         Ok(match subject {
-            RowOwner::Twin(twin) | RowOwner::TwinOfSite(_, twin) => self.cell_of_twin(twin)? == Some(cell),
-            RowOwner::Device(device) => self.cell_of_twin(device)?.is_none_or(|of| of == cell),
-            RowOwner::Site(site) => self.has(cell, site),
-            RowOwner::ChangeOfSite(change, site) => self.changes.contains(change) && self.has(cell, site),
-            RowOwner::Registry => cell == FIRST_CELL,
-            RowOwner::Placement => false,
-            RowOwner::Cell => true,
+            OwnerId::Twin(twin) | OwnerId::TwinOfSite(_, twin) => self.cell_of_twin(twin)? == Some(cell),
+            OwnerId::Device(device) => self.cell_of_twin(device)?.is_none_or(|of| of == cell),
+            OwnerId::Site(site) => self.has(cell, site),
+            OwnerId::NumberedSite { parent, number, site } => {
+                self.numbers.contains(&(parent.name, *number)) && self.has(cell, site)
+            }
+            OwnerId::Registry => cell == FIRST_CELL,
+            OwnerId::Placement | OwnerId::Cell => false,
         })
     }
 
@@ -139,14 +140,25 @@ impl StoredCells {
     }
 }
 
-fn change_numbers(registry: &OfflineCellCopy) -> Result<BTreeSet<u64>, RecoveryError> {
-    let (mut numbers, prefix) = (BTreeSet::new(), cluster::changes());
-    registry.each(Family::Cluster, |key, value| {
-        if key.starts_with(&prefix) {
-            numbers.insert(decode::<ChangeRow>("change", &value)?.number);
-        }
-        Ok::<_, RecoveryError>(())
-    })?;
+record! {
+    /// The beginning of a registry row under whose number sites have rows.
+    struct NumberedRow {
+        number: u64,
+    }
+}
+
+/// The numbers of all registry rows under which sites may have rows.
+fn parent_numbers(registry: &OfflineCellCopy) -> Result<BTreeSet<(&'static str, u64)>, RecoveryError> {
+    let mut numbers = BTreeSet::new();
+    for row_type in RowType::ALL {
+        let RowOwner::Site(SiteLocator::NumberedKey(parent)) = row_type.owner else { continue };
+        registry.each(parent.family, |key, value| {
+            if key.starts_with(parent.prefix) {
+                numbers.insert((parent.name, decode::<NumberedRow>(parent.name, &value)?.number));
+            }
+            Ok::<_, RecoveryError>(())
+        })?;
+    }
     Ok(numbers)
 }
 

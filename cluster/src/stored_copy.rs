@@ -8,12 +8,10 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::record;
 use twin_core::rows::{HomeRow, RowKind, decode as decode_twin};
-use twin_storage::families::cluster::ClusterRowKind;
-use twin_storage::families::{Family, cluster, gateway, home, site_device, site_twin};
+use twin_storage::families::{Family, RowOwner, RowType, SiteLocator, cluster, home, site_twin};
 use twin_storage::{GroupReader, LogTailError, RowChange, Storage};
 
-use crate::directory::SiteRow;
-use crate::directory::aws_certificates::AwsCertificateRow;
+use crate::directory::{SiteRow, site_in_value};
 use crate::recovery::RecoveryError;
 use crate::rows::decode;
 
@@ -114,59 +112,42 @@ impl OfflineCellCopy {
     }
 }
 
-/// The owner of a row, by which a recovery keeps the row or leaves it out.
-pub(crate) enum RowOwner {
+/// The owner of a row, by which a backup or a recovery keeps the row or leaves it out.
+pub(crate) enum OwnerId {
     /// A twin.
     Twin(TwinId),
-    /// A twin as one of a site's.
+    /// A twin in the index of a site.
     TwinOfSite(SiteId, TwinId),
     /// A device, whose credentials outlive its twin.
     Device(TwinId),
-    /// A site, on which the row hangs.
+    /// A site.
     Site(SiteId),
-    /// A site's part in the change of many twins that has this number.
-    ChangeOfSite(u64, SiteId),
+    /// A site, under the number of a registry row of the type `parent`.
+    NumberedSite { parent: &'static RowType, number: u64, site: SiteId },
     /// The cluster: the row counts in the first cell only.
     Registry,
-    /// The placing of cells, sites and ids, and floors. A recovery makes these rows anew.
+    /// The placement of cells, sites and ids. A recovery rebuilds these rows.
     Placement,
     /// The cell as a whole.
     Cell,
 }
 
-impl RowOwner {
-    pub(crate) fn of(family: Family, key: &[u8], value: &Bytes) -> Result<Self, RecoveryError> {
-        Ok(match family {
-            Family::TwinHot
-            | Family::TwinHead
-            | Family::TwinDesired
-            | Family::TwinMarks
-            | Family::TwinAlarms
-            | Family::Home => Self::Twin(home::decode(key)?),
-            Family::SiteTwin => site_twin::decode(key).map(|(site, twin)| Self::TwinOfSite(site, twin))?,
-            Family::SiteDevice => Self::Site(site_device::decode(key)?.0),
-            Family::Gateway => Self::Site(gateway::decode(key)?.site),
-            Family::Node | Family::Token | Family::Feature => Self::Registry,
-            Family::Site | Family::Cell | Family::HomeSlot => Self::Placement,
-            Family::Cluster => match cluster::decode(key)? {
-                ClusterRowKind::Cluster => Self::Registry,
-                ClusterRowKind::Claim(_) => Self::Placement,
-                ClusterRowKind::DeviceCertificate(device) => Self::Device(device),
-                ClusterRowKind::AwsCertificate(_) => {
-                    Self::Site(decode::<AwsCertificateRow>("certificate", value)?.site)
-                }
-                ClusterRowKind::History(twin) => Self::Twin(twin),
-                ClusterRowKind::ChangeTwin(change, site, _) => Self::ChangeOfSite(change, site),
-                ClusterRowKind::Change(_)
-                | ClusterRowKind::ChangeSite(..)
-                | ClusterRowKind::Event(..)
-                | ClusterRowKind::EventsGone
-                | ClusterRowKind::AwsSession(..)
-                | ClusterRowKind::Will(_)
-                | ClusterRowKind::SiteMove(_)
-                | ClusterRowKind::SiteMark(_)
-                | ClusterRowKind::SitePart(..) => Self::Cell,
-            },
+impl OwnerId {
+    /// Decodes a row's owner, by the declaration of its type.
+    pub(crate) fn of(family: Family, key: &[u8], value: &[u8]) -> Result<Self, RecoveryError> {
+        let row_type = RowType::of(family, key)?;
+        Ok(match row_type.owner {
+            RowOwner::Twin => Self::Twin(row_type.twin_of(key)?),
+            RowOwner::Device => Self::Device(row_type.twin_of(key)?),
+            RowOwner::SiteIndex => site_twin::decode(key).map(|(site, twin)| Self::TwinOfSite(site, twin))?,
+            RowOwner::Site(SiteLocator::Key) => Self::Site(row_type.site_of(key)?),
+            RowOwner::Site(SiteLocator::Value) => Self::Site(site_in_value(row_type, value)?),
+            RowOwner::Site(SiteLocator::NumberedKey(parent)) => {
+                Self::NumberedSite { parent, number: row_type.number_of(key)?, site: row_type.site_of(key)? }
+            }
+            RowOwner::Cell => Self::Cell,
+            RowOwner::Registry => Self::Registry,
+            RowOwner::Placement => Self::Placement,
         })
     }
 }

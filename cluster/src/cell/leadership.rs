@@ -9,6 +9,7 @@ use twin_consensus::refusals::disk_full;
 use twin_consensus::{CommitPermit, LeaderHandle};
 use twin_core::credentials::{CredentialRegistration, DeviceCredentials};
 use twin_core::event::{TwinEvent, TwinEventKind};
+use twin_core::fleet_change::{FleetChangedProperty, FleetStepDone};
 use twin_core::grain::{CommitCompletion, CommitTicket, OwningCell, TwinCommit};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{Floor, OwnerClock, WallTime};
@@ -21,12 +22,12 @@ use twin_storage::families::cluster::{self as cluster_family, EventKind};
 use twin_storage::families::{
     Family, home, home_slot, site_twin, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks,
 };
+use twin_storage::families::{RowOwner, RowType};
 use twin_storage::{GroupReader, RowChange};
 
 use super::cell::Cell;
 use super::histories::HistoryWriteCache;
 use super::wills::WillRow;
-use crate::changes::ChangeTwinRow;
 use crate::directory::certificates::DeviceCertificateRow;
 use crate::events::replay::{kept_row, kind_of};
 use crate::grains::{GrainOwner, GrainTable};
@@ -166,10 +167,13 @@ impl CellLeadership {
             changes
         {
             rows.extend(images.into_iter().map(|(kind, row)| row_change(kind, &twin, row)));
-            rows.extend(outbound.iter().flat_map(life_changes));
+            rows.extend(outbound.iter().filter_map(index_change));
             rows.extend(registered.map(|registered| DeviceCertificateRow::change(&twin, *registered)));
-            rows.extend(fleet_step.map(|done| ChangeTwinRow::change(&twin, *done)));
+            rows.extend(fleet_step.map(|done| fleet_step_change(&twin, *done)));
             rows.extend(will.map(|will| self.will_change(&twin, will)));
+            if outbound.iter().any(|event| matches!(event.kind, TwinEventKind::Deleted { .. })) {
+                self.delete_other_rows(&twin, &mut rows);
+            }
             events.extend(outbound);
             raise = delete_floor.map(|floor| (twin, floor)).or(raise);
         }
@@ -193,6 +197,18 @@ impl CellLeadership {
         }
         self.lead.commit(rows, events, done)
     }
+
+    /// Adds to a twin's deletion all rows that the twin owns, and that its grain has not deleted itself.
+    fn delete_other_rows(&self, twin: &TwinId, rows: &mut Vec<RowChange>) {
+        let may_write = |row_type| self.cell.directory.get().is_none_or(|directory| directory.may_write(row_type));
+        for row_type in RowType::ALL.iter().filter(|row_type| row_type.owner == RowOwner::Twin && may_write(*row_type))
+        {
+            let deletion = RowChange::delete(row_type.family, row_type.twin_key(twin));
+            if !rows.contains(&deletion) {
+                rows.push(deletion);
+            }
+        }
+    }
 }
 
 fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
@@ -207,17 +223,25 @@ fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
     RowChange { family, key, value }
 }
 
-/// The listing of a site follows the twins' lives, and a history ends with its twin, in the same entry.
-fn life_changes(event: &TwinEvent) -> Vec<RowChange> {
+/// The index of a site's twins follows their creation and deletion, in the same entry.
+fn index_change(event: &TwinEvent) -> Option<RowChange> {
     let key = || site_twin::key(&event.site, &event.twin);
     match event.kind {
-        TwinEventKind::Created => vec![RowChange::put(Family::SiteTwin, key(), Bytes::from_static(&[1]))],
-        TwinEventKind::Deleted { .. } => vec![
-            RowChange::delete(Family::SiteTwin, key()),
-            RowChange::delete(Family::Cluster, cluster_family::history(&event.twin)),
-        ],
-        _ => Vec::new(),
+        TwinEventKind::Created => Some(RowChange::put(Family::SiteTwin, key(), Bytes::from_static(&[1]))),
+        TwinEventKind::Deleted { .. } => Some(RowChange::delete(Family::SiteTwin, key())),
+        _ => None,
     }
+}
+
+/// The progress row that belongs in the entry of a change's step.
+fn fleet_step_change(twin: &TwinId, FleetStepDone { change, site, touched }: FleetStepDone) -> RowChange {
+    /// The one variant of `twin-changes`' progress row that a grain writes.
+    #[derive(serde::Serialize)]
+    enum ChangeTwinRow {
+        Changed(Vec<FleetChangedProperty>),
+    }
+    let key = cluster_family::change_twin(change, &site, twin);
+    RowChange::put(Family::Cluster, key, encode(&ChangeTwinRow::Changed(touched)))
 }
 
 #[cfg(test)]
@@ -228,29 +252,29 @@ mod tests {
 
     use super::*;
     use crate::directory::CellRow;
-    use crate::{Cluster, ClusterOptions, FIRST_CELL};
+    use crate::{ClusterOptions, FIRST_CELL, NodeHandle};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_recovered_group_counts_by_another_clock_though_its_terms_are_the_same() {
         let data = tempfile::tempdir().unwrap();
         let storage = Storage::open(StorageOptions::in_directory(data.path())).unwrap();
         let clock = Arc::new(SystemClock::new());
-        let cluster = Cluster::start(storage, ClusterOptions::default(), clock).await.unwrap();
-        let before = cluster.inner.cell.time().unwrap().owner;
+        let cluster = NodeHandle::start(storage, ClusterOptions::default(), clock).await.unwrap().first_cell();
+        let before = cluster.store.time().unwrap().owner;
         assert_eq!(before.lineage, 1);
         // As a recovery leaves it.
         let row = CellRow::first(5);
         let row = RowChange::put(Family::Cell, cell_family::key(FIRST_CELL), encode(&row));
-        cluster.inner.directory.commit(vec![row]).await.unwrap();
+        cluster.directory.commit(vec![row]).await.unwrap();
         cluster.usurp().await;
         let leads_anew = async {
-            while !cluster.inner.directory.time().is_ok_and(|time| time.owner.term > before.term) {
+            while !cluster.directory.time().is_ok_and(|time| time.owner.term > before.term) {
                 cluster.pause(Duration::from_millis(5)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(120), leads_anew).await.expect("it is elected again");
-        let after = cluster.inner.cell.time().unwrap().owner;
-        assert_eq!((after.lineage, cluster.inner.directory.time().unwrap().owner), (5, after));
-        cluster.shutdown().await;
+        let after = cluster.store.time().unwrap().owner;
+        assert_eq!((after.lineage, cluster.directory.time().unwrap().owner), (5, after));
+        cluster.node().shutdown().await;
     }
 }

@@ -12,7 +12,7 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::ReplicaId;
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, site as site_family};
-use twin_storage::{FORMAT_CELLS, RowChange};
+use twin_storage::{ClusterFeature, RowChange};
 
 use super::directory::{Directory, unreadable};
 use super::rows::{CellRow, ClusterRow, SiteRow};
@@ -102,7 +102,7 @@ impl Directory {
         if cells.iter().any(|cell| cell.name == name) || name == FIRST_CELL_NAME {
             return refuse(format!("there is a cell {name} already"));
         }
-        if let Some((_, node)) = nodes.iter().find(|(_, node)| node.state_format < FORMAT_CELLS) {
+        if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
             return refuse(format!("node {} has a release that knows no further cells: upgrade it first", node.name));
         }
         if cells.len() >= nodes.len() {
@@ -192,4 +192,4 @@ impl Directory {
 }
 
 /// Name of the first cell, which has none in its row.
-pub(crate) const FIRST_CELL_NAME: &str = "first";
+pub const FIRST_CELL_NAME: &str = "first";

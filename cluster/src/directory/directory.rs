@@ -120,6 +120,7 @@ impl Directory {
             replaces: None,
             state_format: FORMAT_READ,
             zone: String::new(),
+            features: Vec::new(),
         };
         let cell = CellRow::first(1);
         let site = SiteRow::new(EnrolmentPolicy::Registered, 0);

@@ -45,9 +45,7 @@ impl Directory {
         Ok(self.nodes()?.into_iter().map(member).collect())
     }
 
-    /// The format in which rows are written: the newest that this release writes and every node reads, also one that is away and comes back.
-    ///
-    /// **Invariant:** the leader writes no row that a member cannot read. Code that writes rows of a newer format than 4 asks here first.
+    /// The oldest format that a joining node must read, apart from the named features that it must support.
     pub(crate) fn written_format(&self) -> Result<u32, Refusal> {
         if self.last_cell()? != FIRST_CELL {
             return Ok(FORMAT_CELLS);
@@ -57,12 +55,15 @@ impl Directory {
     }
 
     /// Does the directory know this node as it is now? One that was given another node's name keeps its own.
-    pub(crate) fn knows(&self, me: &ClusterMember) -> bool {
+    pub(crate) fn knows(&self, me: &ClusterMember, features: &[String]) -> bool {
         let Ok(nodes) = self.nodes() else { return false };
         let is_named = |row: &NodeRow| row.name == row.name_when_given(&me.name, &nodes);
         let is_me = |row: &NodeRow| {
             let is_reached = row.peer == me.peer && row.http == me.http && row.quic == me.quic;
-            is_reached && (row.replica, row.state_format) == (me.replica, FORMAT_READ) && is_named(row)
+            is_reached
+                && (row.replica, row.state_format) == (me.replica, FORMAT_READ)
+                && row.features == features
+                && is_named(row)
         };
         nodes.iter().any(|(_, row)| row.key == me.key && is_me(row))
     }
@@ -108,7 +109,12 @@ impl Directory {
     ///
     /// **Invariants:** a restored or recovered cluster has another life than the one that it came from, before any other node can reach it.
     /// And no two nodes get one name, but for a node and the one whose place it takes.
-    pub(crate) async fn settle(&self, me: &ClusterMember, new_life: ClusterIncarnation) -> Result<(), Refusal> {
+    pub(crate) async fn settle(
+        &self,
+        me: &ClusterMember,
+        features: &[String],
+        new_life: ClusterIncarnation,
+    ) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let (mut cluster, lineage, nodes) = (self.cluster()?, self.cell()?.lineage, self.nodes()?);
         let mut changes = Vec::new();
@@ -148,6 +154,7 @@ impl Directory {
             replaces: None,
             state_format: FORMAT_READ,
             zone: own.zone.clone(),
+            features: features.to_vec(),
         };
         if *own != row {
             changes.push(RowChange::put(Family::Node, node_family::key(id), encode(&row)));

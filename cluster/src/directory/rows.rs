@@ -111,6 +111,8 @@ record! {
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
         /// The node's [zone](crate::zones); empty: it has none.
         pub zone: String = String::new(),
+        /// The named [cluster features](twin_storage::ClusterFeature) that the node supports.
+        pub features: Vec<String> = Vec::new(),
     }
 }
 

@@ -128,20 +128,20 @@ mod tests {
     use super::*;
     use crate::directory::EnrolmentPolicy;
     use crate::rows::encode;
-    use crate::{Cluster, ClusterOptions};
+    use crate::{CellHandle, ClusterOptions, NodeHandle};
 
-    async fn start(directory: &Path) -> Cluster {
+    async fn start(directory: &Path) -> CellHandle {
         let storage = Storage::open(StorageOptions::in_directory(directory)).unwrap();
-        Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap()
+        NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell()
     }
 
     /// Makes sites of these numbers, many in one entry.
-    async fn make(cluster: &Cluster, numbers: std::ops::Range<usize>) {
+    async fn make(cluster: &CellHandle, numbers: std::ops::Range<usize>) {
         let numbers: Vec<usize> = numbers.collect();
         for numbers in numbers.chunks(1000) {
             let row = encode(&SiteRow::new(EnrolmentPolicy::Open, 0));
             let put = |number: &usize| RowChange::put(Family::Site, site_family::key(&site(*number)), row.clone());
-            cluster.inner.directory.commit(numbers.iter().map(put).collect()).await.unwrap();
+            cluster.directory.commit(numbers.iter().map(put).collect()).await.unwrap();
         }
     }
 
@@ -156,21 +156,21 @@ mod tests {
         make(&cluster, 0..20_000).await;
         let row = SiteRow { deleting: true, ..SiteRow::new(EnrolmentPolicy::Open, 0) };
         let key = site_family::key(&site(19_999));
-        cluster.inner.directory.commit(vec![RowChange::put(Family::Site, key, encode(&row))]).await.unwrap();
-        cluster.shutdown().await;
+        cluster.directory.commit(vec![RowChange::put(Family::Site, key, encode(&row))]).await.unwrap();
+        cluster.node().shutdown().await;
         drop(cluster);
 
         let cluster = start(data.path()).await;
         let deleted = async {
-            while cluster.inner.directory.site(&site(19_999)).unwrap().is_some() {
-                cluster.pause(std::time::Duration::from_millis(20)).await;
+            while cluster.directory.site(&site(19_999)).unwrap().is_some() {
+                cluster.feature_context().pause(std::time::Duration::from_millis(20)).await;
             }
         };
         tokio::time::timeout(std::time::Duration::from_secs(300), deleted).await.expect("the site is deleted");
 
         let (mut listed, mut after) = (0, None);
         loop {
-            let page = cluster.sites(after, 1000).await.unwrap();
+            let page = cluster.sites().sites(after, 1000).await.unwrap();
             listed += page.sites.len();
             after = page.next;
             if after.is_none() {
@@ -178,7 +178,7 @@ mod tests {
             }
         }
         assert_eq!(listed, 20_000, "those that are left, and `default`");
-        cluster.shutdown().await;
+        cluster.node().shutdown().await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -187,13 +187,16 @@ mod tests {
         let cluster = start(data.path()).await;
         // With `default`, there is room for one more.
         make(&cluster, 0..SITES_MAX - 2).await;
-        assert!(cluster.put_site(&site(SITES_MAX), EnrolmentPolicy::Open).await.unwrap());
-        let refused = cluster.put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap_err();
+        assert!(cluster.sites().put_site(&site(SITES_MAX), EnrolmentPolicy::Open).await.unwrap());
+        let refused = cluster.sites().put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap_err();
         assert!(matches!(refused, Refusal::Invalid { .. }), "{refused}");
-        assert!(!cluster.put_site(&site(SITES_MAX), EnrolmentPolicy::Registered).await.unwrap(), "changed, not made");
-        cluster.remove_site(&site(0), false).await.unwrap().done().await.unwrap();
-        assert!(cluster.put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap());
-        cluster.put_site(&site(SITES_MAX + 2), EnrolmentPolicy::Open).await.unwrap_err();
-        cluster.shutdown().await;
+        assert!(
+            !cluster.sites().put_site(&site(SITES_MAX), EnrolmentPolicy::Registered).await.unwrap(),
+            "changed, not made"
+        );
+        cluster.sites().remove_site(&site(0), false).await.unwrap().done().await.unwrap();
+        assert!(cluster.sites().put_site(&site(SITES_MAX + 1), EnrolmentPolicy::Open).await.unwrap());
+        cluster.sites().put_site(&site(SITES_MAX + 2), EnrolmentPolicy::Open).await.unwrap_err();
+        cluster.node().shutdown().await;
     }
 }

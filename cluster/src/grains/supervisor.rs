@@ -80,7 +80,7 @@ mod tests {
 
     use super::super::grains::GrainTable;
     use super::*;
-    use crate::{Cluster, ClusterOptions};
+    use crate::{CellHandle, ClusterOptions, NodeHandle};
 
     const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -109,7 +109,7 @@ mod tests {
         (queue, of_queue)
     }
 
-    fn submit(cluster: &Cluster, twins: &[TwinId]) -> mpsc::UnboundedReceiver<Result<CommandAnswer, Refusal>> {
+    fn submit(cluster: &CellHandle, twins: &[TwinId]) -> mpsc::UnboundedReceiver<Result<CommandAnswer, Refusal>> {
         let (sender, answers) = mpsc::unbounded_channel();
         let sender: Arc<dyn AnswerReceiver> = Arc::new(Collected(sender));
         let submission = |twin: &TwinId| SubmittedMessage {
@@ -135,7 +135,10 @@ mod tests {
         const WAITING: usize = 300;
         let directory = tempfile::tempdir().unwrap();
         let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
-        let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
+        let cluster = NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()))
+            .await
+            .unwrap()
+            .first_cell();
         cluster.ready().await;
 
         // An answer that does not return holds up the load under way, and with it all that is to be loaded.
@@ -147,7 +150,7 @@ mod tests {
         });
         cluster.submit(&TwinId::new("held").unwrap(), TwinCommand::Read, 0, hold);
         held.await.unwrap();
-        let (queue, twins) = of_one_queue(cluster.inner.cell.grains(), "waits", WAITING);
+        let (queue, twins) = of_one_queue(cluster.store.grains(), "waits", WAITING);
         let answers = submit(&cluster, &twins);
         let killed = queue.activator().unwrap();
         killed.kill();
@@ -157,13 +160,13 @@ mod tests {
 
         // Killed at any moment.
         for round in 0..50 {
-            let (queue, twins) = of_one_queue(cluster.inner.cell.grains(), &format!("round-{round}"), 20);
+            let (queue, twins) = of_one_queue(cluster.store.grains(), &format!("round-{round}"), 20);
             let before = submit(&cluster, &twins[..10]);
             queue.activator().unwrap().kill();
             let after = submit(&cluster, &twins[10..]);
             all_done(before, 10).await;
             all_done(after, 10).await;
         }
-        cluster.shutdown().await;
+        cluster.node().shutdown().await;
     }
 }

@@ -57,6 +57,9 @@ pub struct JoinRequest {
     /// A member asks to go on as another replica: its disk was [set back](super::NodeStopReason::SetBack).
     #[serde(default)]
     pub renewed: Option<RenewedIdentity>,
+    /// The named cluster features that the node supports.
+    #[serde(default)]
+    pub features: Vec<String>,
 }
 
 /// New identity of a member that joins anew.
@@ -291,13 +294,18 @@ impl Directory {
     ) -> Result<(JoinDecision, Vec<RowChange>), Refusal> {
         let refuse = |message: String| Err(Refusal::Invalid { message });
         let nodes = self.nodes()?;
-        let JoinRequest { secret, name, replica, peer, http, quic, state_format, renewed, .. } = request;
+        let JoinRequest { secret, name, replica, peer, http, quic, state_format, renewed, features, .. } = request;
+        if let Some(feature) = self.feature_missing_from(&features)? {
+            return refuse(format!(
+                "the cluster uses the feature {feature}, which the node does not support: install the cluster's release"
+            ));
+        }
         if let Some(renewed) = renewed {
             return self.renewal(key, renewed, &nodes);
         }
         if let Some((id, row)) = nodes.iter().find(|(_, row)| row.key == key) {
             let name = row.name_when_given(&name, &nodes);
-            let now = NodeRow { name, peer, http, quic, state_format, ..row.clone() };
+            let now = NodeRow { name, peer, http, quic, state_format, features, ..row.clone() };
             let changed = (now != *row).then(|| RowChange::put(Family::Node, node_family::key(*id), encode(&now)));
             return Ok((JoinDecision::Member, changed.into_iter().collect()));
         }
@@ -336,7 +344,19 @@ impl Directory {
         cluster.last_node += 1;
         let node = NodeId::new(cluster.last_node);
         let zone = String::new();
-        let row = NodeRow { name, role: "core".into(), replica, key, peer, http, quic, replaces, state_format, zone };
+        let row = NodeRow {
+            name,
+            role: "core".into(),
+            replica,
+            key,
+            peer,
+            http,
+            quic,
+            replaces,
+            state_format,
+            zone,
+            features,
+        };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
         Ok((JoinDecision::New, vec![member, Self::cluster_change(&cluster)]))
     }

@@ -301,6 +301,7 @@ mod tests {
             replaces,
             state_format: FORMAT_VERSION,
             zone: String::new(),
+            features: Vec::new(),
         };
         (NodeId::new(id), row)
     }

@@ -29,6 +29,8 @@ pub(crate) struct LocalNodeInfo {
     pub(crate) options: Option<PeersOptions>,
     /// The links to them.
     pub(crate) peers: Option<PeerLinks>,
+    /// The named cluster features that this node supports.
+    pub(crate) features: Vec<String>,
 }
 
 impl LocalNodeInfo {

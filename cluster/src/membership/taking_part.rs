@@ -17,7 +17,7 @@ use super::lags::ReplicaLags;
 use super::own_node::LocalNodeInfo;
 use super::watching_disk::LocalDiskCondition;
 use crate::directory::{Directory, MemberRoster};
-use crate::routing::{LeaderRoute, NodeRole};
+use crate::routing::LeaderRoute;
 
 /// The nodes of the cluster, as this one takes part in changing them.
 pub(crate) struct Membership {
@@ -77,11 +77,6 @@ impl Membership {
     /// Names and addresses of the nodes.
     pub(crate) fn roster(&self) -> Arc<MemberRoster> {
         self.roster.clone()
-    }
-
-    /// Role of this node in the first cell.
-    pub(crate) fn role(&self) -> NodeRole {
-        self.route.role()
     }
 
     /// The node that has this replica of each group in which it takes part.

@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use twin_cluster::ClusterOptions;
+use twin_cluster_harness::world::{World, document, put, report, sender, twin};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{Database, ReadableTable as _, TableDefinition};
 use twin_summed_file::ChecksummedFile;
 use twin_transports::server::SubmittedMessage;
-
-use crate::world::{World, document, put, report, sender, twin};
 
 struct AnswerChannel(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
 
@@ -122,7 +121,7 @@ async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_
         world.put(id).await;
     }
     let World { directory, cluster } = world;
-    cluster.shutdown().await;
+    cluster.node().shutdown().await;
     drop(cluster);
     damage(&directory.path().join("state.redb"), "damaged");
     let world = World::open(directory, ClusterOptions::default()).await;

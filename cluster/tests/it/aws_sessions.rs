@@ -2,10 +2,9 @@
 
 use twin_cluster::limits::AWS_SESSIONS_BYTES_MAX;
 use twin_cluster::{AwsSession, ThingAccess};
+use twin_cluster_harness::world::{World, twin};
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
-
-use crate::world::{World, twin};
 
 const CERTIFICATE: [u8; 32] = [7; 32];
 const NEVER: WallTime = WallTime::new(i64::MAX);
@@ -17,7 +16,12 @@ fn session(ends_at: WallTime, filter: &str) -> AwsSession {
 async fn with_certificate() -> World {
     let world = World::new().await;
     world.put("lamp").await;
-    world.cluster.let_touch(&SiteId::default_site(), &CERTIFICATE, ThingAccess::Thing(&twin("lamp"))).await.unwrap();
+    world
+        .cluster
+        .mqtt_devices()
+        .let_touch(&SiteId::default_site(), &CERTIFICATE, ThingAccess::Thing(&twin("lamp")))
+        .await
+        .unwrap();
     world
 }
 
@@ -26,19 +30,19 @@ async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
     let world = with_certificate().await;
     let kept = session(NEVER, "a");
     for (id, session) in [("app", &kept), ("app-2", &kept), ("gone", &session(WallTime::new(1), "a"))] {
-        assert!(world.cluster.keep_aws_session(&CERTIFICATE, id, session).await.unwrap());
+        assert!(world.cluster.mqtt_devices().keep_aws_session(&CERTIFICATE, id, session).await.unwrap());
     }
     // Nobody has registered this one.
-    assert!(world.cluster.keep_aws_session(&[8; 32], "app", &kept).await.unwrap());
+    assert!(world.cluster.mqtt_devices().keep_aws_session(&[8; 32], "app", &kept).await.unwrap());
     let world = world.restart().await;
     let site = SiteId::default_site();
-    let found = async |certificate, id| world.cluster.aws_session(&site, certificate, id).await.unwrap();
+    let found = async |certificate, id| world.cluster.mqtt_devices().aws_session(&site, certificate, id).await.unwrap();
     assert_eq!((found(&CERTIFICATE, "app").await, found(&CERTIFICATE, "gone").await), (Some(kept.clone()), None));
-    world.cluster.sweep_aws_sessions().await.unwrap();
+    world.cluster.mqtt_devices().sweep_aws_sessions().await.unwrap();
     assert_eq!((found(&CERTIFICATE, "app").await, found(&[8; 32], "app").await), (Some(kept.clone()), None));
-    world.cluster.forget_aws_session(&site, &CERTIFICATE, "app").await.unwrap();
+    world.cluster.mqtt_devices().forget_aws_session(&site, &CERTIFICATE, "app").await.unwrap();
     assert_eq!((found(&CERTIFICATE, "app").await, found(&CERTIFICATE, "app-2").await), (None, Some(kept)));
-    assert!(world.cluster.revoke_aws_certificate(&site, &CERTIFICATE).await.unwrap());
+    assert!(world.cluster.mqtt_devices().revoke_aws_certificate(&site, &CERTIFICATE).await.unwrap());
     assert_eq!(found(&CERTIFICATE, "app-2").await, None);
 }
 
@@ -46,7 +50,9 @@ async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
 async fn sessions_have_a_bound_and_room_again_once_some_have_ended() {
     let world = with_certificate().await;
     let large = session(WallTime::new(1), &"x".repeat(128 * 1024));
-    let keep = async |id: u64| world.cluster.keep_aws_session(&CERTIFICATE, &id.to_string(), &large).await.unwrap();
+    let keep = async |id: u64| {
+        world.cluster.mqtt_devices().keep_aws_session(&CERTIFICATE, &id.to_string(), &large).await.unwrap()
+    };
     let mut kept = 0;
     while keep(kept).await {
         kept += 1;
@@ -54,6 +60,6 @@ async fn sessions_have_a_bound_and_room_again_once_some_have_ended() {
     }
     assert!(kept > 200, "{kept}");
     assert!(keep(0).await, "it takes no more room than it had");
-    world.cluster.sweep_aws_sessions().await.unwrap();
+    world.cluster.mqtt_devices().sweep_aws_sessions().await.unwrap();
     assert!(keep(kept).await);
 }

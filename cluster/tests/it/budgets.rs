@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use twin_cluster::{Cluster, ClusterOptions};
+use twin_cluster::{ClusterOptions, NodeHandle};
+use twin_cluster_harness::world::{put, twin};
 use twin_core::clock::SystemClock;
 use twin_core::command::Precondition;
 use twin_core::grain::ReplyHandle;
 use twin_core::refusal::Refusal;
 use twin_storage::{Storage, StorageOptions};
-
-use crate::world::{put, twin};
 
 const DIRTY_BYTES_MAX: u64 = 64 * 1024;
 const COMMANDS: usize = 500;
@@ -20,7 +19,8 @@ async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     let options = StorageOptions { dirty_bytes_max: DIRTY_BYTES_MAX, ..StorageOptions::in_directory(directory.path()) };
     let storage = Storage::open(options).unwrap();
     let budgets = storage.budgets();
-    let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
+    let cluster =
+        NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell();
     // Nothing is applied between them: this thread runs all of it.
     let answers: Vec<_> = (0..COMMANDS)
         .map(|number| {
@@ -42,5 +42,5 @@ async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     assert!(done > 0 && busy > 0, "{done} done, {busy} refused");
     // The rows of a new twin weigh up to twice what it is counted as until they are there.
     assert!(most_dirty <= 2 * DIRTY_BYTES_MAX, "{most_dirty}");
-    cluster.shutdown().await;
+    cluster.node().shutdown().await;
 }

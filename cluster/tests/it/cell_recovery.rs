@@ -2,11 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use twin_changes::{ChangeError, Changes, PauseReason};
 use twin_cluster::membership::JoinedCluster;
 use twin_cluster::peers::PeersOptions;
 use twin_cluster::recovery::RecoveryError;
 use twin_cluster::stored_cells::StoredCells;
-use twin_cluster::{CellChangeError, ChangeError, Cluster, EnrolmentPolicy, MoveBreakpoint, PauseReason};
+use twin_cluster::{CellChangeError, CellHandle, EnrolmentPolicy, MoveBreakpoint};
+use twin_cluster_harness::cells::{ask, make, make_site, put};
+use twin_cluster_harness::changes::{id, plan};
+use twin_cluster_harness::moves::led;
+use twin_cluster_harness::nodes::{Member, PATIENCE, Three, free, peers, value};
+use twin_cluster_harness::world::{document, twin};
 use twin_core::clock::{Clock as _, SystemClock};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
@@ -18,13 +24,7 @@ use twin_storage::{FORMAT_READ, Storage, StorageOptions};
 use twin_testkit::until;
 use twin_wires::PartitionKind;
 
-use super::cells::{ask, make, make_site, put};
-use super::changes::{id, plan};
-use super::moves::led;
-use super::nodes::{Member, PATIENCE, Three, free, peers, value};
-use super::world::{document, twin};
-
-fn handles(nodes: &[Member]) -> Vec<Cluster> {
+fn handles(nodes: &[Member]) -> Vec<CellHandle> {
     nodes.iter().map(|node| node.cluster.clone()).collect()
 }
 
@@ -38,7 +38,8 @@ async fn fourth(three: &Three) -> (Member, JoinedCluster) {
     let wire = three.wires.to(socket).unwrap();
     let ca = std::fs::read_to_string(three.nodes[0].directory.path().join("ca.pem")).unwrap();
     let (token, _) =
-        led(&handles(&three.nodes), async |leads| leads.invite_node(ca.clone(), None).await.map_err(again)).await;
+        led(&handles(&three.nodes), async |leads| leads.registry().invite_node(ca.clone(), None).await.map_err(again))
+            .await;
     let (joined, files) = three.nodes[0].admit(&token, "n4", directory.path(), wire, FORMAT_READ).await.unwrap();
     for (name, content) in files {
         std::fs::write(directory.path().join(name), content).unwrap();
@@ -48,15 +49,15 @@ async fn fourth(three: &Three) -> (Member, JoinedCluster) {
 }
 
 /// The parts of `berlin` on these nodes, once so many of them vote in it.
-async fn berlin(nodes: &[Cluster], voters: usize) -> Vec<Cluster> {
-    let part = |node: &Cluster| node.further_cell(node.cell_named("berlin").ok()??);
-    let parts = || nodes.iter().filter_map(part).filter(Cluster::votes).collect::<Vec<_>>();
+async fn berlin(nodes: &[CellHandle], voters: usize) -> Vec<CellHandle> {
+    let part = |node: &CellHandle| node.node().further_cell(node.registry().cell_named("berlin").ok()??);
+    let parts = || nodes.iter().filter_map(part).filter(CellHandle::votes).collect::<Vec<_>>();
     until("the cell has its voters", || Some(parts()).filter(|parts| parts.len() == voters)).await
 }
 
 /// Asks for the recovery of `berlin` until there is an answer.
-async fn recover(first: &[Cluster], from: &str) -> Result<(), CellChangeError> {
-    led(first, async |leads| match leads.recover_cell("berlin", from).await {
+async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError> {
+    led(first, async |leads| match leads.registry().recover_cell("berlin", from).await {
         Err(CellChangeError::Refused(refusal)) => Err(refusal),
         answer => Ok(answer.map(drop)),
     })
@@ -64,7 +65,7 @@ async fn recover(first: &[Cluster], from: &str) -> Result<(), CellChangeError> {
 }
 
 /// Waits until a node's own copy has a twin with this value.
-async fn has(part: &Cluster, id: &str, number: i64) {
+async fn has(part: &CellHandle, id: &str, number: i64) {
     let (begun, id) = (Instant::now(), twin(id));
     while part.read_copy(&id, TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer))) != Some(number.into())
     {
@@ -74,14 +75,14 @@ async fn has(part: &Cluster, id: &str, number: i64) {
 }
 
 /// Has a site given to the cell of `to`, and holds its move before the old cell forgets it.
-async fn give(first: &[Cluster], site: &SiteId, to: &Cluster) {
+async fn give(first: &[CellHandle], site: &SiteId, to: &CellHandle) {
     for node in first {
-        node.hold_moves(Some(MoveBreakpoint::Opened));
+        node.registry().hold_moves(Some(MoveBreakpoint::Opened));
     }
     let begun = Instant::now();
-    while !first.iter().any(Cluster::holds_move) {
+    while !first.iter().any(|node| node.registry().holds_move()) {
         // Again where a machine that does much else had it cancelled.
-        let asked = first[0].move_site(site, to.id(), String::new()).await;
+        let asked = first[0].registry().move_site(site, to.id(), String::new()).await;
         assert!(begun.elapsed() < PATIENCE, "{asked:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -116,8 +117,8 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     nodes.push(n4);
     let first = handles(&nodes);
     let voters = led(&first, async |leads| {
-        let added = leads.add_cell("berlin", Some("n4")).await;
-        leads.cells().await?.into_iter().nth(1).map(|cell| cell.voters).ok_or_else(|| again(added))
+        let added = leads.registry().add_cell("berlin", Some("n4")).await;
+        leads.registry().cells().await?.into_iter().nth(1).map(|cell| cell.voters).ok_or_else(|| again(added))
     });
     assert_eq!(voters.await, ["n4", "n1", "n2"]);
     let old = berlin(&first, 3).await;
@@ -125,16 +126,17 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     make_site(&old, &site).await;
     put(&old, |_| true, ("passes", &site), 1).await;
     put(&old, |_| true, ("label", &site), 1).await;
-    led(&first, async |leads| leads.put_site(&coming, EnrolmentPolicy::List).await).await;
+    led(&first, async |leads| leads.sites().put_site(&coming, EnrolmentPolicy::List).await).await;
     put(&first, |_| true, ("moved", &coming), 7).await;
-    let epoch = led(&old, async |leads| leads.site(&site).await).await.epoch;
+    let epoch = led(&old, async |leads| leads.sites().site(&site).await).await.epoch;
     let (tomorrow, mut planned) = (id("tomorrow"), plan("IS_DEFINED(tags.sku)", r#"{"price": 2}"#));
     planned.start_at = Some(WallTime::new(SystemClock::new().wall().get() + 86_400_000));
     let refusal = |error| match error {
         ChangeError::Refusal(refusal) => refusal,
         other => panic!("{other}"),
     };
-    led(&first, async |leads| leads.begin_change(&tomorrow, planned.clone(), "t").await.map_err(refusal)).await;
+    led(&first, async |leads| leads.feature::<Changes>().start(&tomorrow, planned.clone(), "t").await.map_err(refusal))
+        .await;
     // A starved node may not answer in time, and then the copy is missed.
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
@@ -145,7 +147,7 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     let (ahead, present) = (&old[1..], &first[1..]);
     put(ahead, |_| true, ("label", &site), 2).await;
     put(ahead, |_| true, ("late", &site), 1).await;
-    let version = async |cells: &[Cluster], id| document(ask(cells, id, || TwinCommand::Read).await).desired_version;
+    let version = async |cells: &[CellHandle], id| document(ask(cells, id, || TwinCommand::Read).await).desired_version;
     let (of_label, of_late) = (version(ahead, "label").await, version(ahead, "late").await);
     let deleted = ask(ahead, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
@@ -155,7 +157,7 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     drop((first, old));
     for (at, name, joined) in [(3, "n4", Some(joined)), (1, "n2", told[1].clone())] {
         let node = nodes.remove(at);
-        node.cluster.shutdown().await;
+        node.cluster.node().shutdown().await;
         lost.push((
             name,
             PeersOptions { joined, ..peers(node.directory.path(), node.socket, node.wire) },
@@ -164,28 +166,29 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     }
     wires.heal();
     let first = handles(&nodes);
-    first[1].hold_moves(None);
+    first[1].registry().hold_moves(None);
 
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NoCopy(_))), "{refused:?}");
-    let (begun, is_old) = (Instant::now(), || first[0].cell_named("berlin").unwrap() == Some(number));
+    let (begun, is_old) = (Instant::now(), || first[0].registry().cell_named("berlin").unwrap() == Some(number));
     // Refused until n1 answers in time, and after an answer that was lost.
     while let Err(refusal) = recover(&first, "n1").await
         && is_old()
     {
         assert!(begun.elapsed() < PATIENCE, "{refusal}");
     }
-    until("the cell is a new group", || !is_old() && first[0].cell_of_site(&site).unwrap() != Some(number)).await;
+    until("the cell is a new group", || !is_old() && first[0].registry().cell_of_site(&site).unwrap() != Some(number))
+        .await;
     let new = berlin(&first, 1).await;
-    let held = led(&first, async |leads| leads.change(&tomorrow).await.map_err(refusal)).await.hold;
+    let held = led(&first, async |leads| leads.feature::<Changes>().get(&tomorrow).await.map_err(refusal)).await.hold;
     assert_eq!(held, Some(PauseReason::Restored), "the cell may have lost some of what a change did");
     assert_eq!(value(ask(&new, "label", || TwinCommand::Read).await), Some(Value::from(1)));
     assert!(version(&new, "label").await > of_label);
     assert!(document(make(&new, "late", &site).await).desired_version > of_late);
     assert_eq!(make(&new, "passes", &site).await, Err(Refusal::OtherSite { site: default }));
-    assert!(led(&new, async |leads| leads.site(&site).await).await.epoch > epoch);
+    assert!(led(&new, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
     assert_eq!(value(ask(&new, "moved", || TwinCommand::Read).await), Some(Value::from(7)));
-    until("the move is over", || first.iter().all(|node| node.placement().unwrap().is_some())).await;
+    until("the move is over", || first.iter().all(|node| node.registry().placement().unwrap().is_some())).await;
     drop((first, new));
 
     // The lost nodes are back, and would be a majority of the old group.
@@ -193,17 +196,18 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
         nodes.push(Member::start(directory, name, options).await);
     }
     let first = handles(&nodes);
-    until("no node has the old group", || first.iter().all(|node| !node.stored_groups().contains(&number))).await;
+    until("no node has the old group", || first.iter().all(|node| !node.node().stored_groups().contains(&number)))
+        .await;
     let new = berlin(&first, 3).await;
     put(&new, |_| true, ("label", &site), 3).await;
     has(&new[0], "label", 3).await;
     has(&new[2], "label", 3).await;
-    let lacking = first.iter().position(|node| !node.has_part_in(new[0].id())).unwrap();
-    until("it has caught up", || first[lacking].cell_of_site(&site).unwrap() == Some(new[0].id())).await;
+    let lacking = first.iter().position(|node| !node.node().has_replica_of(new[0].id())).unwrap();
+    until("it has caught up", || first[lacking].registry().cell_of_site(&site).unwrap() == Some(new[0].id())).await;
     drop((first, new));
     let mut disks = Vec::new();
     for node in nodes {
-        node.cluster.shutdown().await;
+        node.cluster.node().shutdown().await;
         disks.push(node.directory);
     }
     check_disks(&disks[lacking], &disks[0]).await;

@@ -1,6 +1,10 @@
 //! Sites of further cells are deleted, and such cells removed.
 
-use twin_cluster::{CellChangeError, Cluster, FIRST_CELL};
+use twin_cluster::{CellChangeError, CellHandle, FIRST_CELL};
+use twin_cluster_harness::cells::{add_cell, ask, make, make_site, put};
+use twin_cluster_harness::moves::led;
+use twin_cluster_harness::nodes::Three;
+use twin_cluster_harness::world::{document, twin};
 use twin_core::command::TwinCommand;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::SiteId;
@@ -8,25 +12,21 @@ use twin_core::refusal::Refusal;
 use twin_testkit::until;
 use twin_wires::PartitionKind;
 
-use super::cells::{add_cell, ask, make, make_site, put};
-use super::moves::led;
-use super::nodes::Three;
-use super::world::{document, twin};
-
-fn first_of(three: &Three) -> Vec<Cluster> {
+fn first_of(three: &Three) -> Vec<CellHandle> {
     three.nodes.iter().map(|node| node.cluster.clone()).collect()
 }
 
 /// Deletes a site with all that it has, and waits until no node knows of it.
-async fn delete_site(cells: &[Cluster], site: &SiteId) {
-    led(cells, async |leads| match leads.remove_site(site, true).await {
+async fn delete_site(cells: &[CellHandle], site: &SiteId) {
+    led(cells, async |leads| match leads.sites().remove_site(site, true).await {
         Ok(removal) => removal.done().await,
         // The leader before this one finished it.
         Err(Refusal::SiteNotFound { .. }) => Ok(()),
         Err(refusal) => Err(refusal),
     })
     .await;
-    until("no node has the site", || cells.iter().all(|node| node.cell_of_site(site).unwrap().is_none())).await;
+    until("no node has the site", || cells.iter().all(|node| node.registry().cell_of_site(site).unwrap().is_none()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -41,35 +41,36 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
     }
     make(&berlin, "stolen", &site).await.unwrap();
     let locked_out = DeviceCredentials { is_disabled: true, ..DeviceCredentials::default() };
-    led(&berlin, async |leads| leads.set_device_credentials(&twin("stolen"), locked_out.clone()).await).await;
+    led(&berlin, async |leads| leads.mqtt_devices().set_device_credentials(&twin("stolen"), locked_out.clone()).await)
+        .await;
     let version = document(ask(&berlin, "label", || TwinCommand::Read).await).desired_version;
-    let epoch = led(&berlin, async |leads| leads.site(&site).await).await.epoch;
+    let epoch = led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch;
 
     delete_site(&berlin, &site).await;
     assert!(matches!(ask(&first, "label", || TwinCommand::Read).await, Err(Refusal::NotFound { .. })));
     let again = document(make(&first, "label", &default).await).desired_version;
     assert!(again > version, "{again} follows {version}");
-    assert_eq!(first[0].device_credentials(&twin("stolen")), Ok(locked_out));
+    assert_eq!(first[0].mqtt_devices().device_credentials(&twin("stolen")), Ok(locked_out));
 
     // A later site of that id is another one.
     make_site(&berlin, &site).await;
-    assert!(led(&berlin, async |leads| leads.site(&site).await).await.epoch > epoch);
+    assert!(led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
     assert_eq!(make(&berlin, "label", &site).await, Err(Refusal::OtherSite { site: default }));
     let refused = make(&berlin, "stolen", &site).await;
     assert!(matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("locked out")), "{refused:?}");
 
     // One that was placed in the cell and never made there.
     let begun = SiteId::new("begun").unwrap();
-    led(&first, async |leads| leads.place_site(&begun, berlin[0].id()).await).await;
-    until("all know of it", || first.iter().all(|node| node.cell_of_site(&begun).unwrap().is_some())).await;
+    led(&first, async |leads| leads.registry().place_site(&begun, berlin[0].id()).await).await;
+    until("all know of it", || first.iter().all(|node| node.registry().cell_of_site(&begun).unwrap().is_some())).await;
     delete_site(&berlin, &begun).await;
     drop((first, berlin));
     three.stop().await;
 }
 
 /// Asks whichever node leads the first cell to remove another one.
-async fn remove(first: &[Cluster], name: &str) -> Result<(), CellChangeError> {
-    led(first, async |leads| match leads.remove_cell(name).await {
+async fn remove(first: &[CellHandle], name: &str) -> Result<(), CellChangeError> {
+    led(first, async |leads| match leads.registry().remove_cell(name).await {
         Err(CellChangeError::Refused(refusal)) => Err(refusal),
         answer => Ok(answer),
     })
@@ -93,13 +94,14 @@ async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_
 
     let away = (three.active(|_| true).await + 2) % 3;
     three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
-    let present: Vec<Cluster> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
+    let present: Vec<CellHandle> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
     // Not found: the answer of the first time was lost.
     assert!(matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. })));
-    let has_none = |node: &Cluster| node.stored_groups() == [FIRST_CELL] && !node.has_part_in(number);
+    let has_none =
+        |node: &CellHandle| node.node().stored_groups() == [FIRST_CELL] && !node.node().has_replica_of(number);
     until("its files are gone", || present.iter().all(has_none)).await;
-    assert!(first[away].stored_groups().contains(&number));
-    let placed = led(&present, async |leads| match leads.place_site(&site, number).await {
+    assert!(first[away].node().stored_groups().contains(&number));
+    let placed = led(&present, async |leads| match leads.registry().place_site(&site, number).await {
         Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
         placed => Ok(placed),
     });
@@ -108,7 +110,7 @@ async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_
     three.restart(away).await;
     three.wires.heal();
     until("also on the node that was away", || has_none(&three.nodes[away].cluster)).await;
-    assert!(three.nodes[away].cluster.has_further_cells(), "claims outlive the cell");
+    assert!(three.nodes[away].cluster.registry().has_further_cells(), "claims outlive the cell");
 
     three.whole().await;
     let again = add_cell(&three, "berlin", away).await;

@@ -1,82 +1,19 @@
 //! Several cells on the same nodes: their groups share the links between these, and nothing else.
 
-use twin_cluster::{Cluster, EnrolmentPolicy};
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_cluster::{CellHandle, EnrolmentPolicy};
+use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site, parts, put};
+use twin_cluster_harness::nodes::{PATIENCE, Three, value};
+use twin_cluster_harness::world::{document, twin};
+use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
-use twin_testkit::until;
 use twin_wires::PartitionKind;
-
-use super::nodes::{PATIENCE, Three, value};
-use super::world::{document, twin};
-
-/// The node that leads the cell now, of those that are looked at.
-pub(crate) async fn leader(cells: &[Cluster], may: impl Fn(usize) -> bool) -> usize {
-    let leads = || cells.iter().enumerate().position(|(at, cell)| may(at) && cell.is_ready());
-    until("a node leads the cell", leads).await
-}
-
-/// Writes to whichever node leads, until one takes it.
-pub(crate) async fn put(cells: &[Cluster], may: impl Fn(usize) -> bool, (id, site): (&str, &SiteId), number: i64) {
-    let desired = twin_core::json::parse(format!("{{\"v\":{number}}}").as_bytes(), "desired").unwrap();
-    let begun = std::time::Instant::now();
-    loop {
-        let leads = leader(cells, &may).await;
-        let (tags, desired) = (Value::empty_object(), desired.clone());
-        let command = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
-        match cells[leads].call(&twin(id), command, 10).await {
-            Ok(_) => return,
-            Err(refusal) => assert!(begun.elapsed() < PATIENCE, "{refusal}"),
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-}
-
-/// The nodes' parts of a further cell, once each has its own.
-pub(super) async fn parts(three: &Three, name: &str) -> Vec<Cluster> {
-    let parts = || -> Option<Vec<Cluster>> {
-        let of = |node: &Cluster| node.further_cell(node.cell_named(name).ok()??);
-        three.nodes.iter().map(|node| of(&node.cluster)).collect()
-    };
-    until("each node takes part in the cell", parts).await
-}
-
-/// Adds a cell near a node; its parts. Where the lead moves meanwhile, the answer may be lost.
-pub(crate) async fn add_cell(three: &Three, name: &str, near: usize) -> Vec<Cluster> {
-    let begun = std::time::Instant::now();
-    loop {
-        let leads = &three.nodes[three.active(|_| true).await].cluster;
-        match leads.add_cell(name, Some(&format!("n{}", near + 1))).await {
-            Ok(added) => assert_eq!((&*added.name, added.voters.len(), added.sites), (name, 3, 0)),
-            Err(_) if matches!(leads.cell_named(name), Ok(Some(_))) => {}
-            Err(refusal) => {
-                assert!(begun.elapsed() < PATIENCE, "{refusal}");
-                tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-                continue;
-            }
-        }
-        return parts(three, name).await;
-    }
-}
-
-/// Makes a site in a further cell.
-pub(crate) async fn make_site(cells: &[Cluster], site: &SiteId) {
-    let begun = std::time::Instant::now();
-    while let Err(refusal) = cells[0].place_site(site, cells[0].id()).await {
-        assert!(begun.elapsed() < PATIENCE, "{refusal}");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, EnrolmentPolicy::Open).await {
-        assert!(begun.elapsed() < PATIENCE, "{refusal}");
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_leader() {
     let three = Three::start().await;
-    let first: Vec<Cluster> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
+    let first: Vec<CellHandle> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
     let leads = three.active(|_| true).await;
     let second = add_cell(&three, "second", (leads + 1) % 3).await;
     let (default, site) = (SiteId::default_site(), SiteId::new("store-17").unwrap());
@@ -85,7 +22,8 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
     put(&first, |_| true, ours, 1).await;
     put(&second, |_| true, theirs, 2).await;
     let read =
-        async |cells: &[Cluster], at: usize, id: &str| match cells[at].read_copy(&twin(id), TwinCommand::Read).await {
+        async |cells: &[CellHandle], at: usize, id: &str| match cells[at].read_copy(&twin(id), TwinCommand::Read).await
+        {
             Err(Refusal::NotFound { .. }) => None,
             answer => value(answer),
         };
@@ -113,46 +51,16 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
     three.stop().await;
 }
 
-/// Asks whichever node leads the cell, until one answers.
-pub(super) async fn ask(
-    cells: &[Cluster],
-    id: &str,
-    command: impl Fn() -> TwinCommand,
-) -> Result<CommandAnswer, Refusal> {
-    let begun = std::time::Instant::now();
-    loop {
-        let leads = leader(cells, |_| true).await;
-        match cells[leads].call(&twin(id), command(), 10).await {
-            Err(Refusal::Unavailable { .. } | Refusal::Busy { .. } | Refusal::OutcomeUnknown)
-                if begun.elapsed() < PATIENCE =>
-            {
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-            answer => return answer,
-        }
-    }
-}
-
-/// A twin of this site.
-pub(super) async fn make(cells: &[Cluster], id: &str, site: &SiteId) -> Result<CommandAnswer, Refusal> {
-    let (tags, desired) = (Value::empty_object(), Value::empty_object());
-    let put = || {
-        let (site, tags, desired) = (Some(site.clone()), tags.clone(), desired.clone());
-        TwinCommand::Put { site, tags, desired, precondition: Precondition::None }
-    };
-    ask(cells, id, put).await
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let mut three = Three::start().await;
     let leads = three.active(|_| true).await;
     let near = (leads + 1) % 3;
-    let first: Vec<Cluster> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
+    let first: Vec<CellHandle> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
     let berlin = add_cell(&three, "berlin", near).await;
     let (default, site) = (SiteId::default_site(), SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
-    let refused = first[leader(&first, |_| true).await].put_site(&site, EnrolmentPolicy::Open).await;
+    let refused = first[leader(&first, |_| true).await].sites().put_site(&site, EnrolmentPolicy::Open).await;
     assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{refused:?}");
 
     // What one cell has, or had last, the other one does not get.

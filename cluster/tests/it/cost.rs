@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use twin_cluster_harness::world::{World, sender, twin};
 use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::numbers::Seq;
@@ -12,8 +13,6 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
 use twin_transports::server::SubmittedMessage;
-
-use crate::world::{World, sender, twin};
 
 const TWINS: usize = 256;
 /// Most allocations of one update: the row, its shared handle, its key. Measured 3.2.

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
+use twin_cluster_harness::world::{World, reported, sender};
 use twin_core::command::CommandAnswer;
 use twin_storage::StorageOptions;
-
-use crate::world::{World, reported, sender};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_is_there_after_a_crash() {
@@ -32,7 +31,7 @@ async fn what_was_acknowledged_is_there_after_a_crash() {
         let file = file.unwrap();
         std::fs::copy(file.path(), crashed.path().join(file.file_name())).unwrap();
     }
-    world.cluster.shutdown().await;
+    world.cluster.node().shutdown().await;
     let world = World { directory: crashed, cluster: world.cluster };
     let world = world.restart().await;
     for number in 0..50 {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use twin_cluster::security::SecurityEvent;
-use twin_cluster::{Cluster, ClusterOptions};
+use twin_cluster::{ClusterOptions, NodeHandle};
+use twin_cluster_harness::nodes::{free, peers};
 use twin_core::clock::SystemClock;
 use twin_storage::{Storage, StorageOptions};
 use twin_testkit::until;
 use twin_transports::endpoint::{client_endpoint, quic_client_config};
 use twin_transports::tls::SERVER_NAME;
-
-use super::nodes::{free, peers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged_one() {
@@ -29,7 +28,7 @@ async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged
         ..ClusterOptions::default()
     };
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
-    let cluster = Cluster::start(storage, options, Arc::new(SystemClock::new())).await.unwrap();
+    let cluster = NodeHandle::start(storage, options, Arc::new(SystemClock::new())).await.unwrap().first_cell();
 
     // The first packet of a gateway, which speaks another protocol than nodes do.
     let ca = std::fs::read_to_string(directory.path().join("ca.pem")).unwrap();
@@ -45,5 +44,5 @@ async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged
     assert!(gateway.connect_with(tls, socket, SERVER_NAME).unwrap().await.is_err());
     until("the gateway's address is known", || !refused.lock().is_empty()).await;
     assert_eq!(*refused.lock(), ["127.0.0.1"]);
-    cluster.shutdown().await;
+    cluster.node().shutdown().await;
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use twin_cluster::{Cluster, ClusterOptions, ConflictPolicy, EnrolmentPolicy, SiteChange, TwinQuery};
+use twin_cluster::{ClusterOptions, ConflictPolicy, EnrolmentPolicy, NodeHandle, SiteChange, TwinQuery};
+use twin_cluster_harness::world::{World, reported, sender};
 use twin_consensus::limits::COMMIT_DEADLINE;
 use twin_core::clock::SystemClock;
 use twin_core::command::CommandAnswer;
@@ -16,8 +17,6 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::redb::{BackendError, StorageBackend};
 use twin_storage::{DataFileKind, DirectoryDisk, Disk, Storage, StorageOptions};
-
-use crate::world::{World, reported, sender};
 
 /// The simulated free space that other programs leave on a disk.
 #[derive(Debug)]
@@ -114,7 +113,8 @@ async fn world() -> (World, Arc<Room>) {
     let disk = SharedDisk { inner: DirectoryDisk::new(directory.path()), room: Arc::clone(&full) };
     let storage =
         Storage::open(StorageOptions { disk_reserve_bytes: 0, ..StorageOptions::on_disk(Arc::new(disk)) }).unwrap();
-    let cluster = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
+    let cluster =
+        NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell();
     (World { directory, cluster }, full)
 }
 
@@ -151,14 +151,14 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     let read = bounded("a read of its twin", world.read("d")).await.unwrap();
     assert_eq!(reported(&read), Some(&6.into()));
     bounded("a read of another twin", world.read("other")).await.unwrap();
-    bounded("the sites", world.cluster.sites(None, 10)).await.unwrap();
+    bounded("the sites", world.cluster.sites().sites(None, 10)).await.unwrap();
     bounded("a listing", world.cluster.list_twins(TwinQuery { site: None, after: None, limit: 10 })).await.unwrap();
 
     // Refused with a time to ask again, rather than let to wait with no end.
     let again = bounded("the write, sent again", world.report("d", &gateway, 2, 7)).await;
     assert!(again.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{again:?}");
     let shop = SiteId::new("shop").unwrap();
-    let refused = bounded("another write", world.cluster.put_site(&shop, EnrolmentPolicy::Open)).await;
+    let refused = bounded("another write", world.cluster.sites().put_site(&shop, EnrolmentPolicy::Open)).await;
     assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
 
     pass(2 * COMMIT_DEADLINE).await;
@@ -172,10 +172,10 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     assert_eq!(answer, Ok(CommandAnswer::Duplicate), "it was committed, and is taken once");
     assert_eq!(reported(&world.read("d").await.unwrap()), Some(&7.into()));
     assert_eq!(world.report("d", &gateway, 3, 8).await, Ok(CommandAnswer::Done));
-    world.cluster.put_site(&shop, EnrolmentPolicy::Open).await.unwrap();
+    world.cluster.sites().put_site(&shop, EnrolmentPolicy::Open).await.unwrap();
     let poisonings = world.cluster.stats().poisonings;
     assert_eq!(poisonings, 0, "the chain went on");
-    world.cluster.shutdown().await;
+    world.cluster.node().shutdown().await;
 }
 
 /// A site is read, changed and written. What waits for room is not yet in what is read.
@@ -184,16 +184,16 @@ async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
     let (world, full) = world().await;
     let shop = SiteId::new("shop").unwrap();
     full.store(true);
-    let unknown = bounded("the write", world.cluster.put_site(&shop, EnrolmentPolicy::Open)).await;
+    let unknown = bounded("the write", world.cluster.sites().put_site(&shop, EnrolmentPolicy::Open)).await;
     assert!(matches!(unknown, Err(Refusal::Unavailable { .. })), "{unknown:?}");
     full.store(false);
     let deny = SiteChange { conflict: Some(ConflictPolicy::DenyNew), ..SiteChange::default() };
-    while let Err(refusal) = world.cluster.put_site(&shop, deny.clone()).await {
+    while let Err(refusal) = world.cluster.sites().put_site(&shop, deny.clone()).await {
         assert!(refusal.retry_after().is_some(), "{refusal}");
     }
-    let site = world.cluster.site(&shop).await.unwrap();
+    let site = world.cluster.sites().site(&shop).await.unwrap();
     assert_eq!((site.enrolment, site.conflict), (EnrolmentPolicy::Open, ConflictPolicy::DenyNew));
-    world.cluster.shutdown().await;
+    world.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -206,13 +206,13 @@ async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what
     full.store(true);
     let answer = bounded("the write", world.report("d", &gateway, 2, 7)).await;
     assert!(answer.is_err(), "{answer:?}");
-    bounded("the stop", world.cluster.shutdown()).await;
+    bounded("the stop", world.cluster.node().shutdown()).await;
     full.store(false);
     let world = world.restart().await;
     let read = world.read("d").await.unwrap();
     // The write that was not acknowledged may be there or not.
     assert!([Some(&6.into()), Some(&7.into())].contains(&reported(&read)), "{read:?}");
-    world.cluster.shutdown().await;
+    world.cluster.node().shutdown().await;
 }
 
 /// A start writes a vote, a barrier and more, and each may be the first that finds no room. The replica's own queue is full of ticks after
@@ -225,7 +225,7 @@ async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
         let disk = SharedDisk { inner: DirectoryDisk::new(directory.path()), room: Arc::clone(&room) };
         Storage::open(StorageOptions { disk_reserve_bytes: 0, ..StorageOptions::on_disk(Arc::new(disk)) }).unwrap()
     };
-    let start = |storage| Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
+    let start = |storage| NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
     start(open()).await.unwrap().shutdown().await;
 
     let mut waited = 0;

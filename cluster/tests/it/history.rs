@@ -1,11 +1,10 @@
 //! Histories of twins whose grains run ahead of the log.
 
 use futures_util::future::join_all;
+use twin_cluster_harness::world::{World, put, twin};
 use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
 use twin_core::path::Path;
 use twin_core::value::Value;
-
-use crate::world::{World, put, twin};
 
 fn set(price: i64) -> TwinCommand {
     let desired = Some(SectionChange { at: Path::from_keys(["price"]), kind: ChangeKind::Replace(price.into()) });
@@ -13,7 +12,7 @@ fn set(price: i64) -> TwinCommand {
 }
 
 async fn prices(world: &World) -> Vec<Value> {
-    let history = world.cluster.history(&twin("label")).await.unwrap();
+    let history = world.cluster.history(&twin("label"), None).await.unwrap();
     history.into_iter().map(|entry| entry.desired.unwrap().patch.as_object().unwrap()["price"].clone()).collect()
 }
 

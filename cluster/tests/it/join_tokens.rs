@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use twin_cluster::ChangeError;
+use twin_changes::ChangeError;
+use twin_changes::Changes;
 use twin_cluster::membership::joining::JoinError;
+use twin_cluster_harness::changes::{id, plan};
+use twin_cluster_harness::nodes::{Member, free};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::{DirectoryDisk, FORMAT_VERSION};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
-
-use super::changes::{id, plan};
-use super::nodes::{Member, free};
 
 /// The system's clocks, of which the one on the wall can be put forward.
 #[derive(Default)]
@@ -50,7 +50,8 @@ async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what
         assert!(second().await.is_ok());
     }
     // A member of the release before would not go on with a change of many twins.
-    let change = first.cluster.begin_change(&id("prices"), plan("tags.a = 1", r#"{"price": 2}"#), "t").await;
+    let change =
+        first.cluster.feature::<Changes>().start(&id("prices"), plan("tags.a = 1", r#"{"price": 2}"#), "t").await;
     assert_eq!(change, Err(ChangeError::NodesTooOld("n2".to_owned())));
     let refused = third(FORMAT_VERSION - 1).await;
     assert!(refused.contains("install the cluster's release"), "{refused}");
@@ -58,5 +59,5 @@ async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what
     let refused = third(FORMAT_VERSION).await;
     assert!(refused.contains("has ended"), "{refused}");
     assert!(second().await.is_ok(), "a member needs no token");
-    first.cluster.shutdown().await;
+    first.cluster.node().shutdown().await;
 }

@@ -7,14 +7,13 @@ use twin_cluster::ClusterOptions;
 use twin_cluster::event_ring::{EventId, StoredEventCursor};
 use twin_cluster::limits::{KEPT_EVENTS_BYTES_MAX, KEPT_EVENTS_FREED_PART};
 use twin_cluster::replay::EventReplay;
+use twin_cluster_harness::world::{World, sender};
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::event::{EventNo, TwinEventKind};
 use twin_core::numbers::{Boot, Seq, WallTime};
 use twin_core::refusal::Refusal;
 use twin_testkit::until;
-
-use crate::world::{World, sender};
 
 /// Longest wait for anything.
 const PATIENCE: Duration = Duration::from_secs(120);

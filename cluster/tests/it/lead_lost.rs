@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use futures_util::future::LocalBoxFuture;
 use twin_cluster::tokens::{TokenError, TokenRejection, TokenRequest, TokenScope};
 use twin_cluster::{CredentialKind, EnrolmentPolicy, ThingAccess, TwinQuery};
+use twin_cluster_harness::nodes::{PATIENCE, Three, surely};
+use twin_cluster_harness::world::twin;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TokenName};
@@ -13,9 +15,6 @@ use twin_core::value::Value;
 use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind};
-
-use super::nodes::{PATIENCE, Three, surely};
-use super::world::twin;
 
 fn site(id: &str) -> SiteId {
     SiteId::new(id).unwrap()
@@ -29,7 +28,7 @@ fn put_in(site: &SiteId) -> TwinCommand {
 /// Makes a site, and twins in it, through the active node among those for which `may` holds.
 async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &SiteId, twins: usize) {
     let active = &async || &three.nodes[three.active(may).await].cluster;
-    surely(async || active().await.put_site(site, EnrolmentPolicy::Open).await).await;
+    surely(async || active().await.sites().put_site(site, EnrolmentPolicy::Open).await).await;
     let puts = (0..twins)
         .map(|number| surely(async move || active().await.call(&twin(&format!("l-{number}")), put_in(site), 10).await));
     futures_util::future::join_all(puts).await;
@@ -45,7 +44,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
         three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(30), lost_every: None });
         let deleting = surely(async || {
             let old = three.active(|_| true).await;
-            match three.nodes[old].cluster.remove_site(&store, true).await {
+            match three.nodes[old].cluster.sites().remove_site(&store, true).await {
                 // The answer of the first time was lost, and the deletion is over.
                 Err(Refusal::SiteNotFound { .. }) if begun.elapsed() < PATIENCE => Ok(None),
                 removal => removal.map(|removal| Some((old, removal))),
@@ -66,7 +65,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
     let others = |at| at != old;
     let begun = Instant::now();
     while !matches!(
-        three.nodes[three.active(others).await].cluster.site(&store).await,
+        three.nodes[three.active(others).await].cluster.sites().site(&store).await,
         Err(Refusal::SiteNotFound { .. })
     ) {
         assert!(begun.elapsed() < PATIENCE, "the next leader does not go on with it");
@@ -79,7 +78,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
         assert!(begun.elapsed() < PATIENCE, "it does not lead again");
         let now = three.active(|_| true).await;
         if now != old {
-            let _ = three.nodes[now].cluster.prefer_node(&format!("n{}", old + 1)).await;
+            let _ = three.nodes[now].cluster.registry().prefer_node(&format!("n{}", old + 1)).await;
         }
     }
     // Everything that it would do again is begun before the last of these: it tries five times a second.
@@ -108,13 +107,15 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     let old = three.active(|_| true).await;
     let cluster = three.nodes[old].cluster.clone();
     let store = site("store-1");
-    surely(async || three.nodes[three.active(|_| true).await].cluster.put_site(&store, EnrolmentPolicy::Open).await)
-        .await;
+    surely(async || {
+        three.nodes[three.active(|_| true).await].cluster.sites().put_site(&store, EnrolmentPolicy::Open).await
+    })
+    .await;
     // Slow enough that it is mostly cut off between the proof that it leads and the mark.
     three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(100), lost_every: None });
     let removal = tokio::spawn({
         let (cluster, store) = (cluster.clone(), store.clone());
-        async move { cluster.remove_site(&store, true).await.map(drop) }
+        async move { cluster.sites().remove_site(&store, true).await.map(drop) }
     });
     let begun = Instant::now();
     for number in 0.. {
@@ -151,21 +152,24 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         site: None,
     };
     make_site(&three, |_| true, &store, 1).await;
-    surely(async || match three.nodes[three.active(|_| true).await].cluster.add_gateway(&store, &known, None).await {
-        // The answer of the first time was lost.
-        Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
-        Err(refusal) => Err(refusal),
+    surely(async || {
+        match three.nodes[three.active(|_| true).await].cluster.sites().add_gateway(&store, &known, None).await {
+            // The answer of the first time was lost.
+            Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
+            Err(refusal) => Err(refusal),
+        }
     })
     .await;
     let (client, lamp, no_lamp) = ([7; 32], twin("l-0"), twin("l-1"));
     surely(async || {
         let cluster = &three.nodes[three.active(|_| true).await].cluster;
-        cluster.let_touch(&store, &client, ThingAccess::Thing(&lamp)).await
+        cluster.mqtt_devices().let_touch(&store, &client, ThingAccess::Thing(&lamp)).await
     })
     .await;
 
     let asked = async |node: usize| {
         let cluster = &three.nodes[node].cluster;
+        let (sites, devices) = (cluster.sites(), cluster.mqtt_devices());
         let no_token = TokenName::new("gone").unwrap();
         let of_tokens = |error| match error {
             TokenError::Refused(refusal) => refusal,
@@ -180,34 +184,36 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         let here = TwinQuery { site: Some(nowhere.clone()), after: None, limit: 1 };
         let gateway = GatewayId { site: store.clone(), name: unknown.clone() };
         let asked: Vec<LocalBoxFuture<'_, Result<(), Refusal>>> = vec![
-            Box::pin(async { cluster.revoke_token(&no_token).await.map_err(of_tokens) }),
-            Box::pin(async { cluster.add_token(token("ci"), None).await.map(drop).map_err(of_tokens) }),
-            Box::pin(async { cluster.admit_proven("twm.since.x").await.map(drop).map_err(of_strangers) }),
-            Box::pin(async { cluster.admit_policy(&no_token, |_| true).await.map(drop).map_err(of_strangers) }),
-            Box::pin(async { cluster.add_gateway(&store, &known, None).await.map(drop) }),
-            Box::pin(async { cluster.add_gateway(&nowhere, &known, None).await.map(drop) }),
-            Box::pin(cluster.remove_gateway(&store, &unknown)),
-            Box::pin(cluster.remove_gateway(&nowhere, &known)),
-            Box::pin(async { cluster.remove_gateway_with_twins(&store, &unknown).await.map(drop) }),
+            Box::pin(async { cluster.registry().revoke_token(&no_token).await.map_err(of_tokens) }),
+            Box::pin(async { cluster.registry().add_token(token("ci"), None).await.map(drop).map_err(of_tokens) }),
+            Box::pin(async { cluster.registry().admit_proven("twm.since.x").await.map(drop).map_err(of_strangers) }),
             Box::pin(async {
-                cluster.rotate_gateway(&store, &unknown, CredentialKind::Secret, PATIENCE, None).await.map(drop)
+                cluster.registry().admit_policy(&no_token, |_| true).await.map(drop).map_err(of_strangers)
             }),
-            Box::pin(cluster.end_old_key(&nowhere, &known)),
+            Box::pin(async { cluster.sites().add_gateway(&store, &known, None).await.map(drop) }),
+            Box::pin(async { cluster.sites().add_gateway(&nowhere, &known, None).await.map(drop) }),
+            Box::pin(sites.remove_gateway(&store, &unknown)),
+            Box::pin(sites.remove_gateway(&nowhere, &known)),
+            Box::pin(async { cluster.sites().remove_gateway_with_twins(&store, &unknown).await.map(drop) }),
+            Box::pin(async {
+                cluster.sites().rotate_gateway(&store, &unknown, CredentialKind::Secret, PATIENCE, None).await.map(drop)
+            }),
+            Box::pin(sites.end_old_key(&nowhere, &known)),
             Box::pin(async { cluster.call(&twin("t"), put_in(&nowhere), 10).await.map(drop) }),
             Box::pin(async { cluster.list_twins(here).await.map(drop) }),
-            Box::pin(async { cluster.devices(&nowhere, None, 1).await.map(drop) }),
-            Box::pin(async { cluster.change_devices(&nowhere, &[twin("t")], &[]).await.map(drop) }),
-            Box::pin(async { cluster.remove_site(&nowhere, false).await.map(drop) }),
-            Box::pin(cluster.check_touch(&nowhere, &client, &lamp)),
-            Box::pin(cluster.let_touch(&nowhere, &client, ThingAccess::AllThings)),
-            Box::pin(cluster.let_touch(&store, &client, ThingAccess::Thing(&no_lamp))),
+            Box::pin(async { cluster.sites().devices(&nowhere, None, 1).await.map(drop) }),
+            Box::pin(async { cluster.sites().change_devices(&nowhere, &[twin("t")], &[]).await.map(drop) }),
+            Box::pin(async { cluster.sites().remove_site(&nowhere, false).await.map(drop) }),
+            Box::pin(devices.check_touch(&nowhere, &client, &lamp)),
+            Box::pin(devices.let_touch(&nowhere, &client, ThingAccess::AllThings)),
+            Box::pin(devices.let_touch(&store, &client, ThingAccess::Thing(&no_lamp))),
             Box::pin(async {
-                let invited = cluster.invite_node(String::new(), Some("n9".to_owned())).await;
+                let invited = cluster.registry().invite_node(String::new(), Some("n9".to_owned())).await;
                 invited.map(drop).map_err(Refusal::from)
             }),
             Box::pin(async {
                 // To a gateway `None` is a refusal for good.
-                let credential = cluster.credential(&gateway).await?;
+                let credential = cluster.gateway_backend().credential(&gateway).await?;
                 let not_found = || Refusal::GatewayNotFound { site: store.clone(), name: unknown.clone() };
                 credential.map(drop).ok_or_else(not_found)
             }),

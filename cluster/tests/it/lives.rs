@@ -1,14 +1,13 @@
 //! Twins that are made, deleted and made again.
 
 use twin_cluster::{EnrolmentPolicy, FIRST_CELL, TwinQuery};
+use twin_cluster_harness::world::{World, put, twin};
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::Family;
 use twin_storage::{Storage, StorageOptions};
-
-use crate::world::{World, put, twin};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
@@ -31,13 +30,13 @@ async fn what_lets_a_device_in_outlives_its_twin() {
     let lamp = twin("lamp");
     let locked_out = DeviceCredentials { proof: AuthenticationMethod::Certificate([7; 32]), is_disabled: true };
     world.put("lamp").await;
-    world.cluster.set_device_credentials(&lamp, locked_out.clone()).await.unwrap();
+    world.cluster.mqtt_devices().set_device_credentials(&lamp, locked_out.clone()).await.unwrap();
     world.cluster.call(&lamp, TwinCommand::Delete { precondition: Precondition::None }, 0).await.unwrap();
-    assert_eq!(world.cluster.device_credentials(&lamp).unwrap(), locked_out);
+    assert_eq!(world.cluster.mqtt_devices().device_credentials(&lamp).unwrap(), locked_out);
 
     let world = world.restart().await;
     world.put("lamp").await;
-    assert_eq!(world.cluster.device_credentials(&lamp).unwrap(), locked_out);
+    assert_eq!(world.cluster.mqtt_devices().device_credentials(&lamp).unwrap(), locked_out);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -47,19 +46,20 @@ async fn credentials_that_are_registered_while_their_device_is_deregistered_go_w
     for _ in 0..50 {
         world.put("lamp").await;
         assert_eq!(
-            world.cluster.device_credentials(&lamp).unwrap(),
+            world.cluster.mqtt_devices().device_credentials(&lamp).unwrap(),
             DeviceCredentials::default(),
             "of an earlier life"
         );
         let keys = DeviceCredentials::from(AuthenticationMethod::Keys(vec![vec![7; 20]]));
         let delete = TwinCommand::Deregister { precondition: Precondition::None };
+        let devices = world.cluster.mqtt_devices();
         let (registered, deleted) =
-            tokio::join!(world.cluster.set_device_credentials(&lamp, keys), world.cluster.call(&lamp, delete, 0));
+            tokio::join!(devices.set_device_credentials(&lamp, keys), world.cluster.call(&lamp, delete, 0));
         deleted.unwrap();
         assert!(matches!(registered, Ok(()) | Err(Refusal::NotFound { .. })), "{registered:?}");
     }
     let World { directory, cluster } = world;
-    cluster.shutdown().await;
+    cluster.node().shutdown().await;
     drop(cluster);
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let rows = storage.reader().group(FIRST_CELL).unwrap().scan(Family::Cluster, &[], None, 10).unwrap().rows;
@@ -108,20 +108,20 @@ async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
 async fn sites_and_gateways_survive_a_restart_and_credentials_are_made_once() {
     let world = World::new().await;
     let site = SiteId::new("store-1").unwrap();
-    assert!(world.cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap());
-    assert!(!world.cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap());
+    assert!(world.cluster.sites().put_site(&site, EnrolmentPolicy::Open).await.unwrap());
+    assert!(!world.cluster.sites().put_site(&site, EnrolmentPolicy::Open).await.unwrap());
     let name = twin_core::ids::GatewayName::new("bs-1").unwrap();
-    let made = world.cluster.add_gateway(&site, &name, None).await.unwrap();
-    assert!(matches!(world.cluster.add_gateway(&site, &name, None).await, Err(Refusal::GatewayExists { .. })));
+    let made = world.cluster.sites().add_gateway(&site, &name, None).await.unwrap();
+    assert!(matches!(world.cluster.sites().add_gateway(&site, &name, None).await, Err(Refusal::GatewayExists { .. })));
 
     let world = world.restart().await;
-    let view = world.cluster.site(&site).await.unwrap();
+    let view = world.cluster.sites().site(&site).await.unwrap();
     assert_eq!(view.enrolment, EnrolmentPolicy::Open);
     assert_eq!(view.gateways.len(), 1);
     assert!(!view.gateways[0].connected);
     let other = twin_core::ids::GatewayName::new("bs-2").unwrap();
-    assert_eq!(world.cluster.add_gateway(&site, &other, None).await.unwrap().product_key, made.product_key);
-    world.cluster.remove_gateway(&site, &name).await.unwrap();
-    assert!(matches!(world.cluster.remove_gateway(&site, &name).await, Err(Refusal::GatewayNotFound { .. })));
-    assert_eq!(world.cluster.sites(None, 10).await.unwrap().sites.len(), 2);
+    assert_eq!(world.cluster.sites().add_gateway(&site, &other, None).await.unwrap().product_key, made.product_key);
+    world.cluster.sites().remove_gateway(&site, &name).await.unwrap();
+    assert!(matches!(world.cluster.sites().remove_gateway(&site, &name).await, Err(Refusal::GatewayNotFound { .. })));
+    assert_eq!(world.cluster.sites().sites(None, 10).await.unwrap().sites.len(), 2);
 }

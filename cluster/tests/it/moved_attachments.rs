@@ -1,13 +1,14 @@
 //! Gateways attach ids that are deleted, made again in other sites, and moved between cells.
 
+use twin_cluster_harness::cells::{add_cell, leader};
+use twin_cluster_harness::moves::{Cells, new_site};
+use twin_cluster_harness::nodes::Three;
 use twin_core::command::{CommandAnswer, MessageSender, Precondition, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId, Stay};
 use twin_core::refusal::Refusal;
 
-use super::cells::{add_cell, leader};
-use super::moves::{Cells, Random, new_site};
-use super::nodes::Three;
+use super::moves::Random;
 
 /// The history of an id, over all its lives.
 #[derive(Clone, Copy, Default)]

@@ -2,145 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use twin_cluster::{Cluster, EnrolmentPolicy, MoveBreakpoint, PlacementView, TwinQuery};
-use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
+use twin_cluster::{EnrolmentPolicy, MoveBreakpoint, TwinQuery};
+use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site};
+use twin_cluster_harness::moves::{Cells, led, new_site};
+use twin_cluster_harness::nodes::{PATIENCE, Three};
+use twin_cluster_harness::world::{document, twin};
+use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::{GatewayId, GatewayName, SiteId};
-use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
-
-use super::cells::{add_cell, ask, leader, make, make_site, parts};
-use super::nodes::{PATIENCE, Three};
-use super::world::{document, twin};
-
-/// Each node's parts of both cells.
-pub(super) struct Cells {
-    pub(super) first: Vec<Cluster>,
-    pub(super) berlin: Vec<Cluster>,
-}
-
-impl Cells {
-    pub(super) async fn of(three: &Three) -> Self {
-        let first = three.nodes.iter().map(|node| node.cluster.clone()).collect();
-        Self { first, berlin: parts(three, "berlin").await }
-    }
-
-    /// The parts of the cell that a node's copy of the registry has the site in.
-    async fn of_site(&self, site: &SiteId) -> &[Cluster] {
-        let cell = || self.first[0].cell_of_site(site).unwrap();
-        until("the node has heard of the site", || cell().is_some()).await;
-        let cell = cell().unwrap();
-        if cell == self.first[0].id() { &self.first } else { &self.berlin }
-    }
-
-    fn id(&self, name: &str) -> CellId {
-        self.first[0].cell_named(name).unwrap().unwrap()
-    }
-
-    /// Asks for a move until somebody has taken it.
-    pub(super) async fn begin(&self, site: &SiteId, to: &str, reason: &str) {
-        let begun = Instant::now();
-        while let Err(refusal) = self.first[0].move_site(site, self.id(to), reason.to_owned()).await {
-            assert!(begun.elapsed() < PATIENCE && refusal.retry_after().is_some(), "{refusal}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    /// Waits until the site is no longer on its way to the cell `to`, and returns its placement.
-    pub(super) async fn settled(&self, site: &SiteId, to: &str) -> PlacementView {
-        let begun = Instant::now();
-        loop {
-            let cells = self.of_site(site).await;
-            let leads = leader(cells, |_| true).await;
-            // A further cell's leader knows of moves by its copy of the registry, which may lack one that was just asked for.
-            let since = begun.elapsed();
-            let is_current =
-                cells[0].id() == self.first[0].id() || self.first[leads].staleness().is_some_and(|age| age < since);
-            let is_over = |place: &PlacementView| place.moving.is_none() && (place.cell == to || is_current);
-            match cells[leads].site(site).await {
-                Ok(view) if view.place.as_ref().is_some_and(is_over) => {
-                    return view.place.unwrap();
-                }
-                answer => assert!(begun.elapsed() < PATIENCE, "{answer:?}"),
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    }
-
-    pub(super) async fn move_to(&self, site: &SiteId, to: &str) {
-        let begun = Instant::now();
-        loop {
-            self.begin(site, to, "a test").await;
-            let place = self.settled(site, to).await;
-            let reason = place.reason.unwrap_or_default();
-            if place.cell == to {
-                assert!(reason == "a test" && place.since.is_some(), "{reason}");
-                return;
-            }
-            // A machine that does much else may do nothing for the move in ten seconds.
-            assert!(reason.starts_with("stayed: ") && begun.elapsed() < PATIENCE, "{reason}");
-        }
-    }
-
-    /// Sends a command to the cell that has the site, wherever it is by then.
-    pub(super) async fn ask(
-        &self,
-        site: &SiteId,
-        id: &str,
-        command: impl Fn() -> TwinCommand,
-    ) -> Result<CommandAnswer, Refusal> {
-        let begun = Instant::now();
-        loop {
-            let cells = self.of_site(site).await;
-            let leads = leader(cells, |_| true).await;
-            match cells[leads].call(&twin(id), command(), 10).await {
-                Err(refusal) if refusal.retry_after().is_some() || refusal == Refusal::OutcomeUnknown => {
-                    assert!(begun.elapsed() < PATIENCE, "{refusal}");
-                    tokio::time::sleep(Duration::from_millis(10)).await;
-                }
-                answer => return answer,
-            }
-        }
-    }
-
-    pub(super) async fn set(&self, site: &SiteId, id: &str, value: i64) {
-        let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let put = || TwinCommand::Put {
-            site: Some(site.clone()),
-            tags: Value::empty_object(),
-            desired: desired.clone(),
-            precondition: Precondition::None,
-        };
-        self.ask(site, id, put).await.unwrap();
-    }
-
-    pub(super) async fn version(&self, site: &SiteId, id: &str) -> u64 {
-        document(self.ask(site, id, || TwinCommand::Read).await).desired_version.get()
-    }
-}
-
-/// Asks whichever node leads the cell, until one answers.
-pub(super) async fn led<T>(cells: &[Cluster], ask: impl AsyncFn(&Cluster) -> Result<T, Refusal>) -> T {
-    let begun = Instant::now();
-    loop {
-        match ask(&cells[leader(cells, |_| true).await]).await {
-            Ok(answer) => return answer,
-            Err(Refusal::OutcomeUnknown) if begun.elapsed() < PATIENCE => {}
-            Err(refusal) => assert!(begun.elapsed() < PATIENCE && refusal.retry_after().is_some(), "{refusal}"),
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-pub(super) async fn new_site(cells: &[Cluster], site: &SiteId) {
-    let begun = Instant::now();
-    while let Err(refusal) = cells[leader(cells, |_| true).await].put_site(site, EnrolmentPolicy::List).await {
-        assert!(begun.elapsed() < PATIENCE, "{refusal}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
 
 /// Twins that make several parts of a copy.
 const TWINS: usize = 1000;
@@ -166,24 +38,24 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
     let deleted = ask(&cells.first, "gone", || TwinCommand::Delete { precondition: Precondition::None }).await;
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     let gateway = GatewayName::new("g1").unwrap();
-    led(&cells.first, async |leads| match leads.add_gateway(&site, &gateway, None).await {
+    led(&cells.first, async |leads| match leads.sites().add_gateway(&site, &gateway, None).await {
         // The answer of the first time was lost.
         Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
         Err(refusal) => Err(refusal),
     })
     .await;
-    led(&cells.first, async |leads| leads.change_devices(&site, &[twin("listed")], &[]).await).await;
+    led(&cells.first, async |leads| leads.sites().change_devices(&site, &[twin("listed")], &[]).await).await;
 
     let mut observation = cells.first[leader(&cells.first, |_| true).await].observe(None).await;
     let mut epoch = 0;
     for to in ["berlin", "first", "berlin"] {
         cells.move_to(&site, to).await;
         let (here, other) = if to == "first" { (&cells.first, &cells.berlin) } else { (&cells.berlin, &cells.first) };
-        let view = led(here, async |leads| leads.site(&site).await).await;
+        let view = led(here, async |leads| leads.sites().site(&site).await).await;
         assert_eq!((view.enrolment, view.gateways.len(), view.cell), (EnrolmentPolicy::List, 1, cells.id(to)));
         assert!(view.epoch > epoch, "owners rise");
         epoch = view.epoch;
-        assert_eq!(led(here, async |leads| leads.devices(&site, None, 10).await).await.0, [twin("listed")]);
+        assert_eq!(led(here, async |leads| leads.sites().devices(&site, None, 10).await).await.0, [twin("listed")]);
         let mut listed = 0;
         let mut query = TwinQuery { site: Some(site.clone()), after: None, limit: 1000 };
         loop {
@@ -195,7 +67,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert_eq!(listed, TWINS);
         let of_seven = document(cells.ask(&site, "label-7", || TwinCommand::Read).await);
         assert_eq!(of_seven.desired.as_object().unwrap().get("v"), Some(&Value::from(7)));
-        let history = led(here, async |leads| leads.history(&twin("label-7")).await).await;
+        let history = led(here, async |leads| leads.history(&twin("label-7"), None).await).await;
         assert_eq!(history.iter().map(|entry| entry.version).collect::<Vec<_>>(), [of_seven.version]);
         let answer = cells.ask(&site, "gone", || TwinCommand::Read).await;
         assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
@@ -203,8 +75,8 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), TwinCommand::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
-        assert!(other.history(&twin("label-7")).await.is_err_and(|refusal| refusal.retry_after().is_some()));
-        assert!(other.site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
+        assert!(other.history(&twin("label-7"), None).await.is_err_and(|refusal| refusal.retry_after().is_some()));
+        assert!(other.sites().site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 
     // Nothing but the mark of the site's return, unless the lead has moved.
@@ -247,9 +119,9 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             cells.set(&site, &id(twin), 1).await;
         }
         let version_before = cells.version(&site, &id(0)).await;
-        cells.first.iter().for_each(|node| node.hold_moves(Some(point)));
+        cells.first.iter().for_each(|node| node.registry().hold_moves(Some(point)));
         cells.begin(&site, "berlin", "a test").await;
-        let held = || cells.first.iter().position(Cluster::holds_move);
+        let held = || cells.first.iter().position(|node| node.registry().holds_move());
         let at = tokio::select! {
             at = until("the move is held", held) => at,
             // Cancelled before the point, or taken past it by the next leader, on a machine that does much else.
@@ -264,7 +136,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         if point == MoveBreakpoint::Committed {
             // Not `Busy`, after which a gateway stays away longer each time.
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
-            let hello = cells.first[at].credential(&gateway).await.map(|_| ());
+            let hello = cells.first[at].gateway_backend().credential(&gateway).await.map(|_| ());
             // A later leader of the registry may have taken the move further.
             assert!(matches!(hello, Ok(()) | Err(Refusal::Unavailable { .. })), "{hello:?}");
         }
@@ -274,7 +146,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         three.restart(at).await;
         let cells = Cells::of(&three).await;
         cells.berlin[leader(&cells.berlin, |_| true).await].usurp().await;
-        cells.first.iter().for_each(|node| node.hold_moves(None));
+        cells.first.iter().for_each(|node| node.registry().hold_moves(None));
         let place = cells.settled(&site, "berlin").await;
         if place.cell == "first" {
             // Nothing was done for ten seconds, on a machine that does much else.
@@ -303,11 +175,11 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     make(&cells.first, "label", &site).await.unwrap();
 
     // An operator thinks again.
-    cells.first.iter().for_each(|node| node.hold_moves(Some(MoveBreakpoint::Sealed)));
+    cells.first.iter().for_each(|node| node.registry().hold_moves(Some(MoveBreakpoint::Sealed)));
     cells.begin(&site, "berlin", "").await;
-    until("the move is held", || cells.first.iter().any(Cluster::holds_move)).await;
+    until("the move is held", || cells.first.iter().any(|node| node.registry().holds_move())).await;
     cells.begin(&site, "first", "").await;
-    cells.first.iter().for_each(|node| node.hold_moves(None));
+    cells.first.iter().for_each(|node| node.registry().hold_moves(None));
     let place = cells.settled(&site, "first").await;
     assert_eq!((&*place.cell, place.since), ("first", None));
     assert!(place.reason.as_ref().is_some_and(|reason| reason.starts_with("stayed: ")), "{place:?}");
@@ -315,10 +187,11 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     cells.move_to(&site, "berlin").await;
     assert_eq!(document(cells.ask(&site, "label", || TwinCommand::Read).await).desired_version.get(), 2);
 
-    let refused = cells.first[0].move_site(&SiteId::default_site(), cells.id("berlin"), String::new()).await;
+    let refused = cells.first[0].registry().move_site(&SiteId::default_site(), cells.id("berlin"), String::new()).await;
     assert!(matches!(refused, Err(Refusal::Invalid { .. } | Refusal::Unavailable { .. })), "{refused:?}");
     let reason = "x".repeat(257);
-    let refused = cells.first[leader(&cells.first, |_| true).await].move_site(&site, cells.id("first"), reason).await;
+    let refused =
+        cells.first[leader(&cells.first, |_| true).await].registry().move_site(&site, cells.id("first"), reason).await;
     assert!(refused.is_err(), "a reason has a bound");
     drop(cells);
     three.stop().await;
@@ -336,58 +209,56 @@ impl Random {
     }
 }
 
-impl Cells {
-    /// Makes a twin in a site, or changes the one that is there. Gives its version, or the site that has it.
-    async fn claim(&self, site: &SiteId, id: &str, value: i64) -> Result<u64, SiteId> {
-        let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
-        let put = || TwinCommand::Put {
-            site: Some(site.clone()),
-            tags: Value::empty_object(),
-            desired: desired.clone(),
-            precondition: Precondition::None,
-        };
-        match self.ask(site, id, put).await {
-            Ok(answer) => Ok(document(Ok(answer)).desired_version.get()),
-            Err(Refusal::OtherSite { site }) => Err(site),
-            Err(refusal) => panic!("{refusal}"),
-        }
+/// Makes a twin in a site, or changes the one that is there. Gives its version, or the site that has it.
+async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64, SiteId> {
+    let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
+    let put = || TwinCommand::Put {
+        site: Some(site.clone()),
+        tags: Value::empty_object(),
+        desired: desired.clone(),
+        precondition: Precondition::None,
+    };
+    match cells.ask(site, id, put).await {
+        Ok(answer) => Ok(document(Ok(answer)).desired_version.get()),
+        Err(Refusal::OtherSite { site }) => Err(site),
+        Err(refusal) => panic!("{refusal}"),
     }
+}
 
-    /// Makes an id again and again in sites that want it at once, and deletes it: 25 times, and on until `may_end` holds.
-    async fn quarrel(&self, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
-        let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
-        for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
-            if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
-                let deleted = self.ask(&site, id, || TwinCommand::Delete { precondition: Precondition::None }).await;
-                assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
-                owner = None;
-                continue;
+/// Makes an id again and again in sites that want it at once, and deletes it: 25 times, and on until `may_end` holds.
+async fn quarrel(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
+    let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
+    for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
+        if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
+            let deleted = cells.ask(&site, id, || TwinCommand::Delete { precondition: Precondition::None }).await;
+            assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
+            owner = None;
+            continue;
+        }
+        let (one, other) = (random.below(sites.len()), random.below(sites.len()));
+        let (one, other) = (&sites[one], &sites[other]);
+        let (by_one, by_other) = tokio::join!(claim(cells, one, id, 2 * step), claim(cells, other, id, 2 * step + 1));
+        let won = match (&by_one, &by_other) {
+            (Ok(_), Ok(_)) if one == other => one,
+            (Ok(_), Err(winner)) => {
+                assert_eq!(winner, one, "{id} {step}");
+                one
             }
-            let (one, other) = (random.below(sites.len()), random.below(sites.len()));
-            let (one, other) = (&sites[one], &sites[other]);
-            let (by_one, by_other) = tokio::join!(self.claim(one, id, 2 * step), self.claim(other, id, 2 * step + 1));
-            let won = match (&by_one, &by_other) {
-                (Ok(_), Ok(_)) if one == other => one,
-                (Ok(_), Err(winner)) => {
-                    assert_eq!(winner, one, "{id} {step}");
-                    one
-                }
-                (Err(winner), Ok(_)) => {
-                    assert_eq!(winner, other, "{id} {step}");
-                    other
-                }
-                (Err(of_one), Err(of_other)) => {
-                    assert_eq!(of_one, of_other, "{id} {step}");
-                    of_one
-                }
-                both => panic!("{id} {step}: twins in two sites: {both:?}"),
-            };
-            assert!(owner.as_ref().is_none_or(|owner| owner == won), "{id} {step}: {owner:?} had it, and {won} has it");
-            owner = Some(won.clone());
-            for version in [by_one, by_other].into_iter().flatten() {
-                assert!(version > highest || one == other, "{id} {step}: {version} follows {highest}");
-                highest = highest.max(version);
+            (Err(winner), Ok(_)) => {
+                assert_eq!(winner, other, "{id} {step}");
+                other
             }
+            (Err(of_one), Err(of_other)) => {
+                assert_eq!(of_one, of_other, "{id} {step}");
+                of_one
+            }
+            both => panic!("{id} {step}: twins in two sites: {both:?}"),
+        };
+        assert!(owner.as_ref().is_none_or(|owner| owner == won), "{id} {step}: {owner:?} had it, and {won} has it");
+        owner = Some(won.clone());
+        for version in [by_one, by_other].into_iter().flatten() {
+            assert!(version > highest || one == other, "{id} {step}: {version} follows {highest}");
+            highest = highest.max(version);
         }
     }
 }
@@ -410,7 +281,7 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
         let quarrels = (1..=6).map(|seed| {
             let random = Random(seed * 0x9e37_79b9);
             let (cells, sites) = (&cells, &sites);
-            async move { cells.quarrel(&format!("id-{seed}"), sites, random, may_end).await }
+            async move { quarrel(cells, &format!("id-{seed}"), sites, random, may_end).await }
         });
         futures_util::future::join_all(quarrels).await;
         ends.store(true, std::sync::atomic::Ordering::Relaxed);
@@ -455,7 +326,7 @@ async fn ids_of_a_site_that_was_deleted_are_free_for_others_and_for_a_later_site
     let begun = Instant::now();
     loop {
         let leads = &cells.first[leader(&cells.first, |_| true).await];
-        let removed = match leads.remove_site(&site, true).await {
+        let removed = match leads.sites().remove_site(&site, true).await {
             Ok(removal) => removal.done().await,
             Err(refusal) => Err(refusal),
         };

@@ -2,18 +2,17 @@
 
 use std::time::{Duration, Instant};
 
+use twin_cluster::MoveBreakpoint;
 use twin_cluster::peers::PeersOptions;
-use twin_cluster::{Cluster, MoveBreakpoint};
+use twin_cluster_harness::cells::{add_cell, make};
+use twin_cluster_harness::moves::{Cells, new_site};
+use twin_cluster_harness::nodes::{Member, PATIENCE, Three, peers, value};
+use twin_cluster_harness::world::twin;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_testkit::until;
-
-use super::cells::{add_cell, make};
-use super::moves::{Cells, new_site};
-use super::nodes::{Member, PATIENCE, Three, peers, value};
-use super::world::twin;
 
 const LABELS: [&str; 3] = ["label-1", "label-2", "label-3"];
 
@@ -34,7 +33,7 @@ async fn cluster_with_site() -> (Three, SiteId) {
 
 fn hold_moves(cells: &Cells, point: Option<MoveBreakpoint>) {
     for node in &cells.first {
-        node.hold_moves(point);
+        node.registry().hold_moves(point);
     }
 }
 
@@ -44,7 +43,7 @@ async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point
     loop {
         hold_moves(cells, Some(point));
         cells.begin(site, to, "a test").await;
-        let held = || cells.first.iter().position(Cluster::holds_move);
+        let held = || cells.first.iter().position(|node| node.registry().holds_move());
         // On a machine that does much else it may be cancelled before the point, or taken past it by the next leader.
         let place = tokio::select! {
             at = until("the move is held", held) => return at,
@@ -63,13 +62,13 @@ async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
     let mut stopped = Vec::new();
     for at in (0..3).rev().filter(|at| *at != survivor) {
         let Member { directory, cluster, socket, wire, .. } = three.nodes.remove(at);
-        cluster.shutdown().await;
+        cluster.node().shutdown().await;
         stopped.push((at, directory, socket, wire));
     }
     let alone = three.nodes[0].cluster.clone();
-    alone.hold_moves(None);
+    alone.registry().hold_moves(None);
     let id = twin("unheard");
-    for (name, part) in alone.parts() {
+    for (name, part) in alone.node().replicas() {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());
         let put = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
         let answer = tokio::time::timeout(Duration::from_millis(500), part.call(&id, put, 10)).await;

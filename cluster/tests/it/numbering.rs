@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use twin_cluster_harness::world::{World, report, reported, sender, twin};
 use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::grain::{AnswerReceiver, ReplyHandle};
 use twin_core::numbers::{AttachmentNo, Seq};
 use twin_core::refusal::Refusal;
 use twin_transports::server::SubmittedMessage;
-
-use crate::world::{World, report, reported, sender, twin};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_resent_after_a_restart_takes_effect_once() {
@@ -58,8 +57,8 @@ async fn many_reports_in_flight_keep_their_order() {
     for number in 1..=2000 {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         world.cluster.submit(
-            &crate::world::twin("s"),
-            crate::world::report(&gateway, number, number),
+            &twin_cluster_harness::world::twin("s"),
+            twin_cluster_harness::world::report(&gateway, number, number),
             100,
             ReplyHandle::once(move |answer| sender.send(answer).unwrap()),
         );

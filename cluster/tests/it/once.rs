@@ -1,13 +1,12 @@
 //! Changes with an idempotency key through the whole of grain, committer and storage.
 
 use twin_cluster::ClusterOptions;
+use twin_cluster_harness::world::{World, twin};
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
 use twin_core::ids::IdempotencyKey;
 use twin_core::once::{IdempotentAnswer, IdempotentChange, RequestFingerprint};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
-
-use crate::world::{World, twin};
 
 fn patch(n: i64) -> TwinCommand {
     let value = twin_core::json::parse(format!(r#"{{"n": {n}}}"#).as_bytes(), "test").unwrap();

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
+use twin_cluster_harness::world::{World, reported, sender};
 use twin_core::command::CommandAnswer;
 use twin_core::refusal::Refusal;
-
-use crate::world::{World, reported, sender};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doubles_nothing() {

@@ -7,7 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use twin_cluster::{Cluster, ClusterOptions};
+use twin_cluster::NodeHandle;
+use twin_cluster::{CellHandle, ClusterOptions};
+use twin_cluster_harness::world::{document, put, report, reported, sender, twin};
 use twin_core::clock::SystemClock;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::document::TwinDocument;
@@ -19,7 +21,6 @@ use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts};
 use twin_storage::{Storage, StorageOptions};
 
 use crate::faulty_disk::NodeDisk;
-use crate::world::{document, put, report, reported, sender, twin};
 
 /// Of a script's calls so many are one that meets a cut, unless all do.
 const STRIDE: u64 = 7;
@@ -36,7 +37,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node, and the disk whose power may go.
 struct Node {
-    cluster: Cluster,
+    cluster: CellHandle,
     disk: FaultyDisk,
 }
 
@@ -61,8 +62,8 @@ async fn start(disk: &FaultyDisk) -> Option<Node> {
     // Many of them in a script.
     options.checkpoint_interval = Duration::from_millis(5);
     let storage = Storage::open(options).ok()?;
-    let start = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
-    let cluster = with_power(disk, start).await?.ok()?;
+    let start = NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
+    let cluster = with_power(disk, start).await?.ok()?.first_cell();
     Some(Node { cluster, disk: disk.clone() })
 }
 
@@ -204,7 +205,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     if let Some(node) = start(&disk).await {
         let _whole = witness.script(&node, &when).await;
         // What has no power does not stop by itself.
-        with_power(&disk, node.cluster.shutdown()).await;
+        with_power(&disk, node.cluster.node().shutdown()).await;
     }
     let came_so_far = disk.is_off();
     disk.power_on();
@@ -221,7 +222,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     witness.steady.saw(&read, &when);
     assert_eq!(read.reported_version.get(), 1 + witness.sent, "{when}: one effect each");
     witness.made(&node, "mortal", &when).await.expect("answered");
-    node.cluster.shutdown().await;
+    node.cluster.node().shutdown().await;
     came_so_far
 }
 

@@ -5,19 +5,20 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use twin_cluster::limits::{ACTIVATORS, GRAIN_SHARDS};
-use twin_cluster::{Cluster, EnrolmentPolicy, ExportQuery};
+use twin_cluster::{CellHandle, EnrolmentPolicy};
+use twin_cluster_harness::world::{World, document, twin};
 use twin_core::command::{CommandAnswer, LatestAttachment, Precondition, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, Boot, OutboxId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
+use twin_query_engine::ExportQuery;
+use twin_query_engine::QueryEngine;
 use twin_transports::auth::GatewayKey;
 use twin_transports::frames::device::Call;
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{Downlink, SessionBackend as _, VerifiedHello};
-
-use crate::world::{World, document, twin};
 
 /// Why a session ended.
 #[derive(Default)]
@@ -58,9 +59,9 @@ fn hello(gateway: &GatewayId, outbox: u8, boot: u64, nonce: u8) -> VerifiedHello
     }
 }
 
-async fn twins_of(cluster: &Cluster, site: &SiteId) -> usize {
+async fn twins_of(cluster: &CellHandle, site: &SiteId) -> usize {
     let query = ExportQuery { site: Some(site.clone()), limit: 1000, ..ExportQuery::default() };
-    cluster.export(query).await.unwrap().twins.len()
+    QueryEngine::new(cluster.feature_context()).export(query).await.unwrap().twins.len()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,24 +70,24 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() };
     let open = async |world: &World, hello: VerifiedHello| {
         // As if it was proven with the key that holds now.
-        let credential = world.cluster.credential(&hello.gateway).await.unwrap();
+        let credential = world.cluster.gateway_backend().credential(&hello.gateway).await.unwrap();
         let hello = VerifiedHello { key: credential.map_or(hello.key, |credential| credential.key), ..hello };
         let link = Arc::new(Link::default());
-        world.cluster.open_session(hello, link.clone()).await.map(|_| link)
+        world.cluster.gateway_backend().open_session(hello, link.clone()).await.map(|_| link)
     };
-    let made = world.cluster.add_gateway(&gateway.site, &gateway.name, None).await.unwrap();
+    let made = world.cluster.sites().add_gateway(&gateway.site, &gateway.name, None).await.unwrap();
     open(&world, hello(&gateway, 1, 5, 5)).await.unwrap();
     let link = open(&world, hello(&gateway, 2, 1, 1)).await.unwrap();
-    world.cluster.remove_gateway(&gateway.site, &gateway.name).await.unwrap();
+    world.cluster.sites().remove_gateway(&gateway.site, &gateway.name).await.unwrap();
     assert_eq!(*link.0.lock(), Some("revoked"));
-    assert!(world.cluster.site(&gateway.site).await.unwrap().gateways.is_empty());
-    assert!(world.cluster.credential(&gateway).await.unwrap().is_none());
+    assert!(world.cluster.sites().site(&gateway.site).await.unwrap().gateways.is_empty());
+    assert!(world.cluster.gateway_backend().credential(&gateway).await.unwrap().is_none());
     let gone = Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() };
     assert_eq!(open(&world, hello(&gateway, 2, 2, 2)).await.err(), Some(gone.clone()));
-    assert_eq!(world.cluster.remove_gateway(&gateway.site, &gateway.name).await, Err(gone));
+    assert_eq!(world.cluster.sites().remove_gateway(&gateway.site, &gateway.name).await, Err(gone));
 
     let world = world.restart().await;
-    let again = world.cluster.add_gateway(&gateway.site, &gateway.name, None).await.unwrap();
+    let again = world.cluster.sites().add_gateway(&gateway.site, &gateway.name, None).await.unwrap();
     assert_ne!(again.secret, made.secret);
     for (outbox, boot, nonce) in [(1, 9, 9), (2, 1, 7)] {
         let refused = open(&world, hello(&gateway, outbox, boot, nonce)).await.err();
@@ -100,20 +101,20 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
 async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
-    world.cluster.add_gateway(&store, &GatewayName::new("g").unwrap(), None).await.unwrap();
+    world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
+    world.cluster.sites().add_gateway(&store, &GatewayName::new("g").unwrap(), None).await.unwrap();
     let mut before = None;
     for number in 0..300 {
         before = Some(document(world.cluster.call(&twin(&format!("l-{number}")), put_in(&store), 10).await));
     }
     // Begun, and not waited for.
-    world.cluster.remove_site(&store, true).await.unwrap();
+    world.cluster.sites().remove_site(&store, true).await.unwrap();
     let refused = world.cluster.call(&twin("new"), put_in(&store), 10).await;
     assert!(matches!(refused, Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. })), "{refused:?}");
 
     let world = world.restart().await;
     let waited = tokio::time::Instant::now();
-    while world.cluster.site(&store).await.is_ok() {
+    while world.cluster.sites().site(&store).await.is_ok() {
         assert!(
             waited.elapsed() < Duration::from_secs(60),
             "{} twins are left",
@@ -122,8 +123,8 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
-    assert!(world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap());
-    let view = world.cluster.site(&store).await.unwrap();
+    assert!(world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap());
+    let view = world.cluster.sites().site(&store).await.unwrap();
     assert_eq!((view.gateways.len(), view.epoch, view.deleting), (0, 2, false));
     let after = document(world.cluster.call(&twin("l-299"), put_in(&store), 10).await);
     assert!(after.incarnation > before.unwrap().incarnation);
@@ -133,14 +134,14 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
 async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_for() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
+    world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     let [gone, other] = ["gone", "other"].map(|name| {
-        let mut sender = crate::world::sender(name);
+        let mut sender = twin_cluster_harness::world::sender(name);
         sender.gateway.site = store.clone();
         sender
     });
     for sender in [&gone, &other] {
-        world.cluster.add_gateway(&store, &sender.gateway.name, None).await.unwrap();
+        world.cluster.sites().add_gateway(&store, &sender.gateway.name, None).await.unwrap();
     }
     for number in 0..300 {
         let sender = if number % 10 == 0 { &other } else { &gone };
@@ -148,11 +149,11 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
             TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
         let (answer, answered) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |attached| answer.send(attached).unwrap());
-        world.cluster.submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
+        world.cluster.gateway_backend().submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
         assert!(matches!(answered.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
     }
     // Begun, and not waited for: the node stops long before it is done.
-    world.cluster.remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
+    world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
 
     let world = world.restart().await;
     let waited = tokio::time::Instant::now();
@@ -161,7 +162,7 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     // Asked again it is done, and a gateway of that name keeps what it serves.
-    let again = world.cluster.remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
+    let again = world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
     again.done().await.unwrap();
     assert_eq!(twins_of(&world.cluster, &store).await, 30, "those of the other gateway");
 }
@@ -172,7 +173,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
     let store = site("store-1");
     let (mut came, mut went) = (0, 0);
     for round in 0..200 {
-        world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
+        world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
         let id = twin(&format!("l-{round}"));
         let put = world.cluster.call(&id, put_in(&store), 10);
         let remove = async {
@@ -180,7 +181,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
             for _ in 0..round % 7 {
                 tokio::task::yield_now().await;
             }
-            world.cluster.remove_site(&store, false).await
+            world.cluster.sites().remove_site(&store, false).await
         };
         match tokio::join!(put, remove) {
             (Ok(_), Err(Refusal::SiteNotEmpty { .. })) => {
@@ -200,19 +201,25 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
 async fn an_attach_makes_no_twin_in_a_site_that_goes() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
-    let mut sender = crate::world::sender("g");
+    world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
+    let mut sender = twin_cluster_harness::world::sender("g");
     sender.gateway.site = store.clone();
     let attach = |id: &str| {
         let (told, answer) = tokio::sync::oneshot::channel();
         let command =
             TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
         let reply = twin_core::grain::ReplyHandle::once(move |answer| told.send(answer).unwrap());
-        twin_transports::server::SessionBackend::submit(&world.cluster, &twin(id), command, 100, reply);
+        twin_transports::server::SessionBackend::submit(
+            &world.cluster.gateway_backend(),
+            &twin(id),
+            command,
+            100,
+            reply,
+        );
         async { answer.await.unwrap() }
     };
     assert!(matches!(attach("a").await, Ok(CommandAnswer::Attached { .. })));
-    let removal = world.cluster.remove_site(&store, true).await.unwrap();
+    let removal = world.cluster.sites().remove_site(&store, true).await.unwrap();
     let late: Vec<_> = (0..200).map(|n| attach(&format!("late-{n}"))).collect();
     for answer in late {
         let answer = answer.await;
@@ -230,7 +237,7 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
 async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     let world = World::new().await;
     let store = site("store-1");
-    world.cluster.put_site(&store, EnrolmentPolicy::Open).await.unwrap();
+    world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
     let late = twin("late");
     let (is_held, held) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
@@ -246,7 +253,7 @@ async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     world.cluster.submit(&late, put_in(&store), 10, ReplyHandle::once(move |put| drop(answer.send(put))));
 
     let (cluster, going) = (world.cluster.clone(), store.clone());
-    let mut removal = tokio::spawn(async move { cluster.remove_site(&going, true).await?.done().await });
+    let mut removal = tokio::spawn(async move { cluster.sites().remove_site(&going, true).await?.done().await });
     // From when it is asked for nobody else comes in.
     let begun = tokio::time::Instant::now();
     // Twins of other activators: that of the one that is held stands still.
@@ -270,6 +277,6 @@ async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     let read = world.read("late").await;
     assert!(matches!(read, Err(Refusal::NotFound { .. })), "it is in a site that is gone: {read:?}");
     assert!(early.is_err(), "the site was gone before what came into it was answered");
-    assert!(matches!(world.cluster.site(&store).await, Err(Refusal::SiteNotFound { .. })));
+    assert!(matches!(world.cluster.sites().site(&store).await, Err(Refusal::SiteNotFound { .. })));
     assert_eq!(twins_of(&world.cluster, &store).await, 0);
 }

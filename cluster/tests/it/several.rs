@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use twin_cluster::membership::role::NodeRole;
-use twin_cluster::{Cluster, ClusterOptions};
+use twin_cluster::{ClusterOptions, NodeHandle};
+use twin_cluster_harness::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, value};
+use twin_cluster_harness::world::twin;
 use twin_core::clock::SystemClock;
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::refusal::Refusal;
@@ -13,9 +15,6 @@ use twin_storage::{Storage, StorageOptions};
 use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
-
-use super::nodes::{LOG_BYTES, Member, PATIENCE, Three, free, more_than, peers, surely, value};
-use super::world::twin;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_the_log() {
@@ -83,11 +82,11 @@ async fn gateways_are_told_of_all_nodes_where_there_are_several() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     until("the first one serves", || first.cluster.is_ready()).await;
-    assert!(first.cluster.gateway_addresses().is_empty());
+    assert!(first.cluster.gateway_backend().gateway_addresses().is_empty());
     let (second, _) = first.join("n2", &wires).await;
-    until("both are known", || first.cluster.gateway_addresses() == ["n1:8443", "n2:8443"]).await;
-    second.cluster.shutdown().await;
-    first.cluster.shutdown().await;
+    until("both are known", || first.cluster.gateway_backend().gateway_addresses() == ["n1:8443", "n2:8443"]).await;
+    second.cluster.node().shutdown().await;
+    first.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -221,7 +220,7 @@ async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
     }
     wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: None });
     let (second, _) = first.join("n2", &wires).await;
-    until("the second one is sent a copy", || first.cluster.has_copied()).await;
+    until("the second one is sent a copy", || first.cluster.node().has_copied()).await;
     wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: Some(4) });
     for (id, text) in more_than(2 * LOG_BYTES, "t") {
         first.put_surely(&id, &text).await;
@@ -234,8 +233,8 @@ async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
     })
     .await;
     assert_eq!(second.stats.snapshots_installed.get(), 1, "what followed the copy was gone");
-    second.cluster.shutdown().await;
-    first.cluster.shutdown().await;
+    second.cluster.node().shutdown().await;
+    first.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -243,7 +242,8 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
     let wires = TestNetwork::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
-    let alone = Cluster::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap();
+    let alone =
+        NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell();
     // What its log no longer has goes to the next node as it was until now: with a founder that others did not need to reach.
     let begun = Instant::now();
     while alone.log_begins_at().is_none() {
@@ -256,7 +256,7 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
         alone.call(&twin("t"), command, 10).await.unwrap();
         assert!(begun.elapsed() < PATIENCE, "the log keeps its beginning");
     }
-    alone.shutdown().await;
+    alone.node().shutdown().await;
     drop(alone);
     let socket = free();
     let options = peers(directory.path(), socket, wires.to(socket).unwrap());

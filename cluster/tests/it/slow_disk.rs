@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use twin_cluster::{Cluster, ClusterOptions, EnrolmentPolicy};
+use twin_cluster::{CellHandle, ClusterOptions, EnrolmentPolicy, NodeHandle};
 use twin_core::clock::SystemClock;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::{GatewayName, SiteId, TwinId};
@@ -32,7 +32,7 @@ const SLOW: Duration = Duration::from_millis(15);
 const DEADLINE: Duration = Duration::from_secs(120);
 
 struct Store {
-    cluster: Cluster,
+    cluster: CellHandle,
     disk: FaultyDisk,
     gateways: Vec<Gateway>,
     _folder: tempfile::TempDir,
@@ -47,19 +47,19 @@ impl Store {
         let (disk, folder) = (FaultyDisk::new(), tempfile::tempdir().unwrap());
         let storage = Storage::open(twin_storage::StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone())))).unwrap();
         let options = ClusterOptions { admitted_bytes_max: BUDGET_BYTES, ..ClusterOptions::default() };
-        let cluster = Cluster::start(storage, options, Arc::new(SystemClock::new())).await.unwrap();
+        let cluster = NodeHandle::start(storage, options, Arc::new(SystemClock::new())).await.unwrap().first_cell();
         let certificates = NodeCertificates::load_or_create(folder.path(), SERVER_NAME, &[]).unwrap();
         let address = "127.0.0.1:0".parse().unwrap();
         let options = ServerOptions::new(address, certificates.quic_server_config().unwrap());
-        let server = GatewayServer::bind(options, Arc::new(cluster.clone())).unwrap();
+        let server = GatewayServer::bind(options, Arc::new(cluster.gateway_backend())).unwrap();
         let node = server.handle().local_addr().to_string();
         tokio::spawn(server.run());
         let site = SiteId::new("store").unwrap();
-        cluster.put_site(&site, EnrolmentPolicy::Open).await.unwrap();
+        cluster.sites().put_site(&site, EnrolmentPolicy::Open).await.unwrap();
         let mut gateways = Vec::new();
         for number in 0..GATEWAYS {
             let name = GatewayName::new(&format!("g{number}")).unwrap();
-            let made = cluster.add_gateway(&site, &name, None).await.unwrap();
+            let made = cluster.sites().add_gateway(&site, &name, None).await.unwrap();
             let credentials = Credentials {
                 site: made.site,
                 name: made.name,
@@ -186,5 +186,5 @@ async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_
     for gateway in &store.gateways {
         gateway.shutdown().await;
     }
-    store.cluster.shutdown().await;
+    store.cluster.node().shutdown().await;
 }

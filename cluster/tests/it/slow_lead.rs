@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use twin_cluster::membership::role::NodeRole;
+use twin_cluster_harness::nodes::{Member, PATIENCE};
 use twin_core::clock::SystemClock;
 use twin_faulty_disk::FaultyDisk;
 use twin_wires::TestNetwork;
 
 use super::faulty_disk::NodeDisk;
-use super::nodes::{Member, PATIENCE};
 
 /// Of each write and sync: far more than those of a machine that does much else.
 const SLOW: Duration = Duration::from_millis(250);
@@ -35,6 +35,6 @@ async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_q
         assert!(begun.elapsed() < PATIENCE, "the lead stays on the slow disk");
     }
     disk.be_slow(Duration::ZERO);
-    second.cluster.shutdown().await;
-    first.cluster.shutdown().await;
+    second.cluster.node().shutdown().await;
+    first.cluster.node().shutdown().await;
 }

@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use twin_cluster::membership;
 use twin_cluster::membership::role::NodeRole;
+use twin_cluster_harness::nodes::{Member, PATIENCE};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
-
-use super::nodes::{Member, PATIENCE};
 
 /// More than all that is under way between two nodes at a time was ever bounded by.
 const ANSWER_BYTES: usize = 48 * 1024 * 1024;
@@ -31,7 +30,7 @@ async fn standby_of(first: &Member, wires: &TestNetwork) -> (Member, membership:
 async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
-    first.cluster.on_forwarded(Arc::new(|(mut stream, _)| {
+    first.cluster.node().on_forwarded(Arc::new(|(mut stream, _)| {
         tokio::spawn(async move {
             let chunk = vec![7; 64 * 1024];
             // Ends with its client.
@@ -56,8 +55,8 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
     let read = tokio::time::timeout(PATIENCE, read).await.expect("it waits for the slow ones").unwrap();
     assert_eq!(read, ANSWER_BYTES as u64);
     drop(slow);
-    second.cluster.shutdown().await;
-    first.cluster.shutdown().await;
+    second.cluster.node().shutdown().await;
+    first.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -68,7 +67,7 @@ async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
     let first = Member::found(&wires).await;
     let sent = Arc::new(AtomicUsize::new(0));
     let sending = Arc::clone(&sent);
-    first.cluster.on_forwarded(Arc::new(move |(mut stream, _)| {
+    first.cluster.node().on_forwarded(Arc::new(move |(mut stream, _)| {
         let sent = Arc::clone(&sending);
         tokio::spawn(async move {
             let chunk = vec![7; 64 * 1024];
@@ -82,6 +81,6 @@ async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
     let unread = second.cluster.open_rest(&active, None, true).await.unwrap();
     until("it is sent ahead of its reader", || sent.load(Ordering::Relaxed) >= UNDER_WAY_BYTES).await;
     drop(unread);
-    second.cluster.shutdown().await;
-    first.cluster.shutdown().await;
+    second.cluster.node().shutdown().await;
+    first.cluster.node().shutdown().await;
 }

@@ -7,13 +7,12 @@ use std::time::Duration;
 use twin_cluster::limits::VOTE_MOVES_AFTER;
 use twin_cluster::membership::overview::{ClusterView, NodeState, NodeView};
 use twin_cluster::membership::role::NodeRole;
+use twin_cluster_harness::nodes::{Member, active_of, prefer, surely};
 use twin_core::clock::{Clock, SystemClock};
 use twin_core::numbers::WallTime;
 use twin_storage::DirectoryDisk;
 use twin_testkit::until;
 use twin_wires::{PartitionKind, TestNetwork};
-
-use super::nodes::{Member, active_of, prefer, surely};
 
 /// The system's clocks, which can be put forward.
 #[derive(Default)]
@@ -105,6 +104,6 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     })
     .await;
     for node in nodes {
-        node.cluster.shutdown().await;
+        node.cluster.node().shutdown().await;
     }
 }

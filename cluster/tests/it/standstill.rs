@@ -4,13 +4,12 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 use tokio::runtime::Runtime;
+use twin_cluster_harness::cells::{add_cell, make_site, put};
+use twin_cluster_harness::nodes::{Member, Three, surely};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_testkit::until;
 use twin_wires::TestNetwork;
-
-use super::cells::{add_cell, make_site, put};
-use super::nodes::{Member, Three, surely};
 
 /// Three nodes, of which the first commits on the only thread of the returned runtime. Raft has threads of its own.
 async fn three_with_own_runtime() -> (Three, Runtime) {
@@ -34,6 +33,7 @@ async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
     for node in &three.nodes[1..] {
         surely(async || {
             node.cluster
+                .node()
                 .drain()
                 .await
                 .map_err(|error| Refusal::Unavailable { message: error.to_string(), retry_after_ms: 50 })
@@ -41,13 +41,13 @@ async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
         .await;
     }
     let first = &three.nodes[0].cluster;
-    until("no cell stands still", || first.stalled_cells().is_empty()).await;
+    until("no cell stands still", || first.node().stalled_cells().is_empty()).await;
 
     let (release, stuck) = channel::<()>();
     drop(own.spawn(async move { stuck.recv() }));
-    until("the cell is named", || first.stalled_cells().iter().any(|(name, _)| name == "berlin")).await;
+    until("the cell is named", || first.node().stalled_cells().iter().any(|(name, _)| name == "berlin")).await;
     drop(release);
-    until("it commits again", || first.stalled_cells().is_empty()).await;
+    until("it commits again", || first.node().stalled_cells().is_empty()).await;
     three.stop().await;
     own.shutdown_background();
 }
@@ -79,13 +79,13 @@ async fn a_node_that_stands_still_and_has_no_successor_says_for_how_long() {
     let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();
     let only = own.spawn(async move { Member::found(&theirs).await }).await.unwrap();
-    assert_eq!(only.cluster.standstill(), None);
+    assert_eq!(only.cluster.node().standstill(), None);
 
     let (release, stuck) = channel::<()>();
     drop(own.spawn(async move { stuck.recv() }));
-    until("it says so", || only.cluster.standstill().is_some()).await;
+    until("it says so", || only.cluster.node().standstill().is_some()).await;
     drop(release);
-    until("it commits again", || only.cluster.standstill().is_none()).await;
-    only.cluster.shutdown().await;
+    until("it commits again", || only.cluster.node().standstill().is_none()).await;
+    only.cluster.node().shutdown().await;
     own.shutdown_background();
 }

@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use twin_cluster::DiskView;
 use twin_cluster::limits::LEAD_LEFT_INTERVAL;
+use twin_cluster_harness::cells::{add_cell, leader, make_site, put};
+use twin_cluster_harness::nodes::{Member, Three};
 use twin_core::clock::SystemClock;
 use twin_core::ids::SiteId;
 use twin_faulty_disk::FaultyDisk;
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-use super::cells::{add_cell, leader, make_site, put};
 use super::faulty_disk::NodeDisk;
-use super::nodes::{Member, Three};
 
 /// Three nodes, and the disk of each.
 async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {

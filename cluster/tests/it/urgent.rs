@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use twin_cluster::ClusterOptions;
+use twin_cluster_harness::world::{World, report, sender, twin};
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::{CommandAnswer, MessageSender, TwinCommand};
 use twin_core::grain::ReplyHandle;
@@ -15,7 +16,6 @@ use twin_storage::StorageOptions;
 use twin_transports::server::SessionBackend as _;
 
 use crate::faulty_disk::NodeDisk;
-use crate::world::{World, report, sender, twin};
 
 const BUDGET_BYTES: usize = 64 * 1024;
 
@@ -25,24 +25,22 @@ async fn on_disk(disk: &FaultyDisk) -> World {
     World::on(StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone()))), tempfile::tempdir().unwrap(), options).await
 }
 
-impl World {
-    /// As a session submits it, and as it submits what alarms wait for.
-    fn begin(
-        &self,
-        id: &str,
-        command: TwinCommand,
-        bytes: usize,
-        urgent: bool,
-    ) -> tokio::sync::oneshot::Receiver<Result<CommandAnswer, Refusal>> {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let reply = ReplyHandle::once(move |answer| sender.send(answer).unwrap());
-        if urgent {
-            self.cluster.submit_urgent(&twin(id), command, bytes, reply);
-        } else {
-            twin_transports::server::SessionBackend::submit(&self.cluster, &twin(id), command, bytes, reply);
-        }
-        receiver
+/// As a session submits it, and as it submits what alarms wait for.
+fn begin(
+    world: &World,
+    id: &str,
+    command: TwinCommand,
+    bytes: usize,
+    urgent: bool,
+) -> tokio::sync::oneshot::Receiver<Result<CommandAnswer, Refusal>> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let reply = ReplyHandle::once(move |answer| sender.send(answer).unwrap());
+    if urgent {
+        world.cluster.gateway_backend().submit_urgent(&twin(id), command, bytes, reply);
+    } else {
+        world.cluster.gateway_backend().submit(&twin(id), command, bytes, reply);
     }
+    receiver
 }
 
 fn attach(sender: &MessageSender) -> TwinCommand {
@@ -72,12 +70,12 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
 
     // Nothing is committed soon, so what is under way fills the budget.
     disk.be_slow(Duration::from_millis(300));
-    let hog = world.begin("hog", report(&gateway, 1, 7), 2 * BUDGET_BYTES, false);
-    let refused = world.begin("label", attach(&gateway), 100, false).await.unwrap();
+    let hog = begin(&world, "hog", report(&gateway, 1, 7), 2 * BUDGET_BYTES, false);
+    let refused = begin(&world, "label", attach(&gateway), 100, false).await.unwrap();
     assert!(matches!(refused, Err(Refusal::Busy { .. })), "{refused:?}");
-    let attached = world.begin("freezer", attach(&gateway), 100, true);
+    let attached = begin(&world, "freezer", attach(&gateway), 100, true);
     // Their share has an end: as many attaches as fit into it, and no more.
-    let many: Vec<_> = (0..100).map(|_| world.begin("label", attach(&gateway), 100, true)).collect();
+    let many: Vec<_> = (0..100).map(|_| begin(&world, "label", attach(&gateway), 100, true)).collect();
     assert!(world.cluster.stats().admitted_bytes <= (2 * BUDGET_BYTES + BUDGET_BYTES / 8) as u64);
     disk.be_slow(Duration::ZERO);
     assert!(matches!(attached.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
@@ -86,10 +84,10 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
         busy += u32::from(matches!(answer.await.unwrap(), Err(Refusal::Busy { .. })));
     }
     assert!(busy >= 80, "{busy} of 100 were refused");
-    let taken = world.begin("freezer", alarm(&gateway), 100, false).await.unwrap();
+    let taken = begin(&world, "freezer", alarm(&gateway), 100, false).await.unwrap();
     assert_eq!(taken, Ok(CommandAnswer::Done));
     assert_eq!(hog.await.unwrap(), Ok(CommandAnswer::Done));
-    world.cluster.shutdown().await;
+    world.cluster.node().shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,14 +105,14 @@ async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_eve
     };
     // Nothing is committed soon, so four fifths stay used.
     disk.be_slow(Duration::from_millis(300));
-    let hog = world.begin("hog", report(&gateway, 1, 7), BUDGET_BYTES / 5 * 4, false);
-    let refused = world.begin("label", event(1), 100, false).await.unwrap();
+    let hog = begin(&world, "hog", report(&gateway, 1, 7), BUDGET_BYTES / 5 * 4, false);
+    let refused = begin(&world, "label", event(1), 100, false).await.unwrap();
     assert!(matches!(refused, Err(Refusal::Busy { .. })), "{refused:?}");
-    let reported = world.begin("label", report(&gateway, 1, 7), 100, false);
+    let reported = begin(&world, "label", report(&gateway, 1, 7), 100, false);
     disk.be_slow(Duration::ZERO);
     for answer in [hog, reported] {
         assert_eq!(answer.await.unwrap(), Ok(CommandAnswer::Done));
     }
-    assert_eq!(world.begin("label", event(1), 100, false).await.unwrap(), Ok(CommandAnswer::Done));
-    world.cluster.shutdown().await;
+    assert_eq!(begin(&world, "label", event(1), 100, false).await.unwrap(), Ok(CommandAnswer::Done));
+    world.cluster.node().shutdown().await;
 }

@@ -7,6 +7,7 @@
 mod addresses;
 mod audit;
 mod error;
+mod features;
 pub mod identity;
 pub mod limits;
 mod log_queue;

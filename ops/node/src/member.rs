@@ -17,6 +17,7 @@ use twin_storage::{FORMAT_READ, Storage};
 use twin_transports::private_file;
 use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher, NodeCertificates, NodeKey, TlsError};
 
+use crate::features::features;
 use crate::options::{NodeOptions, PeerOptions};
 
 /// The cluster's answer to a node that joined, in its data directory.
@@ -163,6 +164,7 @@ pub(crate) async fn joined(
         quic: String::new(),
         seals: seal.is_some(),
         state_format: FORMAT_READ,
+        features: features().names(),
         encrypts: Some(is_sealed),
         renewed: None,
     };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_cluster::membership::NodeStopReason;
 use twin_cluster::membership::role::NodeRole;
 use twin_core::ids::SiteId;
@@ -30,7 +30,7 @@ pub(crate) use files::ca_seal;
 
 /// A running node.
 pub struct Node {
-    cluster: Cluster,
+    cluster: CellHandle,
     token: Option<TokenFile>,
     audit: AuditLog,
     watch: SecurityMonitor,
@@ -89,8 +89,8 @@ impl Node {
         reload::reload(Arc::clone(&self.certificates), &self.audit, who).await
     }
 
-    /// The cluster part, for a program that runs the node in its own process.
-    pub fn cluster(&self) -> &Cluster {
+    /// This node's replica of the first cell, which leads to the node and the registry. For a program that runs the node in its own process.
+    pub fn cluster(&self) -> &CellHandle {
         &self.cluster
     }
 
@@ -140,7 +140,8 @@ impl Node {
             }
             self.cluster.ready_or_standby().await;
             // Any other refusal: the chain broke meanwhile. A moment later it leads again, or is not ready, or another node leads.
-            if let Ok(_) | Err(Refusal::SiteNotFound { .. }) = self.cluster.site(&SiteId::default_site()).await {
+            if let Ok(_) | Err(Refusal::SiteNotFound { .. }) = self.cluster.sites().site(&SiteId::default_site()).await
+            {
                 return;
             }
         }
@@ -166,7 +167,7 @@ impl Node {
     /// Resolves if this node's cluster goes on without it: it was removed, or the cluster was recovered from another disk. It takes no part any
     /// more and should be shut down.
     pub async fn given_up(&self) -> NodeStopReason {
-        let mut why = self.cluster.given_up();
+        let mut why = self.cluster.node().given_up();
         let why = why.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         match why {
             Some(why) => why,
@@ -184,7 +185,7 @@ impl Node {
     ///
     /// **Invariant:** the lead goes first. Until this node has stopped it sends requests on, and gateways that it turns away are served.
     pub async fn shutdown(self) {
-        self.cluster.hand_over_all().await;
+        self.cluster.node().hand_over_all().await;
         self.closing.cancel();
         let mqtt = async {
             if let Some(mqtt) = &self.mqtt {
@@ -192,7 +193,7 @@ impl Node {
             }
         };
         tokio::join!(self.rest.stop(), self.quic.shutdown(), mqtt);
-        self.cluster.shutdown().await;
+        self.cluster.node().shutdown().await;
         self.watch.gather();
         self.audit.stop().await;
         tracing::info!("node stopped");

@@ -14,6 +14,7 @@ use twin_storage::{DataFileKind, Disk, FORMAT_READ};
 use twin_transports::private_file;
 use twin_transports::tls::{CA_FILE, NODE_KEY_FILE, NodeKey};
 
+use crate::features::features;
 use crate::member::{MEMBER_FILE, MemberError, replica_of};
 use crate::node::ca_seal;
 use crate::options::{NodeOptions, PeerOptions};
@@ -54,6 +55,7 @@ pub async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) ->
         quic: String::new(),
         seals: seal.is_some(),
         state_format: FORMAT_READ,
+        features: features().names(),
         encrypts: Some(is_sealed),
         renewed: Some(RenewedIdentity { key: new.sha256(), replica }),
     };

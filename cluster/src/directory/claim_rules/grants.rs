@@ -1,4 +1,4 @@
-//! The model's twins and requests for claims, in the order of `service/claims.rs`.
+//! The model's twins and requests for claims, in the order of `replica/claims.rs`.
 
 use twin_core::numbers::Floor;
 
@@ -55,7 +55,7 @@ impl Model {
         })
     }
 
-    /// Mirrors `Cluster::give`.
+    /// Mirrors `CellHandle::dispatch`.
     pub(super) fn create(&mut self, cell: usize, site: usize, id: usize) {
         let lead = self.cells[cell].lead;
         let is_ahead = |other: &Request| other.is_awaited && (other.cell, other.lead, other.id) == (cell, lead, id);
@@ -135,7 +135,7 @@ impl Model {
         }
     }
 
-    /// Mirrors `Cluster::grant_claims` up to its first message.
+    /// Mirrors `CellHandle::grant_claims` up to its first message.
     fn begin_grant(&mut self, cell: usize, site: usize, id: usize) -> Option<Stage> {
         let registry = self.registry();
         if !may_ask(cell_id(cell), registry.sites[site].as_ref()) || self.is_being_granted(id) {
@@ -161,7 +161,7 @@ impl Model {
         })
     }
 
-    /// Mirrors the first half of `Cluster::free_ids`.
+    /// Mirrors the first half of `CellHandle::free_ids`.
     fn void(&mut self, grant: Grant, freeing: FreeingCell, id: usize) -> Stage {
         let cell = cell_index(freeing.cell);
         if let Some(number) = freeing.void_up_to.filter(|_| !self.omits(Omission::Voiding)) {
@@ -171,7 +171,7 @@ impl Model {
         Stage::Looking(grant, cell, self.cells[cell].lead)
     }
 
-    /// Mirrors the second half of `Cluster::free_ids`.
+    /// Mirrors the second half of `CellHandle::free_ids`.
     fn look(&mut self, grant: Grant, cell: usize, lead: u64, id: usize) -> Option<Stage> {
         if lead != self.cells[cell].lead || self.is_closed_to(cell, id) {
             return None;
@@ -184,7 +184,7 @@ impl Model {
         Some(Stage::Freed(Grant { claim, ..grant }))
     }
 
-    /// Mirrors the end of `Cluster::grant_claims`.
+    /// Mirrors the end of `CellHandle::grant_claims`.
     fn commit_grant(&mut self, grant: Grant, id: usize) -> Option<Stage> {
         if grant.lead? != self.cells[FIRST].lead {
             self.reached.insert(Case::GrantorLostLead);
@@ -203,7 +203,7 @@ impl Model {
         Some(Stage::Granted(grant.claim))
     }
 
-    /// Mirrors `Cluster::give_granted`.
+    /// Mirrors `CellHandle::submit_granted`.
     fn use_grant(&mut self, claim: &ClaimRow, cell: usize, site: usize, id: usize) {
         self.raise_floor(cell, id, claim.floor);
         let may_make = if cell == FIRST {

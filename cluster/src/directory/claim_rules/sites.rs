@@ -1,4 +1,4 @@
-//! The model's sites are made, moved and deleted, in the order of `service/moves/`, `service/site_removal.rs` and `service/site_release.rs`.
+//! The model's sites are made, moved and deleted, in the order of `moves/`, `sites/site_removal.rs` and `sites/site_release.rs`.
 
 use twin_core::numbers::WallTime;
 use twin_storage::families::home_slot::HomeSlot;

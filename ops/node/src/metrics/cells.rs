@@ -7,7 +7,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use twin_cluster::membership::overview::{ClusterView, NodeState};
-use twin_cluster::{Cluster, ClusterStats, FIRST_CELL, GatewaysSummary, RSSI_STEPS_DBM};
+use twin_cluster::{CellHandle, ClusterStats, FIRST_CELL, GatewaysSummary, RSSI_STEPS_DBM};
 
 use super::collected::MetricWriter;
 
@@ -25,7 +25,7 @@ struct CellMetrics {
 }
 
 impl CellMetrics {
-    fn of(name: Option<String>, part: &Cluster) -> Self {
+    fn of(name: Option<String>, part: &CellHandle) -> Self {
         let is_active = part.role().is_active();
         let overview = if is_active { part.overview().ok() } else { None };
         let is_first = part.id() == FIRST_CELL;
@@ -39,9 +39,9 @@ struct CellMetricsWriter<'a, 'w> {
 }
 
 /// Writes the numbers of the cells that this node has a part in.
-pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &Cluster, admitted_bytes_max: u64) -> fmt::Result {
-    let cells: Vec<CellMetrics> = if cluster.has_further_cells() {
-        cluster.parts().into_iter().map(|(name, part)| CellMetrics::of(Some(name), &part)).collect()
+pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle, admitted_bytes_max: u64) -> fmt::Result {
+    let cells: Vec<CellMetrics> = if cluster.registry().has_further_cells() {
+        cluster.node().replicas().into_iter().map(|(name, part)| CellMetrics::of(Some(name), &part)).collect()
     } else {
         vec![CellMetrics::of(None, cluster)]
     };

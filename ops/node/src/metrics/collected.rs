@@ -9,7 +9,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::sync::Semaphore;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_core::clock::Clock;
 use twin_mqtt::{MqttStats, RejectionReason};
 use twin_storage::{LATENCY_BUCKETS_US, LatencyHistogram, StorageBudgets, StorageStats};
@@ -22,7 +22,7 @@ use crate::log_queue::LOG;
 
 /// The components that metrics are read from.
 pub(crate) struct MetricSources {
-    pub(crate) cluster: Cluster,
+    pub(crate) cluster: CellHandle,
     pub(crate) storage: Arc<StorageStats>,
     pub(crate) budgets: Arc<StorageBudgets>,
     pub(crate) admitted_bytes_max: u64,
@@ -146,7 +146,7 @@ impl NodeCollector {
             stats.credit_withheld.get(),
         )?;
         out.counter("twinmesh_credit_frames", "Credit given later, when there was room", stats.credit_frames.get())?;
-        let window = self.0.cluster.load().window_bytes(stats.sessions_open.get());
+        let window = self.0.cluster.gateway_backend().load().window_bytes(stats.sessions_open.get());
         out.gauge("twinmesh_credit_window_bytes", "What a gateway's stream may have under way now", window)?;
         out.counter("twinmesh_alarms", "Alarms among them", stats.alarms.get())?;
         out.counter(

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use twin_cluster::{Cluster, DeviceCells};
+use twin_cluster::{CellHandle, DeviceCells};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_mqtt::{BoxedFuture, DeviceRouting, ForwardingConnection, TlsClient};
@@ -11,7 +11,7 @@ use super::sent_on;
 
 /// Nodes as a client of a cell sees them.
 pub(super) struct CellMqttRouting {
-    pub(super) cluster: Cluster,
+    pub(super) cluster: CellHandle,
     pub(super) cells: DeviceCells,
     pub(super) cell: CellId,
     /// SHA-256 of the public key of a client of AWS's device shadows; `None` for a device.
@@ -20,7 +20,7 @@ pub(super) struct CellMqttRouting {
 
 impl DeviceRouting for CellMqttRouting {
     fn serves(&self) -> bool {
-        self.cluster.role_in(self.cell).is_active()
+        self.cluster.node().role_in(self.cell).is_active()
     }
 
     fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {

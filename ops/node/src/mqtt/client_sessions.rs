@@ -1,11 +1,11 @@
 //! Sessions of AWS's clients, which the cluster keeps.
 
-use twin_cluster::{AwsSession, Cluster};
+use twin_cluster::{AwsSession, CellHandle};
 use twin_core::refusal::Refusal;
 use twin_mqtt::{BoxedFuture, ClientSession, ClientSessions, SessionKey};
 
 /// Stores MQTT clients' sessions beside what is registered about certificates.
-pub(super) struct StoredClientSessions(pub(super) Cluster);
+pub(super) struct StoredClientSessions(pub(super) CellHandle);
 
 impl ClientSessions for StoredClientSessions {
     fn find(
@@ -14,7 +14,7 @@ impl ClientSessions for StoredClientSessions {
     ) -> BoxedFuture<Result<Option<ClientSession>, Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
-            let session = cluster.aws_session(&site, &certificate, &client_id).await?;
+            let session = cluster.mqtt_devices().aws_session(&site, &certificate, &client_id).await?;
             Ok(session.map(|AwsSession { ends_at, filters, .. }| ClientSession { ends_at, filters }))
         })
     }
@@ -26,17 +26,20 @@ impl ClientSessions for StoredClientSessions {
     ) -> BoxedFuture<Result<bool, Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
-            cluster.keep_aws_session(&certificate, &client_id, &AwsSession { site, ends_at, filters }).await
+            cluster
+                .mqtt_devices()
+                .keep_aws_session(&certificate, &client_id, &AwsSession { site, ends_at, filters })
+                .await
         })
     }
 
     fn forget(&self, SessionKey { site, certificate, client_id }: SessionKey) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
-        Box::pin(async move { cluster.forget_aws_session(&site, &certificate, &client_id).await })
+        Box::pin(async move { cluster.mqtt_devices().forget_aws_session(&site, &certificate, &client_id).await })
     }
 
     fn sweep(&self) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
-        Box::pin(async move { cluster.sweep_aws_sessions().await })
+        Box::pin(async move { cluster.mqtt_devices().sweep_aws_sessions().await })
     }
 }

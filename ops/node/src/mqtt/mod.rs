@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 use twin_cluster::membership::role::NodeRole;
 use twin_cluster::peers::DeviceConnectionInfo;
-use twin_cluster::{Cluster, DeviceCells};
+use twin_cluster::{CellHandle, DeviceCells};
 use twin_core::clock::Clock;
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{SiteId, TwinId};
@@ -43,13 +43,13 @@ pub(crate) struct MqttPorts {
 /// Listens, and serves while this node is the active one.
 pub(crate) fn start(
     MqttPorts { addr, https }: MqttPorts,
-    cluster: &Cluster,
+    cluster: &CellHandle,
     certificates: &NodeCertificates,
     watch: SecurityMonitor,
     clock: Arc<dyn Clock>,
     stats: Arc<MqttStats>,
 ) -> Result<MqttServer, NodeError> {
-    let (keys, cells) = (cluster.clone(), DeviceCells::new(cluster.clone()));
+    let (keys, cells) = (cluster.clone(), DeviceCells::new(cluster.node()));
     let options = MqttOptions {
         addr,
         reset_key: certificates.reset_key(),
@@ -66,7 +66,7 @@ pub(crate) fn start(
     let server = MqttServer::start(options, Arc::new(cells));
     let server = server.map_err(|(addr, cause)| NodeError::Mqtt { addr, cause })?;
     let sent_on = server.sent_on().clone();
-    cluster.on_device(Arc::new(move |stream, DeviceConnectionInfo { addr, certificate, alpn, thumbprints }| {
+    cluster.node().on_device(Arc::new(move |stream, DeviceConnectionInfo { addr, certificate, alpn, thumbprints }| {
         // Zeros, which no device is registered with, of a node that does not send them.
         let thumbprints = thumbprints.map(|(sha1, sha256)| Thumbprints { sha1, sha256 }).unwrap_or_default();
         let certificate = certificate.map(|(sha256, ends_at)| CertificateKey {
@@ -80,14 +80,14 @@ pub(crate) fn start(
 }
 
 /// The cluster says which node serves devices, and its links lead there.
-struct ClusterMqttRouting(Cluster);
+struct ClusterMqttRouting(CellHandle);
 
 impl DeviceRouting for ClusterMqttRouting {
     fn of_client(&self, whose: &mut dyn FnMut() -> Option<ClaimedIdentity>) -> Option<Arc<dyn DeviceRouting>> {
-        if !self.0.has_further_cells() {
+        if !self.0.registry().has_further_cells() {
             return None;
         }
-        let cells = DeviceCells::new(self.0.clone());
+        let cells = DeviceCells::new(self.0.node());
         let (cell, certificate) = match whose()? {
             ClaimedIdentity::Device(device) => (cells.cell_of_device(&device), None),
             ClaimedIdentity::Client(sha256) => (cells.cell_of_certificate(&sha256), Some(sha256)),
@@ -102,7 +102,7 @@ impl DeviceRouting for ClusterMqttRouting {
     fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
         let cluster = self.0.clone();
         Box::pin(async move {
-            if cluster.is_mistaken_for_member() {
+            if cluster.node().is_mistaken_for_member() {
                 let message =
                     "another cluster takes this node for one of its own, which may know the device".to_owned();
                 return Err(Refusal::Unavailable { message, retry_after_ms: 1000 });
@@ -112,15 +112,15 @@ impl DeviceRouting for ClusterMqttRouting {
     }
 
     fn lead(&self) -> Option<u64> {
-        DeviceCells::new(self.0.clone()).lead()
+        DeviceCells::new(self.0.node()).lead()
     }
 
     fn will(&self, device: &TwinId) -> Option<Will> {
-        DeviceCells::new(self.0.clone()).will(device).ok().flatten()
+        DeviceCells::new(self.0.node()).will(device).ok().flatten()
     }
 
     fn wills_left(&self) -> BoxedFuture<Result<DeviceWills, Refusal>> {
-        let cells = DeviceCells::new(self.0.clone());
+        let cells = DeviceCells::new(self.0.node());
         Box::pin(async move { cells.wills_left().await })
     }
 
@@ -140,9 +140,9 @@ fn sent_on(TlsClient { addr, certificate, alpn }: TlsClient) -> DeviceConnection
     DeviceConnectionInfo { addr, certificate, alpn, thumbprints }
 }
 
-fn master_key(cluster: &Cluster) -> Result<Option<MasterKey>, Refusal> {
-    let former = cluster.former_device_master_key()?;
-    Ok(cluster.device_master_key()?.map(|key| MasterKey::new(&key).beside(former.as_ref())))
+fn master_key(cluster: &CellHandle) -> Result<Option<MasterKey>, Refusal> {
+    let former = cluster.registry().former_device_master_key()?;
+    Ok(cluster.registry().device_master_key()?.map(|key| MasterKey::new(&key).beside(former.as_ref())))
 }
 
 /// Devices' credentials as the cluster stores them. Credentials that cannot be read let nobody in.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_web::web::Data;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_cluster::membership::role::NodeRole;
 use twin_mqtt::{MqttServer, MqttStats};
 use twin_storage::{BackupSource, StorageBudgets, StorageFailure, StorageStats};
@@ -22,6 +22,7 @@ use crate::limits::{BATCHES_MAX, EXPORTS_MAX, LONG_LISTS_MAX, OBSERVERS_MAX};
 use crate::metrics::{MetricSources, Metrics};
 use crate::mqtt::{self, MqttPorts};
 use crate::options::NodeOptions;
+use crate::rest::ClusterAccess;
 use crate::rest::{
     BackupContext, BatchPacer, ClusterRouting, ConsoleCodes, NodeRouting, RestServer, RestState, RestTls, ServiceKind,
     SingleNodeRouting, SiteSummaries,
@@ -31,7 +32,7 @@ use crate::telemetry;
 /// The parts of a node that run before its listeners do.
 pub(super) struct NodeParts {
     pub(super) files: DataDirFacts,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: CellHandle,
     pub(super) stats: Arc<StorageStats>,
     pub(super) budgets: Arc<StorageBudgets>,
     pub(super) failure: watch::Receiver<Option<StorageFailure>>,
@@ -97,7 +98,7 @@ impl Listeners {
         quic_options.reset_key = Some(certificates.reset_key());
         quic_options.serves_gateways = cluster.role().is_active();
         quic_options.on_traceparent = Some(telemetry::continue_trace);
-        let server = GatewayServer::bind(quic_options, Arc::new(cluster.clone()))?;
+        let server = GatewayServer::bind(quic_options, Arc::new(cluster.gateway_backend()))?;
         let quic = server.handle();
 
         let mqtt_stats = Arc::<MqttStats>::default();
@@ -115,13 +116,13 @@ impl Listeners {
 
         let forwarded = rest.forwarded().clone();
         let _only_here = own.set(forwarded.clone());
-        cluster.on_forwarded(Arc::new(move |(stream, client)| {
+        cluster.node().on_forwarded(Arc::new(move |(stream, client)| {
             let forwarded = forwarded.clone();
             // Where the REST has stopped, the stream ends, and the standby hears of it.
             tokio::spawn(async move { forwarded.serve(stream, client).await });
         }));
         tokio::spawn(server.run());
-        cluster.reached_at(advertised(options, &http_url), advertised(options, &quic.local_addr().to_string()));
+        cluster.node().reached_at(advertised(options, &http_url), advertised(options, &quic.local_addr().to_string()));
         tokio::spawn(serve_by_role(cluster.clone(), quic.clone(), closing.clone()));
         Ok(Self { quic, mqtt, rest })
     }
@@ -159,7 +160,7 @@ fn rest_state(
     let metrics = Metrics::new(sources, audit.clone(), watch);
     RestState {
         pace: BatchPacer::new(metrics.batches.window.clone()),
-        cluster: cluster.clone(),
+        cluster: ClusterAccess::new(cluster.clone()),
         names: names(options),
         nodes,
         budgets: Arc::clone(budgets),
@@ -195,9 +196,9 @@ fn rest_state(
 
 /// Lets gateways in by the node's roles. With one cell only the active node takes them. With several every node does, and redirects those whose
 /// cell another node leads, once they have proven who they are.
-async fn serve_by_role(cluster: Cluster, quic: ServerHandle, stop: CancellationToken) {
-    let (mut roles, mut leads_further_cell) = (cluster.roles(), cluster.leads_further_cell());
-    let mut redirects = cluster.redirects_gateways();
+async fn serve_by_role(cluster: CellHandle, quic: ServerHandle, stop: CancellationToken) {
+    let (mut roles, mut leads_further_cell) = (cluster.roles(), cluster.node().leads_further_cell());
+    let mut redirects = cluster.node().redirects_gateways();
     drop(cluster);
     let mut led_before = false;
     loop {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio_util::sync::CancellationToken;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
+use twin_cluster::NodeHandle;
 use twin_core::ids::GatewayName;
 use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
 use twin_storage::{StorageOpenStats, StorageStats};
@@ -17,6 +18,7 @@ use super::files::{ca_seal, make_data_dir, open_certificates, open_storage};
 use super::listeners::{Listeners, NodeParts, RestSocket};
 use crate::audit::{AuditLog, SecurityMonitor};
 use crate::error::NodeError;
+use crate::features::features;
 use crate::limits::AUDIT_WINDOW;
 use crate::member;
 use crate::options::NodeOptions;
@@ -80,6 +82,7 @@ impl Node {
         // 4. The groups. A full disk may keep one from leading: meanwhile requests are answered with the reason.
         let mut cluster_options = options.cluster.clone();
         cluster_options.on_security_event = Some(telling(watch.clone(), audit.clone()));
+        cluster_options.features = features();
         cluster_options.mqtt_gateway = GatewayName::new(GATEWAY_NAME).ok().map(|name| (name, PRODUCT_KEY));
         if let Some(peer) = &options.peer {
             let peers = member::peers(peer, data_dir, &certificates, seal.as_ref(), files.is_sealed, joined)?;
@@ -88,8 +91,8 @@ impl Node {
         let (stats, budgets, failure, backups) =
             (storage.stats(), storage.budgets(), storage.failure(), storage.backups());
         let groups_started = clock.monotonic();
-        let groups = Box::pin(Cluster::start(storage, cluster_options, Arc::clone(clock)));
-        let cluster = answering(Arc::clone(&budgets), &socket.listener, socket.tls.clone(), groups).await?;
+        let groups = Box::pin(NodeHandle::start(storage, cluster_options, Arc::clone(clock)));
+        let cluster = answering(Arc::clone(&budgets), &socket.listener, socket.tls.clone(), groups).await?.first_cell();
         tell_of_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
 
         // 5. The admin token, and the listeners of gateways, the REST and MQTT.
@@ -117,7 +120,7 @@ impl Node {
         let (token, Listeners { quic, mqtt, rest }) = match served {
             Ok(served) => served,
             Err(error) => {
-                cluster.shutdown().await;
+                cluster.node().shutdown().await;
                 audit.stop().await;
                 return Err(error);
             }
@@ -162,7 +165,7 @@ fn tell_of_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: D
 async fn hand_over(
     file: Option<TokenFile>,
     data_dir: &Path,
-    cluster: &Cluster,
+    cluster: &CellHandle,
 ) -> Result<Option<TokenFile>, NodeError> {
     // A standby has tokens by its copy of the directory.
     if !cluster.role().is_active() {
@@ -170,10 +173,10 @@ async fn hand_over(
     }
     let file = match file {
         Some(file) => file,
-        None if cluster.has_tokens()? => return Ok(None),
+        None if cluster.registry().has_tokens()? => return Ok(None),
         None => TokenFile::create(data_dir)?,
     };
-    cluster.hand_over_token(file.as_str()).await?;
+    cluster.registry().hand_over_token(file.as_str()).await?;
     Ok(Some(file))
 }
 

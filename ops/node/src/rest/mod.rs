@@ -19,9 +19,9 @@ mod routing;
 
 use std::sync::{Arc, OnceLock};
 
+use answer_memory::AnswerMemory;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
-use twin_cluster::Cluster;
 use twin_core::clock::Clock;
 use twin_core::numbers::CellId;
 use twin_storage::{StorageBudgets, StorageFailure};
@@ -29,7 +29,6 @@ use twin_transports::tls::NodeCertificates;
 
 use crate::audit::{AuditLog, SecurityMonitor};
 use crate::metrics::Metrics;
-use answer_memory::AnswerMemory;
 
 pub(crate) use resources::backup::BackupContext;
 pub(crate) use resources::batch::BatchPacer;
@@ -39,14 +38,14 @@ pub(crate) use connections::server::{RestServer, RestTls, ServiceKind};
 pub(crate) use connections::starting::answering;
 pub(crate) use connections::strangers::AnonymousConnections;
 pub(crate) use resources::console_codes::ConsoleCodes;
-pub(crate) use resources::site_summary::SiteSummaries;
+pub(crate) use routing::access::{ClusterAccess, SiteSummaries};
 pub(crate) use routing::forward::{ClusterRouting, NodeRouting, SingleNodeRouting};
 
 /// The state that the handlers work on.
 #[derive(Clone)]
 pub(crate) struct RestState {
-    /// The cluster; in a request for a further cell, this node's part of that cell.
-    pub(crate) cluster: Cluster,
+    /// The cell that answers the request, within the site of the request's token.
+    pub(crate) cluster: ClusterAccess,
     /// The cell that the request is for, if there are several.
     pub(crate) cell: Option<CellId>,
     /// The request is for all of several cells.

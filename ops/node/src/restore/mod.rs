@@ -18,11 +18,12 @@ use std::path::PathBuf;
 use twin_backup::{BackupManifest, BackupReadError, BackupReader};
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_small_file::open_regular;
-use twin_storage::{BackupError, FORMAT_VERSION, RestoreError as StorageError, StateKey};
+use twin_storage::{BackupError, FORMAT_READ, RestoreError as StorageError, StateKey};
 use twin_transports::tls::UnsealError;
 
 use self::directory::RestoreDirectory;
 use self::new_node::NodeRestorer;
+use crate::features::features;
 use crate::identity::{self, IDENTITY_FILE};
 use crate::token::TokenError;
 
@@ -74,7 +75,7 @@ pub enum RestoreError {
     },
     /// Rows of a newer release.
     #[error(
-        "the backup {path} was taken by release {release}, whose rows have format {found}; this release reads up to {FORMAT_VERSION}: \
+        "the backup {path} was taken by release {release}, whose rows have format {found}; this release reads up to {FORMAT_READ}: \
          restore with that release"
     )]
     Newer {
@@ -153,7 +154,7 @@ pub fn restore(
     let (mut reader, _) = open()?;
     while reader.next_frame().map_err(unreadable)?.is_some() {}
     let (mut reader, manifest) = open()?;
-    if manifest.storage_format > FORMAT_VERSION {
+    if manifest.storage_format > FORMAT_READ {
         let (path, release) = (options.from.clone(), manifest.release);
         return Err(RestoreError::Newer { path, release, found: manifest.storage_format });
     }
@@ -163,7 +164,7 @@ pub fn restore(
         reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
     }
     let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(manifest.lineage));
-    let recovery = LineageRecovery::new(manifest.lineage, lineage)?;
+    let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?;
     let mut directory = RestoreDirectory::claim(&options.data_dir)?;
     // Never in clear because a flag was forgotten.
     let sealed = options.key.is_some() && (options.encrypt_state || manifest.sealed.is_some());

@@ -27,6 +27,7 @@ use twin_transports::tls::{CA_FILE, CA_KEY_FILE, OwnCaRecord as _, TlsError};
 use super::directory::RestoreDirectory;
 use super::new_node::NodeRestorer;
 use super::{RecoveryError, RestoreError};
+use crate::features::features;
 use crate::identity::{self, IDENTITY_FILE, IdentityError, NodeCaRecord};
 
 /// Longest file of the CA that is read.
@@ -156,7 +157,7 @@ async fn write(
         storage.set_aside(group);
     }
     let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(from));
-    let recovery = LineageRecovery::new(from, lineage).map_err(rows_failed)?.in_place_of_the_old();
+    let recovery = LineageRecovery::new(from, lineage, features()).map_err(rows_failed)?.in_place_of_the_old();
     let mut directory = RestoreDirectory::claim(&options.to)?;
     let source = (options.from.as_path(), options.key.as_ref());
     let mut node = NodeRestorer::begin(&mut directory, recovery, source, is_sealed, FORMAT_VERSION)?;

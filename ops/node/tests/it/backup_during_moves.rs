@@ -18,10 +18,10 @@ const BULKY_TWINS: usize = 250;
 /// Has the store move to `berlin` as far as a point that every leader passes, and no further.
 fn hold_move(nodes: &[Node], client: &Client, point: MoveBreakpoint) {
     for node in nodes {
-        node.cluster().hold_moves(Some(point));
+        node.cluster().registry().hold_moves(Some(point));
     }
     let is_held = || {
-        let is_held = nodes.iter().any(|node| node.cluster().holds_move());
+        let is_held = nodes.iter().any(|node| node.cluster().registry().holds_move());
         if !is_held {
             // Again and again: a machine that does much else may cancel it.
             client.put("sites/store", json!({"place": {"cell": "berlin", "reason": "a test"}}));
@@ -84,7 +84,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     });
     assert!(refused.header("retry-after").is_some(), "{refused:?}");
     for node in &nodes {
-        node.cluster().hold_moves(None);
+        node.cluster().registry().hold_moves(None);
     }
     move_to(n1, "berlin");
     move_to(n1, "first");

@@ -32,7 +32,7 @@ async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
     let secrets = |backup: &[u8]| (holds(backup, KEY_BYTES), holds(backup, b"back-office"));
     assert_eq!((secrets(&whole), secrets(&without)), ((true, true), (false, false)));
     let cluster = world.node.cluster();
-    for key in [cluster.device_master_key(), cluster.former_device_master_key()] {
+    for key in [cluster.registry().device_master_key(), cluster.registry().former_device_master_key()] {
         let key = key.unwrap().unwrap();
         // As bytes, or as a list of numbers, of which MessagePack marks those above 127.
         let listed: Vec<u8> =

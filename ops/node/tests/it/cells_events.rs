@@ -90,7 +90,7 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
         assert!(begun.elapsed() < PATIENCE, "a stream of the first cell alone goes on");
     }
     // A node that has not heard of the new cell would give such a stream, too.
-    until(|| nodes.iter().all(|node| node.cluster().has_further_cells()), |all_know| *all_know);
+    until(|| nodes.iter().all(|node| node.cluster().registry().has_further_cells()), |all_know| *all_know);
     let mut live: Vec<Events> = clients.iter().map(|client| observe(client, "events", &old_id)).collect();
     let mut of_store = observe(&clients[1], "events?site=store", "");
     let mut of_label = observe(&clients[2], "twins/label/events", "");

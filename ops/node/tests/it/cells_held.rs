@@ -28,7 +28,7 @@ async fn bring_berlin_near(nodes: &[Node], client: &Client, lines: &[TestNetwork
     }
     if nodes[near].cluster().is_ready() {
         // Refused while the other node lacks something.
-        let _ = nodes[near].cluster().prefer_node(NAMES[(near + 1) % 3]).await;
+        let _ = nodes[near].cluster().registry().prefer_node(NAMES[(near + 1) % 3]).await;
     }
 }
 
@@ -78,7 +78,7 @@ async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explan
     let gateway = Gateway::open(options).unwrap();
 
     // On each node, as any may come to lead the first cell.
-    let holds: Vec<_> = nodes.iter().map(|node| node.cluster().hold_sites()).collect();
+    let holds: Vec<_> = nodes.iter().map(|node| node.cluster().registry().hold_sites()).collect();
     leave_to_rule(n1, 0);
     await_explanation(&nodes, n1, &lines, |said| {
         assert!(said["place"]["cell"] == "first" && said["place"]["moving"].is_null(), "{said}");

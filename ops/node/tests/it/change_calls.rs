@@ -69,7 +69,7 @@ async fn no_device_is_called_twice_where_the_lead_is_lost_and_those_under_way_ar
     attach(&store, (0..DEVICES).map(|number| format!("label-{number}"))).await;
     let method = json!({"name": "reboot", "timeoutSeconds": 300});
     store.client.post("changes", json!({"id": "calls", "where": "site = 'store'", "method": method})).expect(201);
-    let under_way = twin_cluster::limits::CHANGE_CALLS_OF_GATEWAY_MAX;
+    let under_way = twin_changes::limits::CHANGE_CALLS_OF_GATEWAY_MAX;
     assert_eq!(until(|| calls.lock().unwrap().len(), |called| *called >= under_way), under_way);
 
     store.world.node.cluster().usurp().await;

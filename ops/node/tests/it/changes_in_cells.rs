@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
-use twin_cluster::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
+use twin_changes::Changes;
+use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node::{Node, NodeOptions};
@@ -94,7 +95,7 @@ async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
     for (id, plan) in [("calls", plan(None)), ("overdue", plan(Some(0)))] {
         let (id, begun) = (ChangeId::new(id).unwrap(), Instant::now());
         for node in nodes.iter().cycle() {
-            match node.cluster().begin_change(&id, plan.clone(), "test").await {
+            match node.cluster().feature::<Changes>().start(&id, plan.clone(), "test").await {
                 Ok(_) => break,
                 Err(error) => assert!(begun.elapsed() < PATIENCE, "{error}"),
             }

@@ -114,7 +114,7 @@ async fn a_prefix_is_found_in_every_one_of_many_sites() {
     let client = world.client();
     for n in 0..150 {
         let site = SiteId::new(&format!("s{n:03}")).unwrap();
-        world.node.cluster().put_site(&site, EnrolmentPolicy::Registered).await.unwrap();
+        world.node.cluster().sites().put_site(&site, EnrolmentPolicy::Registered).await.unwrap();
         put(&client, site.as_str(), &format!("a-{n:03}"), n);
         if n % 40 == 39 {
             put(&client, site.as_str(), &format!("m-{n:03}"), n);

@@ -4,7 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
 use serde_json::{Value, json};
+use twin_changes::{AzureJobFields, ChangePlan, Changes};
 use twin_cluster::limits::TOKENS_MAX;
+use twin_cluster_harness::changes::{id, plan};
 
 use crate::cells::{answered, leader, put, refused, three};
 use crate::http::{Client, Response, read_chunk};
@@ -263,4 +265,22 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
     for node in nodes {
         node.shutdown().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn devices_jobs_shows_a_sites_token_only_its_own_devices() {
+    let (world, admin, manager) = two_stores().await;
+    let job = Some(AzureJobFields { condition: "*".to_owned(), execution_max_ms: None });
+    let plan = ChangePlan { job, ..plan("deviceId != ''", r#"{"price": 2}"#) };
+    world.node.cluster().feature::<Changes>().start(&id("job"), plan, "admin").await.unwrap();
+    let devices = |client: &Client, condition: &str| {
+        let answer = client.post("query", json!({ "query": format!("SELECT * FROM devices.jobs {condition}") }));
+        let rows = answer.expect(200).json()["items"].clone();
+        rows.as_array().unwrap().iter().map(|row| row["deviceId"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+    };
+    twin_testkit::until("the job has both devices", || devices(&admin, "") == ["ours", "theirs"]).await;
+    assert_eq!(devices(&manager, ""), ["ours"]);
+    assert_eq!(devices(&manager, "WHERE devices.jobs.deviceId = 'ours'"), ["ours"]);
+    assert!(devices(&manager, "WHERE devices.jobs.deviceId = 'theirs'").is_empty());
+    world.node.shutdown().await;
 }

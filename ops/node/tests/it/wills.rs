@@ -81,7 +81,8 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
     let keys = ["gone", "back", "left"].map(register);
     let [gone, back, left] =
         [("gone", 0), ("back", 1), ("left", 2)].map(|(id, at)| Device::online(&before, id, &keys[at]));
-    let has_will = |node: &Node, id: &str| node.cluster().will(&TwinId::new(id).unwrap()).unwrap().is_some();
+    let has_will =
+        |node: &Node, id: &str| node.cluster().mqtt_devices().will(&TwinId::new(id).unwrap()).unwrap().is_some();
     assert!(["gone", "back", "left"].iter().all(|id| has_will(&before, id)));
     left.leave();
     until("a device that leaves has no will", || !has_will(&before, "left")).await;

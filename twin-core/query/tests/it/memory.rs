@@ -96,9 +96,9 @@ fn escapes_count_as_long_as_they_are_in_json() {
 
 #[test]
 fn repeated_keys_of_group_by_and_order_by_cost_nothing() {
-    let grouped = format!("SELECT COUNT() FROM devices GROUP BY {}", ["tags"; 1500].join(","));
+    let grouped = format!("SELECT COUNT() FROM devices GROUP BY {}", vec!["tags"; 1500].join(","));
     assert_eq!(bounded(&large_twins(2), &grouped), Ok(2));
-    let ordered = format!("SELECT TOP 1000 tags.n FROM devices ORDER BY {}", ["n"; 4000].join(","));
+    let ordered = format!("SELECT TOP 1000 tags.n FROM devices ORDER BY {}", vec!["n"; 4000].join(","));
     assert_eq!(bounded(&small_twins(1000), &ordered), Ok(1000));
 }
 

@@ -71,10 +71,10 @@ pub(crate) async fn back_up_all_cells(
         let detail = "a site is on its way to another cell, and could be missing in a backup".to_owned();
         HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
     };
-    let sites_held = rest.cluster.hold_sites();
-    let placement = rest.cluster.proven_placement().await?.ok_or_else(moving)?;
+    let sites_held = rest.cluster.registry()?.hold_sites();
+    let placement = rest.cluster.registry()?.proven_placement().await?.ok_or_else(moving)?;
     let estimated = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
-    let (data, checking) = (rest.clone(), BackupRowFilter::new(rest.cluster.lineage(), keys)?);
+    let (data, checking) = (rest.clone(), BackupRowFilter::new(rest.cluster.registry()?.lineage(), keys)?);
     let head = rest.runtime.spawn_blocking(move || begin(&data, &estimated, (keys, keys)));
     let (writer, head) = head.await.map_err(|error| HttpProblem::internal(error.to_string()))??;
     let mut further = rest.cluster.cell_ids()?.into_iter().filter(|cell| *cell != FIRST_CELL);
@@ -90,11 +90,12 @@ pub(crate) async fn back_up_all_cells(
         _sites_held: sites_held,
         writer,
         checking,
-        into_one: CellMerger::new(rest.cluster.clone()),
+        into_one: CellMerger::new(rest.cluster.registry()?.clone()),
         rest: rest.clone(),
         to_client,
     };
     rest.runtime.spawn_blocking(move || making.run(head, coming));
+    let first_cell = rest.cluster.cell()?.clone();
     let (data, request_of_parts, further) = (rest.clone(), request.clone(), further.collect::<Vec<_>>());
     actix_web::rt::spawn(async move {
         if let Some((cell, answer)) = first {
@@ -107,7 +108,7 @@ pub(crate) async fn back_up_all_cells(
             }
         }
         let own = async {
-            data.cluster.committed_before().await.map_err(|refusal| refusal.to_string())?;
+            first_cell.committed_before().await.map_err(|refusal| refusal.to_string())?;
             data.backups.source.begin_group(FIRST_CELL).await.map_err(|error| error.to_string())
         };
         let own = own.await.map_or_else(CellBackupPart::Missing, |backup| CellBackupPart::Own(Box::new(backup)));

@@ -69,14 +69,14 @@ async fn whole<T>(
     while rest.clock.monotonic().saturating_sub(begun) < PLACEMENT_PATIENCE {
         let before = settled(rest).await?;
         let answer = ask().await?;
-        if rest.cluster.proven_placement().await? == Some(before) {
+        if rest.cluster.registry()?.proven_placement().await? == Some(before) {
             return Ok(answer);
         }
     }
     Err(unsettled())
 }
 
-/// Resolves once no site is changing its cell. Gives the [number of moves](twin_cluster::Cluster::placement) until then.
+/// Resolves once no site is changing its cell. Gives the [number of moves](twin_cluster::RegistryHandle::placement) until then.
 async fn settled(rest: &RestState) -> Result<u64, HttpProblem> {
     let begun = rest.clock.monotonic();
     let mut looks = interval(COPY_LOOK_INTERVAL);

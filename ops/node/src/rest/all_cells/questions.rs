@@ -1,14 +1,13 @@
 //! Questions to all cells: each counts and orders its own twins, and the node that was asked adds up.
 
-use actix_web::HttpRequest;
-use actix_web::HttpResponse;
 use actix_web::web::Bytes;
+use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use serde_json::json;
-use twin_cluster::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 use twin_core::numbers::CellId;
 use twin_query::{QueriedCollection, QueryResultError};
+use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 
 use super::{OldestCopyAge, not_read, whole};
 use crate::rest::RestState;

@@ -38,8 +38,8 @@ async fn find(rest: &RestState, place: &RoutedPath, request: &ServiceRequest) ->
     // With a condition it changes a device that there is.
     let registers = *request.method() == Method::PUT && !request.headers().contains_key(IF_MATCH);
     if place.path() != "/devices/{id}" || !registers {
-        return rest.cluster.cell_of_twin(&device).map_err(Into::into);
+        return rest.cluster.registry()?.cell_of_twin(&device).map_err(Into::into);
     }
     let (_, policy) = admit(rest, request).await?;
-    Ok(rest.cluster.cell_of_site(&policy.site)?.unwrap_or(FIRST_CELL))
+    Ok(rest.cluster.registry()?.cell_of_site(&policy.site)?.unwrap_or(FIRST_CELL))
 }

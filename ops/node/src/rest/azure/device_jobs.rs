@@ -1,10 +1,11 @@
 //! Rows of `devices.jobs`, as Azure IoT Hub has them: one for each device of each job.
 
-use twin_cluster::{ChangeView, DeviceOutcome, QueryPage, QueryRequest, QueryRow};
+use twin_changes::{ChangeView, DeviceOutcome};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_core::value::{Members, Value};
+use twin_query_engine::{QueryPage, QueryRequest, QueryRow};
 
 use super::jobs::job_type;
 use crate::rest::RestState;

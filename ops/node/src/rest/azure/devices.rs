@@ -40,7 +40,7 @@ pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
 /// same credentials.
 fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem> {
     let (life, DeviceCredentials { proof, is_disabled }) =
-        (document.incarnation.get(), rest.cluster.device_credentials(&document.id)?);
+        (document.incarnation.get(), rest.cluster.mqtt_devices()?.device_credentials(&document.id)?);
     let (kind, own) = match proof {
         AuthenticationMethod::DerivedKey => (&b""[..], Vec::new()),
         AuthenticationMethod::Keys(keys) => (&b"keys"[..], keys),
@@ -48,7 +48,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
         AuthenticationMethod::Thumbprints(thumbprints) => (&b"thumbprints"[..], thumbprints),
     };
     let has_own = !own.is_empty() || is_disabled;
-    let Some(master_key) = rest.cluster.device_master_key()?.filter(|_| has_own) else {
+    let Some(master_key) = rest.cluster.registry()?.device_master_key()?.filter(|_| has_own) else {
         return Ok(life.to_string());
     };
     // Signed, so that it gives nothing away of the keys.
@@ -102,26 +102,31 @@ pub(super) async fn put(
     if !matches!(precondition, Precondition::None | Precondition::Absent) {
         let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
         must_match(&rest, &document, &precondition)?;
-        let master_key = rest.cluster.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
-        let present = rest.cluster.device_credentials(&device)?;
+        let master_key =
+            rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
+        let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
         let keys = MasterKey::new(&master_key).keys_of(&device, &present.proof);
         let changed = wanted.in_place_of(&present, keys)?;
         if changed != present {
-            rest.cluster.set_device_credentials(&device, changed).await?;
+            rest.cluster.mqtt_devices()?.set_device_credentials(&device, changed).await?;
         }
         return wanted.registered(&rest, document).await;
     }
     let AzureAccessPolicy { site, .. } = policy(&request)?;
     // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
-    let was_disabled = rest.cluster.device_credentials(&device)?.is_disabled;
+    let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(&device)?.is_disabled;
     let credentials = DeviceCredentials {
         is_disabled: wanted.is_disabled.unwrap_or(was_disabled),
         ..wanted.in_place_of(&DeviceCredentials::default(), Vec::new())?
     };
     let gateway = gateway_name()?;
-    let added = rest.cluster.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), credentials.clone()).await?;
+    let added = rest
+        .cluster
+        .mqtt_devices()?
+        .add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), credentials.clone())
+        .await?;
     let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
-    let present = rest.cluster.device_credentials(&device)?;
+    let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
     if !added.is_new {
         // An answer may have been lost, or the device may be one that was registered without credentials and is not used yet.
         let is_unused = present == DeviceCredentials::default() && document.attachment == AttachmentNo::default();
@@ -131,7 +136,7 @@ pub(super) async fn put(
         }
     }
     if present != credentials {
-        rest.cluster.set_device_credentials(&device, credentials).await?;
+        rest.cluster.mqtt_devices()?.set_device_credentials(&device, credentials).await?;
     }
     wanted.registered(&rest, document).await
 }
@@ -170,8 +175,8 @@ fn must_match(rest: &RestState, document: &TwinDocument, asked: &Precondition) -
 
 /// The device as Azure shows it.
 fn identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) -> Result<HttpResponse, HttpProblem> {
-    let DeviceCredentials { proof, is_disabled } = rest.cluster.device_credentials(&document.id)?;
-    let master_key = rest.cluster.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
+    let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
+    let master_key = rest.cluster.mqtt_devices()?.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
     // None: it has none, as one behind a gateway.
     let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
     let key = |at: usize| keys.as_ref()?.get(at).filter(|_| shows_keys).map(DeviceKey::to_base64);

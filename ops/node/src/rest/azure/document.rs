@@ -79,8 +79,8 @@ fn in_azures_form(rest: &RestState, notes: AzureDeviceFields<'_>, mut twin: Valu
     let text = |name: &str| twin[name].as_str().unwrap_or_default();
     let id = TwinId::new(text("deviceId")).map_err(unreadable)?;
     let site = SiteId::new(text("site")).map_err(unreadable)?;
-    let DeviceCredentials { proof, is_disabled } = rest.cluster.device_credentials(&id)?;
-    let has_keys = rest.cluster.master_key_of_site(&site, &gateway_name()?, PRODUCT_KEY)?.is_some();
+    let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&id)?;
+    let has_keys = rest.cluster.mqtt_devices()?.master_key_of_site(&site, &gateway_name()?, PRODUCT_KEY)?.is_some();
     shorten(&mut twin["version"]);
     for property in twin["convergence"].as_object_mut().into_iter().flat_map(|properties| properties.values_mut()) {
         shorten(&mut property["version"]);

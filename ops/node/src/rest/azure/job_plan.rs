@@ -2,7 +2,7 @@
 //!
 //! A hub passes over members that it does not know, and takes those that are null for unset.
 
-use twin_cluster::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
+use twin_changes::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, WaveAdvanceRule};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::parse_time;
 use twin_core::value::{Members, Number, Value};

@@ -5,8 +5,8 @@ use actix_web::http::header::HeaderValue;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
+use twin_changes::{ChangeError, ChangeState, ChangeTwinCounts, ChangeView, PauseReason};
 use twin_cluster::tokens::AuthenticatedAdmin;
-use twin_cluster::{ChangeError, ChangeState, ChangeTwinCounts, ChangeView, PauseReason};
 use twin_core::ids::ChangeId;
 use twin_core::time_text::rfc3339;
 
@@ -30,7 +30,7 @@ pub(super) async fn put(
     let plan = job_plan::read(&id, read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let by = request.extensions().get::<AuthenticatedAdmin>().map(|admin| admin.name.to_string());
     let by = by.ok_or_else(|| HttpProblem::internal("the request has no policy"))?;
-    let (job, _) = rest.cluster.begin_change(&id, plan, &by).await?;
+    let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     answer(StatusCode::OK, &shown(&job))
 }
 
@@ -39,7 +39,7 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     let mut body = shown(&job);
-    body["deviceJobStatistics"] = statistics(&job, &rest.cluster.change_counts(&job.id).await?.total);
+    body["deviceJobStatistics"] = statistics(&job, &rest.cluster.changes()?.counts(&job.id).await?.total);
     answer(StatusCode::OK, &body)
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
 pub(super) async fn cancel(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
-    answer(StatusCode::OK, &shown(&rest.cluster.cancel_change(&job.id).await?))
+    answer(StatusCode::OK, &shown(&rest.cluster.changes()?.cancel(&job.id).await?))
 }
 
 /// Lists jobs in the order of their ids, maybe of one type or status.
@@ -55,7 +55,7 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     let query = QueryParameters::read(&request, &["jobType", "jobStatus"])?;
     let (limit, after) = (page_limit(&request)? as usize, text_of(request.headers(), &CONTINUATION)?);
     let fits = |name, value: &str| query.get(name).is_none_or(|wanted| wanted.eq_ignore_ascii_case(value));
-    let mut jobs = rest.cluster.changes().await?;
+    let mut jobs = rest.cluster.changes()?.list().await?;
     jobs.retain(|job| job.plan.job.is_some() && after.is_none_or(|after| job.id.as_str() > after));
     jobs.retain(|job| fits("jobType", job_type(job)) && fits("jobStatus", status(job)));
     jobs.sort_by(|one, other| one.id.cmp(&other.id));
@@ -70,7 +70,7 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 /// The change of this id, if it is a job.
 async fn find(rest: &RestState, id: &ChangeId) -> Result<ChangeView, HttpProblem> {
-    match rest.cluster.change(id).await {
+    match rest.cluster.changes()?.get(id).await {
         Ok(change) if change.plan.job.is_some() => Ok(change),
         Ok(_) | Err(ChangeError::NotFound(_)) => {
             Err(HttpProblem::new(StatusCode::NOT_FOUND, "change-not-found", format!("there is no job {id}")))

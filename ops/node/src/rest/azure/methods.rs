@@ -47,7 +47,7 @@ pub(super) async fn call(
     let timeout = timeout.unwrap_or(METHOD_TIMEOUT_DEFAULT);
     let connects_within = time("connectTimeoutInSeconds", Duration::ZERO..=METHOD_TIMEOUT_MAX)?.unwrap_or_default();
     let sent = CancellationToken::new();
-    let call = MethodCall { method, payload, timeout, sent: sent.clone() };
+    let call = MethodCall { method, payload, timeout, sent: sent.clone(), site_limit: None };
     if connects_within.is_zero() {
         return call_device(&request, &rest, &twin, call).await;
     }

@@ -87,7 +87,7 @@ pub(super) async fn admit(
         HttpProblem::new(StatusCode::UNAUTHORIZED, "token-expired", format!("{what} has ended by this node's clock"))
     };
     let name = TokenName::new(named).map_err(|_| unknown())?;
-    let admitted = rest.cluster.admit_policy(&name, |key| token.is_signed_by(key)).await;
+    let admitted = rest.cluster.registry()?.admit_policy(&name, |key| token.is_signed_by(key)).await;
     let (admin, site) = admitted.map_err(|not| match not {
         TokenRejection::Unknown => unknown(),
         TokenRejection::Expired { name } => ended(name.as_str(), &format!("policy {name}")),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_cluster::{QueryRequest, QueryRow};
 use twin_core::value::Value;
 use twin_query::{ParsedQuery, QueriedCollection, ResultShape};
+use twin_query_engine::{QueryRequest, QueryRow};
 
 use super::document::{AzureDeviceFields, shown_view};
 use crate::limits::{PAGE_LIMIT_DEFAULT, PAGE_LIMIT_MAX};

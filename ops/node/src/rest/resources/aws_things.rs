@@ -87,11 +87,11 @@ pub(crate) async fn post(
     };
     let what = if all_things { "and all things of its site" } else { "of AWS's shadows" };
     audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
-    rest.cluster.check_touch(&site, &sha256, &thing).await?;
+    rest.cluster.mqtt_devices()?.check_touch(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
-    rest.cluster.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;
+    rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;
     if all_things {
-        rest.cluster.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
+        rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
     }
     let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
     json(StatusCode::OK, &ThingBody { id: thing.to_string(), site: site.to_string(), certificate_sha256 })
@@ -99,7 +99,10 @@ pub(crate) async fn post(
 
 async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinId) -> Result<(), HttpProblem> {
     let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
-    rest.cluster.add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), DeviceCredentials::default()).await?;
+    rest.cluster
+        .mqtt_devices()?
+        .add_mqtt_device(site, thing, (&gateway, PRODUCT_KEY), DeviceCredentials::default())
+        .await?;
     Ok(())
 }
 
@@ -119,7 +122,7 @@ pub(crate) async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Resul
     QueryParameters::read(&request, &[])?;
     keyless(&request, "revoking a certificate (a repeat is 404)")?;
     let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
-    if rest.cluster.revoke_aws_certificate(&site, &sha256).await? {
+    if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {
         return Ok(HttpResponse::NoContent().finish());
     }
     let detail = format!("no certificate with this SHA-256 stands for things of site {site}");

@@ -13,11 +13,10 @@ use twin_backup::{BackupFrame, BackupManifest, BackupWriter, MEDIA_TYPE};
 use twin_cluster::recovery::{LineageRecovery, RecoveryError};
 use twin_cluster::secrets::without_secrets;
 use twin_core::time_text::rfc3339;
-use twin_storage::{
-    Backup, BackupChunk, BackupError, BackupRow, BackupSource, FORMAT_VERSION, StateKey, read_rows, write_rows,
-};
+use twin_storage::{Backup, BackupChunk, BackupError, BackupRow, BackupSource, StateKey, read_rows, write_rows};
 use twin_transports::auth::hex;
 
+use crate::features::features;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_RETRY_AFTER};
 use crate::rest::RestState;
 use crate::rest::all_cells::back_up_all_cells;
@@ -72,7 +71,7 @@ pub(crate) async fn post(
     };
     audit_detail(&request, if keys { "with the CA's key" } else { "without keys" });
     bodiless(payload, "a backup").await?;
-    rest.cluster.committed_before().await?;
+    rest.cluster.cell()?.committed_before().await?;
     let is_part = wanted_part(&request).is_some();
     if rest.cluster.has_further_cells() && !is_part {
         return back_up_all_cells(&request, &rest, keys).await;
@@ -84,7 +83,7 @@ pub(crate) async fn post(
     let backup = backup.map_err(refused)?;
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let data = rest.clone();
-    let lineage = rest.cluster.lineage();
+    let lineage = rest.cluster.registry()?.lineage();
     let recovery = BackupRowFilter::new(lineage, keys)?;
     let begun = rest.runtime.spawn_blocking(move || {
         // The files are those of the node that merges.
@@ -140,8 +139,8 @@ pub(crate) fn begin(
         node: rest.backups.node.clone(),
         created_at: rfc3339(rest.clock.wall()),
         release: env!("CARGO_PKG_VERSION").to_owned(),
-        storage_format: FORMAT_VERSION,
-        lineage: rest.cluster.lineage(),
+        storage_format: rest.cluster.registry()?.backup_format()?,
+        lineage: rest.cluster.registry()?.lineage(),
         keys,
         ca,
         rows_estimate,
@@ -215,7 +214,7 @@ pub(crate) struct BackupRowFilter {
 impl BackupRowFilter {
     /// Creates the filter for rows of a lineage.
     pub(crate) fn new(lineage: u64, keys: bool) -> Result<Self, HttpProblem> {
-        let recovery = LineageRecovery::new(lineage, LineageRecovery::next_lineage(lineage));
+        let recovery = LineageRecovery::new(lineage, LineageRecovery::next_lineage(lineage), features());
         Ok(Self { recovery: recovery.map_err(|error| HttpProblem::internal(error.to_string()))?, keys })
     }
 

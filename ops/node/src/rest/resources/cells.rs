@@ -71,7 +71,7 @@ pub(crate) struct AddBody {
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let cells = rest.cluster.cells().await?.into_iter().map(Into::into).collect();
+    let cells = rest.cluster.registry()?.cells().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &CellsBody { cells })
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn post(
     let (name, near) = (text("name")?, text("near")?);
     let name = name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "a cell has a name"))?;
     audit_detail(&request, format!("cell {name}"));
-    let added = rest.cluster.add_cell(&name, near.as_deref()).await?;
+    let added = rest.cluster.registry()?.add_cell(&name, near.as_deref()).await?;
     json(StatusCode::CREATED, &CellBody::from(added))
 }
 
@@ -137,7 +137,7 @@ pub(crate) async fn remove(
     QueryParameters::read(&request, &[])?;
     keyless(&request, "removing a cell (a repeat is 404 once it is gone)")?;
     bodiless(payload, "the removal of a cell").await?;
-    rest.cluster.remove_cell(&cell_name(&request)?).await?;
+    rest.cluster.registry()?.remove_cell(&cell_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -175,6 +175,6 @@ pub(crate) async fn recover(
     let from = given.get("from").and_then(Value::as_str);
     let from = from.ok_or_else(|| HttpProblem::rule("not-a-string", "/from", "from is the name of a node"))?;
     audit_detail(&request, format!("from node {from}"));
-    let cell = rest.cluster.recover_cell(&cell_name(&request)?, from).await?;
+    let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
     json(StatusCode::ACCEPTED, &CellBody::from(cell))
 }

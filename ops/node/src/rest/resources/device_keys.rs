@@ -55,6 +55,6 @@ pub(crate) async fn rotate(
     let given = members(body.value, &["overlapSeconds"], "new keys for devices")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
     audit_detail(&request, format!("the old keys work for {} s", overlap.as_secs()));
-    let ends_at = rest.cluster.rotate_device_master_key(overlap).await?;
+    let ends_at = rest.cluster.registry()?.rotate_device_master_key(overlap).await?;
     json(StatusCode::OK, &RotatedBody { old_keys_end_at: rfc3339(ends_at) })
 }

@@ -104,7 +104,7 @@ pub(crate) async fn post(
         Some(permit) => device_lines::read(payload, permit.is_err().then(busy)).await?,
         None => DeviceListChange::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?,
     };
-    let changed = rest.cluster.change_devices(&site, &add, &remove).await?;
+    let changed = rest.cluster.sites()?.change_devices(&site, &add, &remove).await?;
     audit_detail(&request, format!("{} added, {} removed, {} on it", changed.added, changed.removed, changed.total));
     json(StatusCode::OK, &ChangedBody { added: changed.added, removed: changed.removed, total: changed.total })
 }

@@ -20,7 +20,6 @@ use twin_core::value::Value;
 use utoipa::ToSchema;
 
 use super::events_filter::EventFilter;
-use super::events_stream::stream;
 use super::site_bodies::link;
 use super::twins::document_of;
 use crate::limits::EVENTS_GONE_AFTER;
@@ -170,15 +169,16 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<H
         &rest.cluster,
     )?;
     if rest.is_for_all_cells {
-        let home = filter.site.as_ref().map(|site| rest.cluster.cell_of_site(site)).transpose()?;
+        let registry = rest.cluster.registry()?;
+        let home = filter.site.as_ref().map(|site| registry.cell_of_site(site)).transpose()?;
         return Box::pin(all_cells::observe(&request, &rest, home.map(|cell| cell.unwrap_or(FIRST_CELL)))).await;
     }
     if let Some(site) = filter.site.as_ref().filter(|_| !is_part(&request)) {
         rest.cluster.site(site).await?;
     }
     let Some(place) = take_place(&request, &rest)? else { return Ok(head().finish()) };
-    let observation = rest.cluster.observe_with(&filter.reports(), last_event(&request)).await;
-    Ok(stream(&rest, &request, place, observation, filter))
+    let subscription = rest.cluster.observe(filter, last_event(&request)).await?;
+    Ok(subscription.stream(&rest, &request, place))
 }
 
 #[utoipa::path(
@@ -196,22 +196,21 @@ pub(crate) async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<H
 pub(crate) async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["path"])?;
     let twin = twin_id(&request)?;
-    let mut filter = EventFilter::of_twin(Some(twin.clone()), &query)?;
-    // The id may have been another site's before, and may be again.
-    filter.site = rest.cluster.site_limit().cloned();
+    let filter = EventFilter::of_twin(Some(twin.clone()), &query)?;
     if rest.is_for_all_cells {
-        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
+        return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.registry()?.cell_of_twin(&twin)?)))
+            .await;
     }
     let Some(place) = take_place(&request, &rest)? else {
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;
         return Ok(head().finish());
     };
     // Observing begins before the twin is looked for: whatever is committed after that look is seen.
-    let observation = rest.cluster.observe_with(&filter.reports(), last_event(&request)).await;
+    let subscription = rest.cluster.observe(filter, last_event(&request)).await?;
     if !is_part(&request) {
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;
     }
-    Ok(stream(&rest, &request, place, observation, filter))
+    Ok(subscription.stream(&rest, &request, place))
 }
 
 /// Does a node ask that merges the events of all cells?

@@ -1,7 +1,7 @@
 //! Filters the events for an observer.
 
+use twin_cluster::ReportSelection;
 use twin_cluster::event_ring::ObserverEvent;
-use twin_cluster::{Cluster, ReportSelection};
 use twin_core::event::{TwinEvent, TwinEventKind};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::limits::TWIN_ID_BYTES_MAX;
@@ -12,6 +12,7 @@ use twin_core::section::SectionKind;
 use twin_query::{ParsedQuery, TwinField};
 
 use super::questions::not_understood;
+use crate::rest::ClusterAccess;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
@@ -32,7 +33,7 @@ pub(crate) struct EventFilter {
 /// A condition for twins, and the cluster that has them.
 struct TwinCondition {
     question: ParsedQuery,
-    cluster: Cluster,
+    cluster: ClusterAccess,
 }
 
 impl std::fmt::Debug for TwinCondition {
@@ -71,7 +72,7 @@ impl EventFilter {
     }
 
     /// Builds the filter from the query, limited to twins for which its condition holds.
-    pub(crate) fn of_those(query: &QueryParameters, cluster: &Cluster) -> Result<Self, HttpProblem> {
+    pub(crate) fn of_those(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
         let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
         let question = question.map_err(|error| not_understood(&error))?;
         let is_told = |field: &TwinField| {

@@ -14,12 +14,12 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
-use twin_cluster::{Cluster, ExportCursor, ExportPage, ExportQuery};
 use twin_core::history::History;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewError};
 use twin_query::ParsedQuery;
+use twin_query_engine::{ExportCursor, ExportPage, ExportQuery};
 use twin_storage::StorageFailure;
 use utoipa::ToSchema;
 
@@ -32,13 +32,12 @@ use crate::limits::{
     EXPORTS_MAX, PREFIX_BYTES_MAX, UNREAD_TIMEOUT,
 };
 use crate::metrics::BatchMetrics;
-use crate::rest::RestState;
-use crate::rest::all_cells;
 use crate::rest::request::body::NDJSON;
 use crate::rest::request::problem::{HttpProblem, ItemProblem};
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
 use crate::rest::request::stale::{CONSISTENCY, StaleReadSource};
+use crate::rest::{ClusterAccess, RestState, all_cells};
 
 /// A twin in an export, in the form that `POST /api/v1/imports` accepts.
 #[derive(Serialize, ToSchema)]
@@ -219,7 +218,7 @@ fn parse_cursor(text: &str, site: Option<&SiteId>) -> Result<(SiteId, ExportCurs
 
 /// The state of a running export.
 struct RunningExport {
-    cluster: Cluster,
+    cluster: ClusterAccess,
     metrics: BatchMetrics,
     closing: CancellationToken,
     failure: watch::Receiver<Option<StorageFailure>>,

@@ -111,7 +111,7 @@ pub(crate) async fn post(
     let asked: &[&str] = if title.is_empty() { &[&said] } else { &[&said, &title] };
     let once = keyed(&request, "gateway 1", asked)?;
     audit_detail(&request, format!("gateway {name}{said}"));
-    let made = rest.cluster.add_gateway_with(&site, &name, key, title, once).await?;
+    let made = rest.cluster.sites()?.add_gateway_with(&site, &name, key, title, once).await?;
     shown_once(&rest, made)
 }
 
@@ -149,7 +149,7 @@ pub(crate) async fn patch(
     let missing = || HttpProblem::rule("missing-member", "/title", "title is missing: a text, or null for none");
     let title = title(given.get("title").ok_or_else(missing)?)?;
     audit_detail(&request, format!("title {title:?}"));
-    json(StatusCode::OK, &GatewayBody::from(rest.cluster.set_gateway_title(&site, &name, title).await?))
+    json(StatusCode::OK, &GatewayBody::from(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
 }
 
 /// Chooses a gateway's kind of credential: a certificate if one is given, else a secret. An ended certificate is refused, as no session
@@ -227,10 +227,10 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
     keyless(&request, "revoking credentials (a repeat is 404 once they are gone)")?;
     let (site, name) = (site_id(&request)?, gateway_name(&request)?);
     if !query.flag("cascade")?.unwrap_or(false) {
-        rest.cluster.remove_gateway(&site, &name).await?;
+        rest.cluster.sites()?.remove_gateway(&site, &name).await?;
         return Ok(HttpResponse::NoContent().finish());
     }
-    let removal = rest.cluster.remove_gateway_with_twins(&site, &name).await?;
+    let removal = rest.cluster.sites()?.remove_gateway_with_twins(&site, &name).await?;
     removed(&rest, removal, name.as_str()).await
 }
 
@@ -276,7 +276,7 @@ pub(crate) async fn rotate(
     let said = said(key);
     let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &said])?;
     audit_detail(&request, format!("the old key works for {} s{said}", overlap.as_secs()));
-    let (made, _) = rest.cluster.rotate_gateway(&site, &name, key, overlap, once).await?;
+    let (made, _) = rest.cluster.sites()?.rotate_gateway(&site, &name, key, overlap, once).await?;
     shown_once(&rest, made)
 }
 
@@ -292,7 +292,7 @@ pub(crate) async fn rotate(
 pub(crate) async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     keyless(&request, "ending old credentials (which may be asked for again)")?;
-    rest.cluster.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
+    rest.cluster.sites()?.end_old_key(&site_id(&request)?, &gateway_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 

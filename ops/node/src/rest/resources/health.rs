@@ -81,7 +81,8 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Resul
     if let Some(failed) = storage_failed(&rest.failure, StatusCode::SERVICE_UNAVAILABLE) {
         return Err(failed);
     }
-    if let Some(time) = rest.cluster.standstill().filter(|_| rest.cluster.is_ready()) {
+    let first = rest.cluster.cell()?;
+    if let Some(time) = first.node().standstill().filter(|_| first.is_ready()) {
         let why = format!(
             "this node is active and has committed nothing for {} s, and no other one has taken over",
             time.as_secs()
@@ -89,19 +90,19 @@ pub(crate) async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Resul
         return Err(not_ready(&rest.budgets, &why));
     }
     // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.
-    let cluster = rest.cluster.clone();
+    let cluster = rest.cluster.cell()?.clone();
     let answers = timeout(READY_TIMEOUT, rest.runtime.spawn(async move { cluster.answers().await })).await;
     let answers = matches!(answers, Ok(Ok(true))) && !rest.closing.is_cancelled();
-    let conflict = rest.cluster.address_conflict();
+    let conflict = rest.cluster.node()?.address_conflict();
     if let Some(AddressConflict::Callers { is_empty: true, .. }) = &conflict {
         let detail = conflict.map(|conflict| format!("{conflict}: {}", conflict.remedy())).unwrap_or_default();
         let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
         return Err(problem.retry_after(READY_RETRY_AFTER));
     }
     // A stalled further cell leaves the node ready: it still answers for the other cells.
-    let stalled_cells = describe_stalls(&rest.cluster.stalled_cells());
+    let stalled_cells = describe_stalls(&rest.cluster.node()?.stalled_cells());
     // A standby sends on what its own disk has no room for.
-    if answers && (!rest.cluster.is_ready() || rest.budgets.disk_pressure().is_none()) {
+    if answers && (!rest.cluster.cell()?.is_ready() || rest.budgets.disk_pressure().is_none()) {
         let body = HealthBody { status: "ready", address_conflict: conflict.map(Into::into), stalled_cells };
         return json(StatusCode::OK, &body);
     }

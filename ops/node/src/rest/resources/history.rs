@@ -121,7 +121,7 @@ impl<'a> From<&'a HistoryEntry> for EntryBody<'a> {
 
 /// The author of the changes that a request makes.
 pub(crate) fn author(request: &HttpRequest, rest: &RestState) -> Arc<Author> {
-    let author = request.extensions().get::<AuthenticatedAdmin>().map(|admin| rest.cluster.author(admin.name.as_str()));
+    let author = request.extensions().get::<AuthenticatedAdmin>().map(|admin| rest.cluster.author(admin));
     Arc::new(author.unwrap_or_default())
 }
 

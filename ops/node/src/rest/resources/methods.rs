@@ -81,7 +81,13 @@ pub(crate) async fn call(
     let range = METHOD_TIMEOUT_MIN..=METHOD_TIMEOUT_MAX;
     let timeout = seconds(given.remove("timeoutSeconds"), "timeoutSeconds", range)?.unwrap_or(METHOD_TIMEOUT_DEFAULT);
     let (_, payload) = split(&body)?;
-    call_device(&request, &rest, &twin, MethodCall { method, payload, timeout, sent: CancellationToken::new() }).await
+    call_device(
+        &request,
+        &rest,
+        &twin,
+        MethodCall { method, payload, timeout, sent: CancellationToken::new(), site_limit: None },
+    )
+    .await
 }
 
 /// Carries out a call, once if the request has an idempotency key; the answer is the device's.

@@ -16,7 +16,6 @@ pub(crate) mod device_lines;
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod events_filter;
-pub(crate) mod events_stream;
 pub(crate) mod exports;
 pub(crate) mod gateways;
 pub(crate) mod health;

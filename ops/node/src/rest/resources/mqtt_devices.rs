@@ -108,13 +108,13 @@ pub(crate) async fn post(
         is_disabled: is_disabled.unwrap_or(present.is_disabled),
     };
     // It may have had a twin before.
-    let new = in_place_of(rest.cluster.device_credentials(&device)?);
+    let new = in_place_of(rest.cluster.mqtt_devices()?.device_credentials(&device)?);
     let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
-    let added = rest.cluster.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
-    let present = rest.cluster.device_credentials(&device)?;
+    let added = rest.cluster.mqtt_devices()?.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
+    let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
     let asked = in_place_of(present.clone());
     if asked != present {
-        rest.cluster.set_device_credentials(&device, asked.clone()).await?;
+        rest.cluster.mqtt_devices()?.set_device_credentials(&device, asked.clone()).await?;
     }
     let certificate_sha256 = match &asked.proof {
         AuthenticationMethod::Certificate(sha256) => GatewayKey::Certificate(*sha256).certificate_sha256(),

@@ -185,9 +185,9 @@ impl From<ClusterView> for NodesBody {
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // After a power cut that is all there is to see, until a majority is back.
     if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &NodesBody::from(rest.cluster.overview_of_copy().await?))?));
+        return Ok(copy.tell(json(StatusCode::OK, &NodesBody::from(rest.cluster.cell()?.overview_of_copy().await?))?));
     }
-    json(StatusCode::OK, &NodesBody::from(rest.cluster.overview_of_all_cells().await?))
+    json(StatusCode::OK, &NodesBody::from(rest.cluster.registry()?.overview_of_all_cells().await?))
 }
 
 /// An invitation of a node.
@@ -242,7 +242,7 @@ pub(crate) async fn invite(
         Some(Value::String(name)) => Some(name.to_string()),
         Some(_) => return Err(HttpProblem::rule("not-a-string", "/replace", "replace is the name of a node")),
     };
-    let (token, until) = rest.cluster.invite_node(rest.certificates.ca_pem(), replace).await?;
+    let (token, until) = rest.cluster.registry()?.invite_node(rest.certificates.ca_pem(), replace).await?;
     let body = InvitedBody { token: token.to_text(), expires_at: time(until) };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
@@ -263,14 +263,14 @@ pub(crate) async fn remove(
     QueryParameters::read(&request, &[])?;
     keyless(&request, "removing a node (a repeat is 404 once it is gone)")?;
     bodiless(payload, "the removal of a node").await?;
-    rest.cluster.remove_node(&node_name(&request)?).await?;
+    rest.cluster.registry()?.remove_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
 /// Checks that this node is asked about itself: requests about others were sent on to them.
-fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), NodeChangeError> {
+fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProblem> {
     let name = node_name(request).unwrap_or_default();
-    if name == rest.cluster.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }) }
+    if name == rest.cluster.node()?.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }.into()) }
 }
 
 #[utoipa::path(
@@ -288,7 +288,7 @@ pub(crate) async fn drain(
     keyless(&request, "draining a node (which may be asked for again)")?;
     bodiless(payload, "draining a node").await?;
     is_this_node(&request, &rest)?;
-    rest.cluster.drain().await?;
+    rest.cluster.node()?.drain().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -307,7 +307,7 @@ pub(crate) async fn resume(
     keyless(&request, "the end of a drain (which may be asked for again)")?;
     bodiless(payload, "the end of a drain").await?;
     is_this_node(&request, &rest)?;
-    rest.cluster.resume().await?;
+    rest.cluster.node()?.resume().await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -324,6 +324,6 @@ pub(crate) async fn prefer(
     QueryParameters::read(&request, &[])?;
     keyless(&request, "preferring a node (which may be asked for again)")?;
     bodiless(payload, "preferring a node").await?;
-    rest.cluster.prefer_node(&node_name(&request)?).await?;
+    rest.cluster.registry()?.prefer_node(&node_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -8,9 +8,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
-use tokio::time::sleep_until;
-use twin_cluster::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
+use tokio::time::{Instant, sleep_until};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
@@ -18,6 +16,7 @@ use twin_core::value::{Number, Value};
 use twin_core::view::TwinView;
 use twin_query::limits::ANSWER_BYTES_MAX;
 use twin_query::{ParsedQuery, QueriedCollection, QueryParseError, QueryResultError, ScanScope};
+use twin_query_engine::{PartialAnswer, QueryError, QueryPage, QueryRequest, QueryRow};
 use utoipa::ToSchema;
 
 use crate::limits::{CURSOR_BYTES_MAX, PAGE_LIMIT_MAX, UNHEARD_MAX};
@@ -183,8 +182,8 @@ pub(crate) async fn ask_fleet(
     let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
     let asked = async {
         match copy {
-            Some(_) => rest.cluster.ask_copy(ask).await,
-            None => rest.cluster.ask(ask).await,
+            Some(_) => rest.cluster.query_stale(ask).await,
+            None => rest.cluster.query(ask).await,
         }
     };
     while_waited_for(request, asked).await
@@ -199,7 +198,7 @@ pub(crate) async fn part_of_answer(
 ) -> Result<PartialAnswer, HttpProblem> {
     check_cursor(&ask)?;
     let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
-    while_waited_for(request, rest.cluster.ask_part(ask, copy.is_some())).await
+    while_waited_for(request, rest.cluster.query_part(ask, copy.is_some())).await
 }
 
 /// A slot for a query by site or by id. Scans of all twins wait in the cluster instead, and so delay no other query.

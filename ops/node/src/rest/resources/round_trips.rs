@@ -41,6 +41,6 @@ pub(crate) struct RoundTripBody {
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = |RoundTrip { from, to, time }| RoundTripBody { from, to, ms: time.as_micros() as f64 / 1000.0 };
-    let round_trips = rest.cluster.round_trips().await?.into_iter().map(body).collect();
+    let round_trips = rest.cluster.node()?.round_trips().await?.into_iter().map(body).collect();
     json(StatusCode::OK, &RoundTripsBody { round_trips })
 }

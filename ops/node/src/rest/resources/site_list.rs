@@ -8,7 +8,7 @@ use actix_web::http::{StatusCode, header};
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::stream::{self, Stream};
-use twin_cluster::SitePage;
+use twin_cluster::{SitePage, Sites};
 use twin_core::ids::SiteId;
 
 use super::site_bodies::{SiteBody, SitesBody};
@@ -43,14 +43,14 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
     }
     let sites_max = limit.map_or(SITES_PART, |limit| limit as usize);
     let page = match &copy {
-        Some(_) => rest.cluster.sites_of_copy(after, sites_max).await?,
-        None => rest.cluster.sites(after, sites_max).await?,
+        Some(_) => rest.cluster.sites()?.sites_of_copy(after, sites_max).await?,
+        None => rest.cluster.sites()?.sites(after, sites_max).await?,
     };
     let answer = if limit.is_some() || page.next.is_none() {
         let next = page.next.as_ref().map(ToString::to_string);
         json(StatusCode::OK, &SitesBody { sites: bodies(&rest, copy.is_some(), page).collect(), next })?
     } else {
-        let parts = parts(rest.clone(), copy.is_some(), page);
+        let parts = parts(rest.clone(), rest.cluster.sites()?, copy.is_some(), page);
         HttpResponse::Ok().content_type(JSON).insert_header((header::CACHE_CONTROL, "no-store")).streaming(parts)
     };
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
@@ -77,14 +77,14 @@ enum NextSitePage {
 }
 
 /// The body of an answer with all sites. An error breaks the connection off, so that nobody takes a part for all.
-fn parts(rest: Data<RestState>, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
+fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
     stream::try_unfold(NextSitePage::First(first), move |next| {
-        let rest = rest.clone();
+        let (rest, sites) = (rest.clone(), sites.clone());
         async move {
             let (mut out, page) = match next {
                 NextSitePage::First(page) => (br#"{"sites":["#.to_vec(), page),
                 NextSitePage::Behind(site) => {
-                    (Vec::new(), rest.cluster.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
+                    (Vec::new(), sites.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
                 }
                 NextSitePage::Nothing => return Ok(None),
             };

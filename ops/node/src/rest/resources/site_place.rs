@@ -67,7 +67,7 @@ pub(crate) async fn put_in_place(
     if stays && (is_so_already || site.id == SiteId::default_site()) {
         return Ok(());
     }
-    rest.cluster.move_site_by(asked.by, &site.id, cell, asked.reason.clone()).await?;
+    rest.cluster.registry()?.move_site_by(asked.by, &site.id, cell, asked.reason.clone()).await?;
     if !stays {
         place.moving = Some(rest.cluster.name_of_cell(cell)?);
     }
@@ -129,7 +129,7 @@ impl From<CellDistance> for DistanceBody {
 pub(crate) async fn explain(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let PlacementExplanation { place, rule, detail, measured, distances } =
-        rest.cluster.explain_site(&site_id(&request)?).await?;
+        rest.cluster.cell()?.auto_placement().explain_site(&site_id(&request)?).await?;
     let rule = match rule {
         PlacementReason::OneCell => "one-cell",
         PlacementReason::Pinned => "pinned",

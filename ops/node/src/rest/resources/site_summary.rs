@@ -1,27 +1,23 @@
-//! `/api/v1/sites:summary`: each site in a few numbers, computed once for all who look, and only while somebody does.
+//! `/api/v1/sites:summary`: each site in a few numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use actix_web::http::StatusCode;
-use actix_web::web::{Bytes, Data};
+use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use tokio::sync::Mutex;
-use twin_cluster::{FIRST_CELL, GatewayView, SiteAlarm, SiteCounts, SiteView};
+use twin_cluster::{GatewayView, SiteAlarm, SiteCounts, SiteView};
 use twin_core::ids::SiteId;
-use twin_core::numbers::{CellId, WallTime};
 use utoipa::ToSchema;
 
-use crate::limits::{SITES_FOUND_MAX, SITES_PART, SUMMARY_INTERVAL, TITLE_CHARS_MAX};
+use crate::limits::TITLE_CHARS_MAX;
 use crate::rest::RestState;
 use crate::rest::all_cells::summarize_sites;
-use crate::rest::request::body::JSON;
-use crate::rest::request::document::{json, render, time};
+use crate::rest::request::document::time;
 use crate::rest::request::problem::HttpProblem;
 use crate::rest::request::query::QueryParameters;
 use crate::rest::request::segments::parse_site;
+use crate::rest::routing::access::summarize;
 
 /// Every site in a few numbers.
 #[derive(Serialize, ToSchema)]
@@ -30,12 +26,12 @@ use crate::rest::request::segments::parse_site;
 pub(crate) struct SummaryBody<'a> {
     /// When the gateways were looked at.
     #[schema(format = DateTime)]
-    at: Option<String>,
+    pub(crate) at: Option<String>,
     /// When the twins had been counted; null: that is under way for the first time, and the sites' numbers of twins are null.
     #[schema(format = DateTime)]
-    counted_at: Option<&'a str>,
+    pub(crate) counted_at: Option<&'a str>,
     /// By id.
-    sites: &'a [SiteSummaryBody],
+    pub(crate) sites: &'a [SiteSummaryBody],
 }
 
 /// A site in a few numbers.
@@ -43,7 +39,7 @@ pub(crate) struct SummaryBody<'a> {
 #[serde(rename_all = "camelCase")]
 #[schema(as = SiteSummary)]
 pub(crate) struct SiteSummaryBody {
-    id: String,
+    pub(crate) id: String,
     /// Title for people; null: they call the site by its id.
     title: Option<String>,
     /// Gateways that have credentials.
@@ -145,7 +141,7 @@ impl From<&SiteCounts> for TwinCountsBody {
 }
 
 impl SiteSummaryBody {
-    fn new(site: &SiteView, counts: Option<&TwinCounts>) -> Self {
+    pub(crate) fn new(site: &SiteView, counts: Option<&BTreeMap<SiteId, SiteCounts>>) -> Self {
         let away = || site.gateways.iter().filter(|gateway| !gateway.connected);
         let heard = away().filter_map(|gateway: &GatewayView| gateway.last_seen);
         let is_cut_off = away().count() == site.gateways.len();
@@ -164,109 +160,16 @@ impl SiteSummaryBody {
             // What a gateway claims is up to it.
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
-            twins: counts.map(|counts| counts.of_sites.get(&site.id).map(Into::into).unwrap_or_default()),
+            twins: counts.map(|counts| counts.get(&site.id).map(Into::into).unwrap_or_default()),
             gateways_found: Vec::new(),
             titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),
         }
     }
 
     /// The site with those of its gateways whose title holds `folded`, a text in lower case; `None`: it has none.
-    fn with_gateways_found(&self, folded: &str) -> Option<Self> {
+    pub(crate) fn with_gateways_found(&self, folded: &str) -> Option<Self> {
         let found: Vec<_> = self.titled.iter().filter(|gateway| gateway.folded.contains(folded)).cloned().collect();
         (!found.is_empty()).then(|| Self { gateways_found: found, ..self.clone() })
-    }
-}
-
-/// The twins of all sites, counted.
-struct TwinCounts {
-    of_sites: BTreeMap<SiteId, SiteCounts>,
-    counted_at: Option<String>,
-}
-
-/// The summary that was computed last.
-#[derive(Default)]
-struct CachedSummary {
-    counts: Option<Arc<TwinCounts>>,
-    is_counting: bool,
-    /// When counting ended, by the monotonic clock.
-    counted: Option<Duration>,
-    /// The counts are newer than the sites below.
-    is_outdated: bool,
-    /// When the sites were looked at, by the monotonic clock.
-    made: Option<Duration>,
-    at: WallTime,
-    sites: Vec<SiteSummaryBody>,
-    /// The whole summary as JSON.
-    body: Bytes,
-}
-
-/// The summary of a cell's sites, which all who look share.
-#[derive(Clone, Default)]
-struct SiteSummary(Arc<Mutex<CachedSummary>>);
-
-/// The summaries of all cells that this node was asked about.
-#[derive(Clone, Default)]
-pub(crate) struct SiteSummaries(Arc<parking_lot::Mutex<BTreeMap<CellId, SiteSummary>>>);
-
-impl SiteSummaries {
-    fn of(&self, cell: CellId) -> SiteSummary {
-        self.0.lock().entry(cell).or_default().clone()
-    }
-}
-
-impl SiteSummary {
-    /// Counts the twins, unless that is under way or was done lately.
-    fn count(&self, latest: &mut CachedSummary, rest: &Data<RestState>) {
-        let now = rest.clock.monotonic();
-        if latest.is_counting || latest.counted.is_some_and(|at| now.saturating_sub(at) < SUMMARY_INTERVAL) {
-            return;
-        }
-        latest.is_counting = true;
-        let (summary, rest) = (self.clone(), rest.clone());
-        let runtime = rest.runtime.clone();
-        runtime.spawn(async move {
-            let counted = tokio::select! {
-                counted = rest.cluster.count_twins() => counted,
-                () = rest.closing.cancelled() => return,
-            };
-            let mut latest = summary.0.lock().await;
-            latest.is_counting = false;
-            latest.counted = Some(rest.clock.monotonic());
-            match counted {
-                Ok(of_sites) => {
-                    latest.counts = Some(Arc::new(TwinCounts { of_sites, counted_at: time(rest.clock.wall()) }));
-                    latest.is_outdated = true;
-                }
-                Err(refusal) => tracing::warn!(%refusal, "the twins of the sites were not counted"),
-            }
-        });
-    }
-}
-
-impl CachedSummary {
-    /// Looks at the sites anew, unless that was done lately.
-    async fn look(&mut self, rest: &RestState) -> Result<(), HttpProblem> {
-        let now = rest.clock.monotonic();
-        if !self.is_outdated && self.made.is_some_and(|made| now.saturating_sub(made) < SUMMARY_INTERVAL) {
-            return Ok(());
-        }
-        let at = rest.clock.wall();
-        let mut sites = Vec::new();
-        let mut page = rest.cluster.sites(None, SITES_PART).await?;
-        loop {
-            sites.extend(page.sites.iter().map(|site| SiteSummaryBody::new(site, self.counts.as_deref())));
-            let Some(last) = page.next else { break };
-            page = rest.cluster.sites_of_copy(Some(last), SITES_PART).await?;
-        }
-        self.sites = sites;
-        (self.made, self.at, self.is_outdated) = (Some(now), at, false);
-        self.body = render(&self.body_of(&self.sites))?.into();
-        Ok(())
-    }
-
-    fn body_of<'a>(&'a self, sites: &'a [SiteSummaryBody]) -> SummaryBody<'a> {
-        let counted_at = self.counts.as_ref().and_then(|counts| counts.counted_at.as_deref());
-        SummaryBody { at: time(self.at), counted_at, sites }
     }
 }
 
@@ -294,25 +197,5 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     if rest.is_for_all_cells {
         return summarize_sites(&request, &rest, sought).await;
     }
-    let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
-    let mut latest = summary.0.lock().await;
-    summary.count(&mut latest, &rest);
-    latest.look(&rest).await?;
-    let one;
-    let sites = match only {
-        None if sought.is_none() => return Ok(HttpResponse::Ok().content_type(JSON).body(latest.body.clone())),
-        None => &latest.sites[..],
-        Some(only) => {
-            one = match latest.sites.binary_search_by(|site| site.id.as_str().cmp(only.as_str())) {
-                Ok(at) => [latest.sites[at].clone()],
-                // One that was made since, or there is none.
-                Err(_) => [SiteSummaryBody::new(&rest.cluster.site(&only).await?, latest.counts.as_deref())],
-            };
-            &one[..]
-        }
-    };
-    let Some(folded) = sought.map(str::to_lowercase) else { return json(StatusCode::OK, &latest.body_of(sites)) };
-    let found: Vec<_> =
-        sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect();
-    json(StatusCode::OK, &latest.body_of(&found))
+    summarize(&rest, only, sought).await
 }

@@ -103,7 +103,7 @@ pub(crate) async fn put(
         SiteChangeOutcome { created: false, replayed: false }
     } else {
         let change = SiteChange { enrolment, conflict, one_uplink, pinned, title };
-        rest.cluster.put_site_once(&id, change, once.clone()).await?
+        rest.cluster.sites()?.put_site_once(&id, change, once.clone()).await?
     };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut site = rest.cluster.site(&id).await?;
@@ -122,17 +122,18 @@ pub(crate) async fn put(
 /// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
 async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
     let here = rest.cluster.id();
-    if here == FIRST_CELL || rest.cluster.cell_of_site(site)?.is_some() {
+    if here == FIRST_CELL || rest.cluster.registry()?.cell_of_site(site)?.is_some() {
         return Ok(());
     }
     let asked = asked.unwrap_or(here);
-    rest.cluster.place_site(site, asked).await?;
+    rest.cluster.registry()?.place_site(site, asked).await?;
     // This node's copy of the registry hears of it a moment later.
     let begun = rest.clock.monotonic();
     let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
-    while rest.cluster.cell_of_site(site)? != Some(asked) {
+    while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
         if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
-            let detail = format!("node {} has not heard yet that the site may be made", rest.cluster.this_node().name);
+            let detail =
+                format!("node {} has not heard yet that the site may be made", rest.cluster.node()?.this_node().name);
             let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail);
             return Err(problem.retry_after(FORWARD_RETRY_AFTER));
         }
@@ -212,7 +213,7 @@ pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
     // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
     keyless(&request, "deleting a site (a repeat is 404 once it is gone)")?;
     let cascade = query.flag("cascade")?.unwrap_or(false);
-    let removal = rest.cluster.remove_site(&id, cascade).await?;
+    let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await
 }
 

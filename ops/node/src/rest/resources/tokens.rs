@@ -158,7 +158,7 @@ impl From<TokenError> for HttpProblem {
 pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let admin = admitted(&rest, &request)?;
-    let own = rest.cluster.token(&admin.name).await?;
+    let own = rest.cluster.own_token(&admin).await?;
     json(StatusCode::OK, &TokenBody::from(own.ok_or(TokenError::NotFound { name: admin.name })?))
 }
 
@@ -168,7 +168,7 @@ pub(crate) async fn shown(request: HttpRequest, rest: Data<RestState>) -> Result
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let tokens = rest.cluster.tokens().await?.into_iter().map(Into::into).collect();
+    let tokens = rest.cluster.registry()?.tokens().await?.into_iter().map(Into::into).collect();
     json(StatusCode::OK, &TokensBody { tokens })
 }
 
@@ -207,7 +207,8 @@ pub(crate) async fn post(
     let once = keyed(&request, "token 1", &asked)?;
     let what = if policy_site.is_some() { "policy" } else { "token" };
     audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
-    let made = rest.cluster.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
+    let made =
+        rest.cluster.registry()?.add_token(TokenRequest { name, scope, lives_for, policy_site, site }, once).await?;
     let body = NewTokenBody::from(made);
     Ok(HttpResponse::build(StatusCode::CREATED)
         .insert_header((header::CACHE_CONTROL, "no-store"))
@@ -228,7 +229,7 @@ pub(crate) async fn post(
 pub(crate) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     keyless(&request, "revoking a token (a repeat is 404 once it is gone)")?;
-    rest.cluster.revoke_token(&token_name(&request)?).await?;
+    rest.cluster.registry()?.revoke_token(&token_name(&request)?).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 

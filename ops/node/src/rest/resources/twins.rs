@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::{QueryRequest, TwinQuery};
+use twin_cluster::TwinQuery;
 use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::document::TwinDocument;
 use twin_core::ids::TwinId;
@@ -14,6 +14,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_core::view::ViewAudience;
 use twin_query::ParsedQuery;
+use twin_query_engine::QueryRequest;
 use utoipa::ToSchema;
 
 use super::questions::{ask_fleet, not_understood, write_page};

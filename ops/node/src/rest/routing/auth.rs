@@ -28,7 +28,7 @@ pub(crate) fn source(request: &ServiceRequest) -> String {
 /// the token may have been made under the next one.
 pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
     let token = shown(request.headers())?;
-    let admitted = match rest.cluster.admit(token) {
+    let admitted = match rest.cluster.cell.registry().admit(token) {
         // Boxed, so that nobody else carries the room that this needs.
         Err(TokenRejection::Unknown) => Box::pin(look_for(rest, token)).await?,
         admitted => admitted,
@@ -45,13 +45,13 @@ pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<
 /// 503: the copy may lack it.
 async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedAdmin, TokenRejection>, HttpProblem> {
     if rest.nodes.active() == ActiveNode::Here {
-        return Ok(rest.cluster.admit_proven(token).await);
+        return Ok(rest.cluster.cell.registry().admit_proven(token).await);
     }
     let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
     loop {
         let waited = rest.clock.monotonic().saturating_sub(came);
         let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
-        let admitted = rest.cluster.admit(token);
+        let admitted = rest.cluster.cell.registry().admit(token);
         if is_whole || !matches!(admitted, Err(TokenRejection::Unknown)) {
             return Ok(admitted);
         }
@@ -67,7 +67,7 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<AuthenticatedA
 /// # Errors
 /// 401: it ended since.
 pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<AuthenticatedAdmin, HttpProblem> {
-    rest.cluster.admit(shown(request.headers())?).map_err(|_| refused("this token has just ended"))
+    rest.cluster.cell.registry().admit(shown(request.headers())?).map_err(|_| refused("this token has just ended"))
 }
 
 fn refused(detail: &str) -> HttpProblem {

@@ -164,7 +164,7 @@ impl MessageBody for TokenCheckedBody {
         let now = self.rest.clock.monotonic();
         if now.saturating_sub(self.checked_at) >= ADMISSION_CHECK_INTERVAL {
             self.checked_at = now;
-            if !self.rest.cluster.still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
+            if !self.rest.cluster.cell.registry().still_admits(&self.admin) || self.rest.cluster.has_limit_moved() {
                 tracing::info!(token = %self.admin.name, "a stream ends with its token");
                 return Poll::Ready(None);
             }

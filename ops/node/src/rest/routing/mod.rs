@@ -1,5 +1,6 @@
 //! The way of a request to its handler: the table of routes, who may use each, and the cell and the node that answer.
 
+pub(crate) mod access;
 pub(crate) mod auth;
 pub(crate) mod authentication;
 pub(crate) mod dispatch;

@@ -20,6 +20,7 @@ use super::auth::admit;
 use super::dispatch::RoutedPath;
 use super::forward::{AllCellsRouting, CELL_HEADER, ClusterRouting, RemoteCellRouting};
 use super::site_tokens::cell_of_token;
+use crate::rest::ClusterAccess;
 use crate::rest::RestState;
 use crate::rest::connections::forwarded::FromStandbyMarker;
 use crate::rest::request::body::read_bytes;
@@ -67,15 +68,15 @@ pub(crate) async fn of_cell(
 pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mut ServiceRequest) -> Data<RestState> {
     let mut of_cell = RestState { cell, is_for_all_cells: cell.is_none(), ..(***rest).clone() };
     if cell.is_none() {
-        of_cell.nodes = std::sync::Arc::new(AllCellsRouting(rest.cluster.clone()));
+        of_cell.nodes = std::sync::Arc::new(AllCellsRouting(rest.cluster.cell.clone()));
     }
     if let Some(cell) = cell.filter(|cell| *cell != FIRST_CELL) {
-        match rest.cluster.further_cell(cell) {
+        match rest.cluster.cell.node().further_cell(cell) {
             Some(part) => {
                 of_cell.nodes = std::sync::Arc::new(ClusterRouting(part.clone()));
-                of_cell.cluster = part;
+                of_cell.cluster = ClusterAccess::new(part);
             }
-            None => of_cell.nodes = std::sync::Arc::new(RemoteCellRouting(rest.cluster.clone(), cell)),
+            None => of_cell.nodes = std::sync::Arc::new(RemoteCellRouting(rest.cluster.cell.clone(), cell)),
         }
     }
     let of_cell = Data::new(of_cell);
@@ -112,8 +113,8 @@ async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceR
     if place.way(request.method()).is_ok_and(|way| admin.scope < way.scope()) {
         return Ok(FIRST_CELL);
     }
-    let cluster = &rest.cluster;
-    let of_site = |site: &SiteId| Ok(cluster.cell_of_site(site)?.unwrap_or(FIRST_CELL));
+    let cluster = &rest.cluster.cell;
+    let of_site = |site: &SiteId| Ok(cluster.registry().cell_of_site(site)?.unwrap_or(FIRST_CELL));
     let makes = *request.method() == Method::PUT;
     match place.path() {
         path if LISTS.contains(&path) => match parameter(request, "site")? {
@@ -123,7 +124,7 @@ async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceR
         path if STREAMS.contains(&path) => Ok(named(rest, request)?.unwrap_or(FIRST_CELL)),
         path if path.starts_with("/twins/{id}") => {
             let Ok(twin) = twin_id(request.request()) else { return Ok(FIRST_CELL) };
-            let cell = cluster.cell_of_twin(&twin)?;
+            let cell = cluster.registry().cell_of_twin(&twin)?;
             if !makes || path != "/twins/{id}" {
                 return Ok(cell);
             }
@@ -134,11 +135,11 @@ async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceR
         }
         path if path.starts_with("/sites/{id}") => {
             let Ok(site) = site_id(request.request()) else { return Ok(FIRST_CELL) };
-            let cell = match cluster.cell_of_site(&site)? {
+            let cell = match cluster.registry().cell_of_site(&site)? {
                 Some(cell) => cell,
                 None if makes => match body(request).await?.place.and_then(|place| place.cell) {
                     Some(name) => cell_named(rest, &name)?,
-                    None => cluster.cell_for_new_site()?,
+                    None => cluster.registry().cell_for_new_site()?,
                 },
                 None => FIRST_CELL,
             };
@@ -153,7 +154,7 @@ async fn find(rest: &Data<RestState>, place: &RoutedPath, request: &mut ServiceR
 /// # Errors
 /// 404: there is none.
 pub(crate) fn cell_named(rest: &RestState, name: &str) -> Result<CellId, HttpProblem> {
-    let cell = rest.cluster.cell_named(name)?;
+    let cell = rest.cluster.cell.registry().cell_named(name)?;
     Ok(cell.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })?)
 }
 

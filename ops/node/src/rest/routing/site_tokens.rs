@@ -28,7 +28,7 @@ use crate::rest::request::segments::site_id;
 enum SiteRestriction {
     /// The route is about the token itself.
     OwnToken,
-    /// The handler reaches twins through a [limited handle](twin_cluster::Cluster::limited_to) alone.
+    /// The handler reaches twins through a [limited access](crate::rest::ClusterAccess) alone.
     Handle,
     /// The query parameter `site` is the token's, and is added where it is missing.
     SiteParameter,
@@ -71,7 +71,7 @@ pub(crate) async fn cell_of_token(
     let Some(site) = admit(rest, request).await?.site else { return Ok(None) };
     Ok(Some(match limit(place.path()) {
         None | Some(SiteRestriction::OwnToken) => FIRST_CELL,
-        Some(_) => rest.cluster.cell_of_site(&site)?.unwrap_or(FIRST_CELL),
+        Some(_) => rest.cluster.cell.registry().cell_of_site(&site)?.unwrap_or(FIRST_CELL),
     }))
 }
 
@@ -142,7 +142,7 @@ fn check_share(rest: &RestState, place: &RoutedPath) -> Result<(), HttpProblem> 
     Err(problem.retry_after(EVENTS_GONE_AFTER))
 }
 
-fn outside_site(site: &SiteId) -> HttpProblem {
+pub(super) fn outside_site(site: &SiteId) -> HttpProblem {
     let detail = format!("this token is for the twins of site {site} alone, and this request is not limited to them");
     HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }

@@ -18,7 +18,7 @@ use twin_cluster::event_ring::{EventId, StreamResetReason};
 use super::cell_stream::{CellEventStream, EventStreamRequest};
 use super::positions::write_id;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE};
-use crate::rest::resources::events_stream::reset_event;
+use crate::rest::routing::access::reset_event;
 
 /// The body of the answer. Reads the cells only as fast as the client reads, so that a slow observer lags at the cells, and is told so by them.
 pub(super) struct MergedEventStream {

@@ -89,7 +89,9 @@ pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
         _ if query.get("cursor").is_some() => {
             return Err(one_place("cursor", "goes with node=all; in one node's log `before` leads to the next page"));
         }
-        Some(name) if name != rest.cluster.this_node().name => of_other(&request, &rest, wanted, name, before).await?,
+        Some(name) if name != rest.cluster.node()?.this_node().name => {
+            of_other(&request, &rest, wanted, name, before).await?
+        }
         _ => own(&rest, wanted, before).await?,
     };
     json(StatusCode::OK, &page)
@@ -161,7 +163,7 @@ async fn of_all(
         },
     )?;
     let goes_on = |node: &ClusterMember| !positions.is_at_end(node.node);
-    let (this, others) = (rest.cluster.this_node(), others(request, rest));
+    let (this, others) = (rest.cluster.node()?.this_node(), others(request, rest));
     let here = async {
         if !goes_on(&this) {
             return None;

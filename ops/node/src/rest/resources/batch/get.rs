@@ -5,7 +5,7 @@ use std::io::Write as _;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
@@ -69,11 +69,11 @@ pub(crate) async fn get(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let counts = rest.metrics.batches.gets.clone();
-    open(&request, payload, &rest, BatchGet { cluster: rest.cluster.clone() }, counts)
+    open(&request, payload, &rest, BatchGet { cluster: rest.cluster.cell()?.clone() }, counts)
 }
 
 struct BatchGet {
-    cluster: Cluster,
+    cluster: CellHandle,
 }
 
 /// A twin as it was read: rendered when its turn comes, as JSON is several times as long.

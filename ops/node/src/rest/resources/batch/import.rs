@@ -1,11 +1,11 @@
 //! `POST /api/v1/imports`: making or replacing many twins, from the lines of an export.
 
-use actix_web::web::{Data, Payload};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use actix_web::web::{Data, Payload};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_cluster::tokens::{AuthenticatedAdmin, TokenScope};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
@@ -101,12 +101,12 @@ pub(crate) async fn import(
     let admin = admin.filter(|admin| admin.scope >= TokenScope::Operate);
     let take_over = admin.map(|admin| CredentialImportAudit::new(&request, &admin, rest.audit.clone()));
     let author = author(&request, &rest);
-    let import = BatchImport { cluster: rest.cluster.clone(), author, take_over, served: BTreeSet::new() };
+    let import = BatchImport { cluster: rest.cluster.cell()?.clone(), author, take_over, served: BTreeSet::new() };
     open(&request, payload, &rest, import, counts)
 }
 
 struct BatchImport {
-    cluster: Cluster,
+    cluster: CellHandle,
     author: Arc<Author>,
     /// `None`: the caller may not say what lets devices in.
     take_over: Option<CredentialImportAudit>,
@@ -131,12 +131,12 @@ impl BatchOperation for BatchImport {
         take_over.begin().await?;
         let site = match item.command.names_site() {
             Some(site) => site.clone(),
-            None => self.cluster.site_of_device(&item.twin)?.unwrap_or_else(SiteId::default_site),
+            None => self.cluster.mqtt_devices().site_of_device(&item.twin)?.unwrap_or_else(SiteId::default_site),
         };
         if !self.served.contains(&site) {
             let name =
                 GatewayName::new(GATEWAY_NAME).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
-            self.cluster.serve_mqtt_devices(&site, &name, PRODUCT_KEY).await?;
+            self.cluster.mqtt_devices().serve_mqtt_devices(&site, &name, PRODUCT_KEY).await?;
             self.served.insert(site);
         }
         Ok(())
@@ -170,7 +170,7 @@ impl BatchOperation for BatchImport {
 impl BatchImport {
     /// The device's new credentials, and the reason if it is locked out.
     fn credentials(&self, twin: &TwinId, identity: &IdentityMembers) -> Result<ImportedCredentials, HttpProblem> {
-        let present = self.cluster.device_credentials(twin)?;
+        let present = self.cluster.mqtt_devices().device_credentials(twin)?;
         let proof = |given: Option<DeviceAuthentication>| {
             given.filter(|given| !given.is_placeholder()).and_then(DeviceAuthentication::proof)
         };

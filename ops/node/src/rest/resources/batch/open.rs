@@ -48,16 +48,17 @@ pub(super) fn open(
     if rest.is_for_all_cells {
         let (to_rounds, queue) = mpsc::channel(BATCH_WINDOW_ITEMS_MAX);
         rest.runtime.spawn(BatchIntake::new(job, to_rounds).run(chunks, rest.closing.clone()));
+        let registry = rest.cluster.registry()?.clone();
         let rounds = MultiCellBatch::new(rest, request, (counts, tally), to_client);
         actix_web::rt::spawn(async move {
-            rounds.run(queue).await;
+            rounds.run(registry, queue).await;
             drop(permit);
         });
         return Ok(streamed(results));
     }
-    let batch = BatchRun::new(job, rest, (counts, tally), chunks, to_client);
+    let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
     // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
-    let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.clone());
+    let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.cell()?.clone());
     rest.runtime.spawn(async move {
         let _open = pace.enter(&cluster);
         batch.run().await;

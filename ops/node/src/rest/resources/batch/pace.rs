@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 
 use crate::limits::{
     BATCH_CHUNK_ITEMS_MAX, BATCH_PROBE_INTERVAL, BATCH_QUICK, BATCH_SHARE_ITEMS_MAX, BATCH_SHARE_ITEMS_MIN,
@@ -50,7 +50,7 @@ impl BatchPacer {
     }
 
     /// A batch is open until what this returns is dropped. Within the node's runtime.
-    pub(super) fn enter(self: &Arc<Self>, cluster: &Cluster) -> OpenBatchGuard {
+    pub(super) fn enter(self: &Arc<Self>, cluster: &CellHandle) -> OpenBatchGuard {
         let mut share = self.share.lock();
         share.open += 1;
         if !std::mem::replace(&mut share.is_probing, true) {
@@ -60,7 +60,7 @@ impl BatchPacer {
     }
 
     /// Measures, while a batch is open, how long other requests wait for the node.
-    async fn probe(self: Arc<Self>, cluster: Cluster) {
+    async fn probe(self: Arc<Self>, cluster: CellHandle) {
         loop {
             let asked = Instant::now();
             let is_quick = cluster.committed().await.is_ok() && asked.elapsed() <= BATCH_QUICK;

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use tokio::sync::mpsc::error::SendTimeoutError;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::{Instant, sleep_until};
-use twin_cluster::{Cluster, FIRST_CELL};
+use twin_cluster::{FIRST_CELL, RegistryHandle};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 
@@ -74,7 +74,7 @@ impl MultiCellBatch {
     }
 
     /// Runs until all items are answered, or the client reads no results.
-    pub(super) async fn run(mut self, mut queue: Receiver<QueuedLine>) {
+    pub(super) async fn run(mut self, registry: RegistryHandle, mut queue: Receiver<QueuedLine>) {
         let mut waiting = VecDeque::new();
         loop {
             if waiting.is_empty() {
@@ -84,9 +84,9 @@ impl MultiCellBatch {
                 }
                 waiting = come.into();
             }
-            let cluster = self.rest.cluster.clone();
+            let registry = registry.clone();
             // The registry may have to be read from the disk.
-            let routed = self.rest.runtime.spawn_blocking(move || (next_round(&cluster, &mut waiting), waiting));
+            let routed = self.rest.runtime.spawn_blocking(move || (next_round(&registry, &mut waiting), waiting));
             let Ok((round, left)) = routed.await else { return };
             waiting = left;
             if self.carry_out(round).await.is_err() {
@@ -222,12 +222,12 @@ impl MultiCellBatch {
 }
 
 /// Takes lines off the front, up to the first one whose twin is in another cell's part already. Blocks.
-fn next_round(cluster: &Cluster, waiting: &mut VecDeque<QueuedLine>) -> BatchLinesByCell {
+fn next_round(registry: &RegistryHandle, waiting: &mut VecDeque<QueuedLine>) -> BatchLinesByCell {
     let (mut round, mut cells) = (Vec::new(), HashMap::new());
     while let Some(mut queued) = waiting.pop_front() {
         let mut cell = FIRST_CELL;
         if let Ok(item) = &queued.item {
-            match cell_of(cluster, item) {
+            match cell_of(registry, item) {
                 Ok(found) if *cells.entry(item.twin.clone()).or_insert(found) == found => cell = found,
                 Ok(_) => {
                     waiting.push_front(queued);
@@ -242,9 +242,9 @@ fn next_round(cluster: &Cluster, waiting: &mut VecDeque<QueuedLine>) -> BatchLin
 }
 
 /// The cell for an item, by this node's copy of the registry. Where that is too old, the cell refuses the item for a moment.
-fn cell_of(cluster: &Cluster, item: &CellItem) -> Result<CellId, Refusal> {
+fn cell_of(registry: &RegistryHandle, item: &CellItem) -> Result<CellId, Refusal> {
     match &item.site {
-        Some(site) => Ok(cluster.cell_of_site(site)?.unwrap_or(FIRST_CELL)),
-        None => cluster.cell_of_twin(&item.twin),
+        Some(site) => Ok(registry.cell_of_site(site)?.unwrap_or(FIRST_CELL)),
+        None => registry.cell_of_twin(&item.twin),
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::{CancellationToken, PollSemaphore};
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_core::command::CommandAnswer;
 use twin_core::grain::ReplyHandle;
 use twin_core::refusal::Refusal;
@@ -21,14 +21,13 @@ use twin_transports::server::SubmittedMessage;
 use super::answers::{BatchAnswerQueue, BatchItemAnswer, ItemChunk};
 use super::feed::BodyFeedEvent;
 use super::intake::{broken_body, late_line, stopping};
-use super::item;
 use super::job::{BadItem, BatchOperation, ParsedItem};
 use super::lines::{BodyLine, LineSplitter};
 use super::pace::BatchPacer;
-use super::result;
 use super::stall::BusyRetry;
 use super::tally::BatchTally;
 use super::window::{BatchWindow, ResultSubject};
+use super::{item, result};
 use crate::limits::{
     BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES, UNREAD_TIMEOUT,
 };
@@ -79,7 +78,7 @@ impl BatchFraming {
 /// The state of a running batch.
 pub(super) struct BatchRun<J: BatchOperation> {
     job: J,
-    cluster: Cluster,
+    cluster: CellHandle,
     budgets: Arc<StorageBudgets>,
     metrics: BatchMetrics,
     counts: ItemCounts,
@@ -121,6 +120,7 @@ pub(super) struct BatchRun<J: BatchOperation> {
 impl<J: BatchOperation> BatchRun<J> {
     pub(super) fn new(
         job: J,
+        cluster: CellHandle,
         rest: &RestState,
         (counts, tally): (ItemCounts, BatchTally),
         chunks: Receiver<BodyFeedEvent>,
@@ -130,7 +130,7 @@ impl<J: BatchOperation> BatchRun<J> {
         let window = BatchWindow::new(J::OUTCOME_BYTES_MAX, metrics.in_flight.clone());
         Self {
             job,
-            cluster: rest.cluster.clone(),
+            cluster,
             budgets: Arc::clone(&rest.budgets),
             metrics,
             counts,
@@ -459,7 +459,7 @@ impl<J: BatchOperation> BatchRun<J> {
 }
 
 /// Resolves once this node takes commands, or another one leads.
-async fn lead_settled(cluster: &Cluster) {
+async fn lead_settled(cluster: &CellHandle) {
     tokio::select! {
         () = cluster.ready() => {}
         () = until_another_leads(cluster) => {}

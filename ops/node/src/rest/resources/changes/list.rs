@@ -6,7 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
 use serde::Serialize;
 use tokio::time::timeout;
-use twin_cluster::{ChangeList, ListFault, ListedTwin};
+use twin_changes::{ChangeList, ListFault, ListedTwin};
 use twin_core::value::Value;
 use utoipa::ToSchema;
 
@@ -108,7 +108,7 @@ pub(crate) async fn put(
     keyless(&request, "a list (another one takes its place)")?;
     check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
-    let mut list = rest.cluster.begin_change_list(&id).await?;
+    let mut list = rest.cluster.changes()?.start_list(&id).await?;
     let (mut lines, mut part, mut faults) =
         (LineSplitter::new(CHANGE_LINE_BYTES_MAX), Vec::new(), ListFaults::default());
     let mut payload = payload.into_inner();

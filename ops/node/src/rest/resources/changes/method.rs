@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use twin_cluster::ChangeMethod;
+use twin_changes::ChangeMethod;
 use twin_core::path::Path;
 use twin_core::value::Value;
 use utoipa::ToSchema;

@@ -1,7 +1,7 @@
 //! The body that begins a change.
 
-use twin_cluster::limits::CHANGE_SETTLE_DEFAULT;
-use twin_cluster::{ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
+use twin_changes::limits::CHANGE_SETTLE_DEFAULT;
+use twin_changes::{ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
 use twin_core::ids::{ChangeId, SiteId};
 use twin_core::path::Path;
 use twin_core::time_text::parse_time;

@@ -3,7 +3,7 @@
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use twin_cluster::{ChangeError, ChangeView};
+use twin_changes::{ChangeError, ChangeView};
 use twin_core::ids::ChangeId;
 
 use super::plan::{self, PlanBody};
@@ -40,7 +40,7 @@ impl From<ChangeError> for HttpProblem {
 )]
 pub(crate) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let changes = rest.cluster.changes().await?.into_iter().map(ChangeBody::brief).collect();
+    let changes = rest.cluster.changes()?.list().await?.into_iter().map(ChangeBody::brief).collect();
     json(StatusCode::OK, &ChangesBody { changes })
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn post(
     let (id, plan) = plan::read(read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     audit_detail(&request, format!("change {id}"));
     let by = admitted(&rest, &request)?.name.to_string();
-    let (change, is_new) = rest.cluster.begin_change(&id, plan, &by).await?;
+    let (change, is_new) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
 }
 
@@ -90,9 +90,9 @@ pub(crate) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
         }
     };
     let id = change_id(&request)?;
-    let change = rest.cluster.change(&id).await?;
-    let counts = rest.cluster.change_counts(&id).await?;
-    json(StatusCode::OK, &ChangeBody::new(change).counted(&counts, rest.cluster.change_timeline(&id)?, by_site))
+    let change = rest.cluster.changes()?.get(&id).await?;
+    let counts = rest.cluster.changes()?.counts(&id).await?;
+    json(StatusCode::OK, &ChangeBody::new(change).counted(&counts, rest.cluster.changes()?.timeline(&id)?, by_site))
 }
 
 /// Reads a request that has nothing but a change's id.
@@ -122,7 +122,7 @@ pub(crate) async fn pause(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
-    shown(rest.cluster.pause_change(&id).await)
+    shown(rest.cluster.changes()?.pause(&id).await)
 }
 
 #[utoipa::path(
@@ -140,7 +140,7 @@ pub(crate) async fn resume(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
-    shown(rest.cluster.resume_change(&id).await)
+    shown(rest.cluster.changes()?.resume(&id).await)
 }
 
 #[utoipa::path(
@@ -157,7 +157,7 @@ pub(crate) async fn cancel(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
-    shown(rest.cluster.cancel_change(&id).await)
+    shown(rest.cluster.changes()?.cancel(&id).await)
 }
 
 #[utoipa::path(
@@ -178,6 +178,6 @@ pub(crate) async fn revert(
 ) -> Result<HttpResponse, HttpProblem> {
     let id = steered(&request, payload).await?;
     let by = admitted(&rest, &request)?.name.to_string();
-    let (change, is_new) = rest.cluster.revert_change(&id, &by).await?;
+    let (change, is_new) = rest.cluster.changes()?.revert(&id, &by).await?;
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ChangeBody::new(change))
 }

@@ -1,7 +1,7 @@
 //! Changes as REST shows them.
 
 use serde::Serialize;
-use twin_cluster::{
+use twin_changes::{
     ChangeCounts, ChangeSample, ChangeState, ChangeTargets, ChangeTwinCounts, ChangeView, PauseReason, RolloutWave,
     SiteChangeShare,
 };

@@ -150,8 +150,8 @@ pub(crate) async fn ask_cell_once(
     asked: &CellRequest,
 ) -> Result<CellAnswer, CellFailure> {
     let client = request.peer_addr();
-    let is_here = || asked.is_stale && rest.cluster.has_part_in(cell);
-    let role = rest.cluster.role_in(cell);
+    let is_here = || asked.is_stale && rest.cluster.cell.node().has_replica_of(cell);
+    let role = rest.cluster.cell.node().role_in(cell);
     let (mut sender, connection) = if role.is_active() || is_here() {
         let own = rest.own.get().ok_or_else(|| "this node is starting".to_owned())?;
         let (near, far) = duplex(CELL_STREAM_BYTES);

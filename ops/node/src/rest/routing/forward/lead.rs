@@ -1,11 +1,12 @@
 //! Tells requests under way here that another node has taken the lead, as this node can do no more for them.
 
 use tokio::time::timeout;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_cluster::membership::ClusterMember;
 use twin_cluster::membership::role::NodeRole;
 
 use crate::limits::LEAD_PATIENCE;
+use crate::rest::ClusterAccess;
 
 /// The node that leads, if that is known to be another one.
 fn other(role: &NodeRole) -> Option<&ClusterMember> {
@@ -16,19 +17,19 @@ fn other(role: &NodeRole) -> Option<&ClusterMember> {
 }
 
 /// Is another node known to lead?
-pub(crate) fn another_leads(cluster: &Cluster) -> bool {
+pub(crate) fn another_leads(cluster: &CellHandle) -> bool {
     cluster.with_role(|role| other(role).is_some())
 }
 
 /// Resolves once another node is known to lead.
-pub(crate) async fn until_another_leads(cluster: &Cluster) {
+pub(crate) async fn until_another_leads(cluster: &CellHandle) {
     // The sender lives as long as the cluster's handle.
     let _ = cluster.roles().wait_for(|role| other(role).is_some()).await;
 }
 
 /// Resolves once this node has lost the lead, with the node that has it. `None`: after [`LEAD_PATIENCE`] none is known to have it.
-pub(crate) async fn lead_lost(cluster: &Cluster) -> Option<ClusterMember> {
-    let mut roles = cluster.roles();
+pub(crate) async fn lead_lost(cluster: &ClusterAccess) -> Option<ClusterMember> {
+    let mut roles = cluster.cell.roles();
     loop {
         let _ = roles.wait_for(|role| !role.is_active()).await;
         let is_settled = |role: &NodeRole| role.is_active() || other(role).is_some();

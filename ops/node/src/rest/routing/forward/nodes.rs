@@ -6,13 +6,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use twin_cluster::Cluster;
+use twin_cluster::CellHandle;
 use twin_cluster::membership::ClusterMember;
 use twin_cluster::membership::role::NodeRole;
-pub(crate) use twin_cluster::peers::ByteStream;
 use twin_core::numbers::CellId;
 
 use crate::limits::ELECTION_RETRY_AFTER;
+
+pub(crate) use twin_cluster::peers::ByteStream;
 
 /// The node that answers requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,7 +61,7 @@ fn active(role: &NodeRole) -> ActiveNode {
 }
 
 /// The routing of a node in a cluster: the cluster says which node is active, and its links lead there.
-pub(crate) struct ClusterRouting(pub(crate) Cluster);
+pub(crate) struct ClusterRouting(pub(crate) CellHandle);
 
 impl NodeRouting for ClusterRouting {
     fn active(&self) -> ActiveNode {
@@ -72,7 +73,7 @@ impl NodeRouting for ClusterRouting {
     }
 
     fn all(&self) -> Vec<ClusterMember> {
-        self.0.other_nodes()
+        self.0.node().other_nodes()
     }
 
     fn open(
@@ -87,11 +88,11 @@ impl NodeRouting for ClusterRouting {
 }
 
 /// The routing for a cell that this node does not replicate.
-pub(crate) struct RemoteCellRouting(pub(crate) Cluster, pub(crate) CellId);
+pub(crate) struct RemoteCellRouting(pub(crate) CellHandle, pub(crate) CellId);
 
 impl NodeRouting for RemoteCellRouting {
     fn active(&self) -> ActiveNode {
-        match active(&self.0.role_in(self.1)) {
+        match active(&self.0.node().role_in(self.1)) {
             // It has got a part only now, which this request does not know.
             ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
             active => active,
@@ -103,7 +104,7 @@ impl NodeRouting for RemoteCellRouting {
     }
 
     fn all(&self) -> Vec<ClusterMember> {
-        self.0.other_nodes()
+        self.0.node().other_nodes()
     }
 
     fn open(
@@ -117,7 +118,7 @@ impl NodeRouting for RemoteCellRouting {
 }
 
 /// The routing for a request to all cells: the node that was asked merges their answers.
-pub(crate) struct AllCellsRouting(pub(crate) Cluster);
+pub(crate) struct AllCellsRouting(pub(crate) CellHandle);
 
 impl NodeRouting for AllCellsRouting {
     fn active(&self) -> ActiveNode {
@@ -129,7 +130,7 @@ impl NodeRouting for AllCellsRouting {
     }
 
     fn all(&self) -> Vec<ClusterMember> {
-        self.0.other_nodes()
+        self.0.node().other_nodes()
     }
 
     fn open(

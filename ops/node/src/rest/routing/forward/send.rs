@@ -149,7 +149,7 @@ fn is_for_now(status: StatusCode) -> bool {
 /// The answer of the node that the path names, to a client whose token holds. `None`: it is this one, or nobody; the request is as it was.
 pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
     let name = node_name(request.request()).ok()?;
-    if request.conn_data::<FromStandbyMarker>().is_some() || name == rest.cluster.this_node().name {
+    if request.conn_data::<FromStandbyMarker>().is_some() || name == rest.cluster.cell.node().this_node().name {
         return None;
     }
     // Names are unique but for a node that is being replaced, which is the older one.

@@ -1,0 +1,145 @@
+//! A cell changes some twins of a site.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use twin_cluster::rows::{encode, unreadable};
+use twin_consensus::LeaderHandle;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::fleet_change::{FleetChangeAction, FleetChangeStep};
+use twin_core::grain::{AnswerReceiver, ReplyHandle};
+use twin_core::history::Author;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family, site_twin};
+use twin_transports::server::SubmittedMessage;
+
+use crate::feature::Changes;
+use crate::limits::{CHANGE_PAGES_PASSED_MAX, CHANGE_TWINS_AT_ONCE_MAX};
+use crate::model::{ChangeRow, ChangeTwinRow};
+use crate::stored::{about, commit_in_parts, twin_row};
+
+/// An order to change the next twins of a site that wait.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SiteChangeOrder {
+    pub(crate) id: ChangeId,
+    pub(crate) change: ChangeRow,
+    pub(crate) site: SiteId,
+    /// Key up to which no twin of the site waits; `None`: any may.
+    pub(crate) after: Option<Bytes>,
+    /// This cell's part of the method calls that the change may have under way.
+    pub(crate) calls_max: usize,
+}
+
+/// Twins that wait, each with its own work; `None`: as the plan says.
+type WaitingTwins = Vec<(TwinId, Option<FleetChangeAction>)>;
+
+impl Changes {
+    /// Changes some twins of a site. Gives the key behind which others may wait; `None`: none does.
+    pub(crate) async fn step_site(&self, lead: &LeaderHandle, step: SiteChangeOrder) -> Result<Option<Bytes>, Refusal> {
+        let _writing = self.write_twin_rows(lead).await?;
+        self.cell.site_epoch(&step.site)?;
+        let prefix = cluster_family::change_twins_of(step.change.number, &step.site);
+        let after = step.after.clone();
+        let read = move |this: &Self| this.waiting_twins(&prefix, after, CHANGE_TWINS_AT_ONCE_MAX);
+        let (waiting, next) = self.read_blocking(read).await?;
+        match &step.change.plan.method {
+            _ if waiting.is_empty() => {}
+            Some(method) => {
+                self.call_devices(lead, &step, method, waiting.into_iter().map(|(twin, _)| twin).collect()).await?;
+            }
+            None => self.change_twins(lead, &step, waiting).await?,
+        }
+        Ok(next)
+    }
+
+    /// At most `limit` twins of a site that wait, and the key behind which the others come. Blocks.
+    fn waiting_twins(
+        &self,
+        prefix: &[u8],
+        mut after: Option<Bytes>,
+        limit: usize,
+    ) -> Result<(WaitingTwins, Option<Bytes>), Refusal> {
+        let mut waiting = Vec::new();
+        for _ in 0..CHANGE_PAGES_PASSED_MAX {
+            let scan = self.scan_change_rows(prefix, after.as_deref(), limit)?;
+            for (key, value) in &scan.rows {
+                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                if let ChangeTwinRow::Waiting(own) = twin_row(&twin, value)? {
+                    waiting.push((twin, own));
+                }
+            }
+            after = scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more);
+            if after.is_none() || !waiting.is_empty() {
+                break;
+            }
+        }
+        Ok((waiting, after))
+    }
+
+    /// Changes twins, all at once, and waits: no more than these are under way, so that other traffic keeps its latency. Refused where some still
+    /// wait afterwards.
+    async fn change_twins(
+        &self,
+        lead: &LeaderHandle,
+        step: &SiteChangeOrder,
+        waiting: WaitingTwins,
+    ) -> Result<(), Refusal> {
+        let SiteChangeOrder { id, change, site, .. } = step;
+        let author = Arc::new(Author { change: Some(id.as_str().into()), ..self.cell.author(&change.by) });
+        let (sender, mut answers) = mpsc::unbounded_channel();
+        let sender: Arc<dyn AnswerReceiver> = Arc::new(IndexedAnswerSender(sender));
+        let of_plan =
+            || FleetChangeAction::Merge { tags: change.plan.tags.clone(), desired: change.plan.desired.clone() };
+        let batch = waiting.iter().zip(0..).map(|((twin, own), index)| {
+            let work = own.clone().unwrap_or_else(of_plan);
+            let bytes = work.size_bytes();
+            let step = FleetChangeStep { change: change.number, site: site.clone(), work };
+            SubmittedMessage {
+                twin: twin.clone(),
+                bytes,
+                command: TwinCommand::FleetStep(Box::new(step)).by(Arc::clone(&author)),
+                reply: ReplyHandle::shared(Arc::clone(&sender), index),
+            }
+        });
+        self.cell.submit_all(lead, batch.collect());
+        drop(sender);
+        let (mut marked, mut refused) = (Vec::new(), None);
+        while let Some((index, answer)) = answers.recv().await {
+            let Some((twin, _)) = waiting.get(index as usize) else { continue };
+            let row = match answer {
+                Ok(_) => continue,
+                Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => ChangeTwinRow::Gone,
+                // A cell never says "not found" of an id that a site of another cell has taken over.
+                Err(Refusal::Unavailable { .. }) if self.has_left(site, twin) == Ok(true) => ChangeTwinRow::Gone,
+                Err(refusal) if refusal.retry_after().is_some() => {
+                    refused = Some(refusal);
+                    continue;
+                }
+                Err(refusal) => ChangeTwinRow::Refused(refusal.to_string()),
+            };
+            let key = cluster_family::change_twin(change.number, site, twin);
+            marked.push(RowChange::put(Family::Cluster, key, encode(&row)));
+        }
+        commit_in_parts(lead, marked).await?;
+        refused.map_or(Ok(()), Err)
+    }
+
+    /// Does the site no longer list the twin?
+    fn has_left(&self, site: &SiteId, twin: &TwinId) -> Result<bool, Refusal> {
+        let listed = self.cell.reader().get(Family::SiteTwin, &site_twin::key(site, twin));
+        Ok(listed.map_err(|error| unreadable(twin, error))?.is_none())
+    }
+}
+
+struct IndexedAnswerSender(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Refusal>)>);
+
+impl AnswerReceiver for IndexedAnswerSender {
+    fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
+        // The asker waits for all of them, unless its node stops.
+        let _ = self.0.send((index, answer));
+    }
+}

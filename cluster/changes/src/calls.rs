@@ -1,0 +1,194 @@
+//! A cell calls a method of some devices of a site.
+//!
+//! **Invariant:** a device is called at most once. Its row says `Calling` in a committed entry before the call is made, and only a twin that waits
+//! is called. Where the node or the site goes before the outcome is committed, the row stays so, and counts as unknown.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio_util::sync::CancellationToken;
+use twin_cluster::MethodCall;
+use twin_cluster::limits::RETRY_BUSY_MS;
+use twin_cluster::rows::{encode, unreadable};
+use twin_consensus::LeaderHandle;
+use twin_consensus::limits::ENTRY_ROWS_MAX;
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::limits::CALL_ANSWER_KEPT_BYTES_MAX;
+use twin_core::refusal::Refusal;
+use twin_core::view::StoredTwin;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family, twin_head};
+
+use crate::apply::SiteChangeOrder;
+use crate::call_slots::CallSlot;
+use crate::feature::Changes;
+use crate::model::{ChangeMethod, ChangeTwinRow};
+use crate::stored::{commit_in_parts, twin_row};
+
+/// The way to a device that is to be called.
+enum DeviceCallRoute {
+    /// The twin was deleted, or is at another site.
+    Gone,
+    /// No gateway serves the device.
+    Unattached,
+    /// The device may be on its way back: its session has just ended, or this node has just begun to lead.
+    Expected,
+    /// The call goes to this gateway, if that is connected.
+    Through(GatewayId),
+}
+
+impl Changes {
+    /// Begins the calls of twins that wait, and does not wait for their ends. Refused where some still wait afterwards.
+    pub(crate) async fn call_devices(
+        &self,
+        lead: &LeaderHandle,
+        step: &SiteChangeOrder,
+        method: &ChangeMethod,
+        twins: Vec<TwinId>,
+    ) -> Result<(), Refusal> {
+        let (number, site, count) = (step.change.number, step.site.clone(), twins.len());
+        let reachable = self.read_blocking(move |this| this.reachability(&site, twins)).await?;
+        let (mut rows, mut slots) = (Vec::new(), Vec::new());
+        for (twin, reachability) in reachable {
+            let row = match reachability {
+                DeviceCallRoute::Gone => ChangeTwinRow::Gone,
+                DeviceCallRoute::Unattached => ChangeTwinRow::Failed("no gateway serves the device".to_owned()),
+                DeviceCallRoute::Expected => continue,
+                DeviceCallRoute::Through(gateway) => {
+                    let Some(slot) = self.state.calls.take(number, &twin, gateway, step.calls_max) else {
+                        continue;
+                    };
+                    slots.push(slot);
+                    ChangeTwinRow::Calling
+                }
+            };
+            let key = cluster_family::change_twin(number, &step.site, &twin);
+            rows.push(RowChange::put(Family::Cluster, key, encode(&row)));
+        }
+        let some_wait = rows.len() < count;
+        commit_in_parts(lead, rows).await?;
+        let (this, site, method) = (self.clone(), step.site.clone(), method.clone());
+        self.cell.spawn(async move { this.make_calls(number, &site, &method, slots).await });
+        if some_wait {
+            let what = "the room for a change's method calls".to_owned();
+            return Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS });
+        }
+        Ok(())
+    }
+
+    /// Finds the way to each device. Blocks.
+    fn reachability(&self, site: &SiteId, twins: Vec<TwinId>) -> Result<Vec<(TwinId, DeviceCallRoute)>, Refusal> {
+        let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
+        let rows = self.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot], &keys);
+        let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
+        let mut found = Vec::with_capacity(twins.len());
+        for (twin, rows) in twins.into_iter().zip(&rows) {
+            let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: None };
+            if stored.head.is_none() || stored.site().map_err(|error| unreadable(&twin, error))? != site.as_str() {
+                found.push((twin, DeviceCallRoute::Gone));
+                continue;
+            }
+            let gateway = stored.gateway().map_err(|error| unreadable(&twin, error))?.and_then(|(site, name)| {
+                Some(GatewayId { site: SiteId::new(site).ok()?, name: GatewayName::new(name).ok()? })
+            });
+            let reachability = match gateway {
+                None => DeviceCallRoute::Unattached,
+                Some(gateway)
+                    if !self.cell.is_connected_through(&gateway, &twin)
+                        && self.cell.may_reconnect(&gateway, &twin)? =>
+                {
+                    DeviceCallRoute::Expected
+                }
+                Some(gateway) => DeviceCallRoute::Through(gateway),
+            };
+            found.push((twin, reachability));
+        }
+        Ok(found)
+    }
+
+    /// Makes the calls, all at once, and commits their outcomes as they come.
+    async fn make_calls(&self, number: u64, site: &SiteId, method: &ChangeMethod, slots: Vec<CallSlot>) {
+        let calls: FuturesUnordered<_> = slots.into_iter().map(|slot| self.make_call(method, slot)).collect();
+        let mut ended = calls.ready_chunks(ENTRY_ROWS_MAX);
+        while let Some(outcomes) = ended.next().await {
+            while let Err(refusal) = self.commit_outcomes(number, site, &outcomes).await {
+                if !matches!(refusal, Refusal::Busy { .. })
+                    || !self.cell.pause(Duration::from_millis(RETRY_BUSY_MS)).await
+                {
+                    tracing::warn!(%site, %refusal, "outcomes of a change's method calls are lost, and count as unknown");
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Calls one device. A call that has not left the node for want of room is tried again, within the method's timeout.
+    async fn make_call(&self, method: &ChangeMethod, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
+        let (clock, timeout) = (self.cell.clock(), Duration::from_millis(method.timeout_ms));
+        let begun = clock.monotonic();
+        let row = loop {
+            let sent = CancellationToken::new();
+            let payload = method.payload.clone().map(Into::into).unwrap_or_default();
+            let call =
+                MethodCall { method: method.name.clone(), payload, timeout, sent: sent.clone(), site_limit: None };
+            let refusal = match self.cell.call_method(&slot.twin, call).await {
+                Ok(answer) => {
+                    let is_kept = answer.payload.len() <= CALL_ANSWER_KEPT_BYTES_MAX;
+                    let payload = is_kept.then(|| answer.payload.to_value().ok()).flatten().unwrap_or_default();
+                    break ChangeTwinRow::Answered { status: answer.status, payload };
+                }
+                Err(Refusal::NotFound { .. }) => break ChangeTwinRow::Gone,
+                Err(refusal @ (Refusal::TimedOut { .. } | Refusal::OutcomeUnknown)) => {
+                    break ChangeTwinRow::Unknown(refusal.to_string());
+                }
+                Err(refusal) => refusal,
+            };
+            let is_queue_full = matches!(refusal, Refusal::NotConnected { .. })
+                && self.cell.is_connected_through(&slot.gateway, &slot.twin);
+            let may_repeat = !sent.is_cancelled() && (is_queue_full || refusal.retry_after().is_some());
+            let is_late = clock.monotonic().saturating_sub(begun) >= timeout;
+            if !may_repeat || is_late || !self.cell.pause(Duration::from_millis(RETRY_BUSY_MS)).await {
+                break ChangeTwinRow::Failed(refusal.to_string());
+            }
+        };
+        (slot, row)
+    }
+
+    /// Commits outcomes under whichever lead this node has by now, if the site is still here.
+    async fn commit_outcomes(
+        &self,
+        number: u64,
+        site: &SiteId,
+        outcomes: &[(CallSlot, ChangeTwinRow)],
+    ) -> Result<(), Refusal> {
+        let writing = self.write_twin_rows(&self.cell.lead()?).await?;
+        self.cell.site_epoch(site)?;
+        let mut rows = Vec::with_capacity(outcomes.len());
+        for (slot, row) in outcomes {
+            let key = cluster_family::change_twin(number, site, &slot.twin);
+            rows.push(RowChange::put(Family::Cluster, key, encode(row)));
+        }
+        commit_in_parts(writing.lead(), rows).await
+    }
+
+    /// Decodes a twin's row. `Calling` stays only while this node waits for the outcome, and is `Unknown` otherwise. Blocks.
+    pub(crate) fn present_twin_row(
+        &self,
+        number: u64,
+        twin: &TwinId,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<ChangeTwinRow, Refusal> {
+        let row = twin_row(twin, value)?;
+        if row != ChangeTwinRow::Calling || self.state.calls.holds(number, twin) {
+            return Ok(row);
+        }
+        // The outcome may have been committed since the row was read.
+        let again = self.cell.reader().get(Family::Cluster, key).map_err(|error| unreadable(twin, error))?;
+        let again = again.map(|value| twin_row(twin, &value)).transpose()?.filter(|again| *again != row);
+        let why =
+            "the cell changed its leader, or the site its cell, during the call; whether the device acted is unknown";
+        Ok(again.unwrap_or_else(|| ChangeTwinRow::Unknown(why.to_owned())))
+    }
+}

@@ -1,0 +1,268 @@
+//! Steering changes: begin, pause, resume, cancel, revert.
+
+use ring::digest::{SHA256, digest};
+use twin_cluster::FIRST_CELL;
+use twin_cluster::rows::encode;
+use twin_consensus::WriteGuard;
+use twin_core::command::{ChangeKind, SectionChange};
+use twin_core::ids::ChangeId;
+use twin_core::limits::{CALL_BYTES_MAX, CHANGE_ID_BYTES_MAX};
+use twin_core::numbers::{Version, WallTime};
+use twin_core::path::Path;
+use twin_core::payload::Payload;
+use twin_core::refusal::Refusal;
+use twin_core::section::{NoMetadata, PropertyMetadata, Section, Versioned};
+use twin_core::value::Value;
+use twin_storage::families::{Family, cluster as cluster_family};
+use twin_storage::{ClusterFeature, RowChange};
+
+use crate::feature::Changes;
+use crate::find::question;
+use crate::limits::CHANGES_OPEN_MAX;
+use crate::model::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, PauseReason, RolloutWave, WaveAdvanceRule};
+use crate::stored::next_number;
+use crate::view::{ChangeError, ChangeView};
+
+impl Changes {
+    /// Begins a change, which then goes on by itself. `true`: it is new. Asked again for the same one, it changes nothing.
+    ///
+    /// # Errors
+    /// [`ChangeError::Exists`] where there is another one of this id, [`ChangeError::TooMany`], and [`Refusal::Rule`] or [`Refusal::Invalid`] for
+    /// a plan that cannot be carried out.
+    pub async fn start(&self, id: &ChangeId, plan: ChangePlan, by: &str) -> Result<(ChangeView, bool), ChangeError> {
+        self.cell.require(ClusterFeature::CHANGES).await?;
+        let now = self.cell.clock().wall();
+        check::<NoMetadata>(plan.tags.as_ref(), now)?;
+        check::<Versioned>(plan.desired.as_ref(), now)?;
+        if let Some(payload) = plan.method.as_ref().and_then(|method| method.payload.clone()) {
+            Payload::Value(payload).check_within("method call", CALL_BYTES_MAX)?;
+        }
+        if let ChangeTargets::Where(condition) = &plan.targets {
+            question(condition)?;
+        }
+        let lead = self.cell.lead()?;
+        let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
+        let rows = self.change_rows()?;
+        if let Some((_, row)) = rows.iter().find(|(other, _)| other == id) {
+            writing.confirm().await?;
+            let is_same = row.plan == plan;
+            return if is_same {
+                Ok((ChangeView::new(id.clone(), row.clone()), false))
+            } else {
+                Err(ChangeError::Exists(id.clone()))
+            };
+        }
+        let open = || rows.iter().filter(|(_, row)| !row.is_over());
+        // A change that is reverted ends in the entry that begins its revert, so that a refusal leaves it as it was.
+        let is_reverted =
+            |other: &ChangeId| matches!(&plan.targets, ChangeTargets::Revert(reverted) if reverted == other);
+        let mut ended = open().find(|(other, _)| is_reverted(other)).cloned();
+        if open().count() - usize::from(ended.is_some()) >= CHANGES_OPEN_MAX {
+            writing.confirm().await?;
+            return Err(ChangeError::TooMany);
+        }
+        // One that is misspelt would leave its twins to the last wave.
+        for wave in &plan.waves {
+            let RolloutWave::Sites(sites) = wave else { continue };
+            for site in sites {
+                if self.cell_with_rows_of(site)? == FIRST_CELL {
+                    self.cell.check_site_is_open(site)?;
+                }
+            }
+        }
+        let row = ChangeRow {
+            number: next_number(&rows),
+            stage: if plan.targets == ChangeTargets::List {
+                ChangeStage::Listing
+            } else {
+                ChangeStage::Gathering(None)
+            },
+            plan,
+            by: by.to_owned(),
+            made_at: now,
+            hold: None,
+            twins: 0,
+            wave: 0,
+            settled_ms: 0,
+            is_overruled: false,
+            begun_at: WallTime::default(),
+            ended_at: WallTime::default(),
+            is_archived: false,
+            is_restored: false,
+            first_watched_wave: 0,
+        };
+        let mut written = vec![RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row))];
+        if let Some((other, reverted)) = &mut ended {
+            cancel(reverted, now);
+            written.push(RowChange::put(Family::Cluster, cluster_family::change(other), encode(&*reverted)));
+        }
+        writing.commit(written).await?;
+        drop(writing);
+        if let Some((other, reverted)) = &ended {
+            self.audit(other, reverted, "cancelled");
+        }
+        self.state.woken.notify_one();
+        Ok((ChangeView::new(id.clone(), row), true))
+    }
+
+    /// All changes that are remembered, the newest first.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`]
+    pub async fn list(&self) -> Result<Vec<ChangeView>, ChangeError> {
+        self.cell.confirm_committed().await?;
+        let mut rows = self.change_rows()?;
+        rows.sort_by_key(|(_, row)| std::cmp::Reverse(row.number));
+        Ok(rows.into_iter().map(|(id, row)| ChangeView::new(id, row)).collect())
+    }
+
+    /// Returns the change with this id.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotFound`]
+    pub async fn get(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
+        self.cell.confirm_committed().await?;
+        let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        Ok(ChangeView::new(id.clone(), row))
+    }
+
+    /// Has a change wait. What is under way at the moment is finished: some hundred twins.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotFound`], [`ChangeError::Over`]
+    pub async fn pause(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
+        self.update_unless_over(id, |row| {
+            row.hold.get_or_insert(PauseReason::Asked);
+        })
+        .await
+    }
+
+    /// Pauses all changes that are under way, and cancels those that call a method, as a restore does: a cell is about to lose its latest entries.
+    pub(crate) async fn pause_all_for_recovery(&self) -> Result<(), Refusal> {
+        let lead = self.cell.lead()?;
+        for (id, _) in self.change_rows()?.into_iter().filter(|(_, row)| !row.is_over()) {
+            let hold = |row: &mut ChangeRow| {
+                *row = row.clone().restored();
+                true
+            };
+            self.update_change(&lead, &id, Vec::new(), hold).await?;
+        }
+        self.state.woken.notify_one();
+        Ok(())
+    }
+
+    /// Has a change go on that waits. Where its rule had stopped it, that no longer counts for the waves so far. One whose list had faults begins
+    /// without them.
+    ///
+    /// # Errors
+    /// As [`Self::pause`].
+    pub async fn resume(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
+        self.update_unless_over(id, |row| {
+            row.is_overruled |= matches!(row.hold.take(), Some(PauseReason::Rule(_)));
+            if row.stage == ChangeStage::Listing && row.twins > 0 {
+                row.stage = ChangeStage::Gathering(None);
+            }
+        })
+        .await
+    }
+
+    /// Ends a change. What it has changed stays so. Done twice it changes nothing.
+    ///
+    /// # Errors
+    /// As [`Self::pause`].
+    pub async fn cancel(&self, id: &ChangeId) -> Result<ChangeView, ChangeError> {
+        let now = self.cell.clock().wall();
+        match self.update_unless_over(id, |row| cancel(row, now)).await {
+            Err(ChangeError::Over(_)) => {
+                let change = self.get(id).await?;
+                if change.state == crate::ChangeState::Cancelled {
+                    Ok(change)
+                } else {
+                    Err(ChangeError::Over(id.clone()))
+                }
+            }
+            done => done,
+        }
+    }
+
+    /// Ends a change, and begins another one that sets back what is still as this one left it.
+    ///
+    /// # Errors
+    /// [`ChangeError::PutAway`], [`ChangeError::Irreversible`], and as [`Self::start`].
+    pub async fn revert(&self, id: &ChangeId, by: &str) -> Result<(ChangeView, bool), ChangeError> {
+        self.cell.require(ClusterFeature::CHANGES).await?;
+        // Says that there is none.
+        let reverted = self.get(id).await?.plan;
+        if reverted.method.is_some() {
+            return Err(ChangeError::Irreversible(id.clone()));
+        }
+        let settle_ms = reverted.rule.settle_ms;
+        if self.change_row(id)?.is_none_or(|row| row.is_archived) {
+            return Err(ChangeError::PutAway(id.clone()));
+        }
+        let reverting = ChangeId::new(&revert_name(id)).map_err(|error| Refusal::Invalid {
+            message: format!("the change that reverts {id} has no name: {error}"),
+        })?;
+        let plan = ChangePlan {
+            targets: ChangeTargets::Revert(id.clone()),
+            tags: None,
+            desired: None,
+            method: None,
+            job: None,
+            start_at: None,
+            waves: Vec::new(),
+            rule: WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms },
+        };
+        self.start(&reverting, plan, by).await
+    }
+
+    async fn update_unless_over(
+        &self,
+        id: &ChangeId,
+        steer: impl FnOnce(&mut ChangeRow),
+    ) -> Result<ChangeView, ChangeError> {
+        let lead = self.cell.lead()?;
+        let mut is_over = false;
+        let updated = self.update_change(&lead, id, Vec::new(), |row| {
+            is_over = row.is_over();
+            if !is_over {
+                steer(row);
+            }
+            !is_over
+        });
+        let updated = updated.await?;
+        let Some(row) = updated else {
+            lead.confirmed().await?;
+            return Err(if is_over { ChangeError::Over(id.clone()) } else { ChangeError::NotFound(id.clone()) });
+        };
+        self.state.woken.notify_one();
+        Ok(ChangeView::new(id.clone(), row))
+    }
+}
+
+/// Ending of the ids of changes that revert others.
+const REVERT: &str = "-revert";
+
+/// Id of the change that reverts `id`. One that would be too long is cut, and a hash keeps it apart from others that begin alike.
+fn revert_name(id: &ChangeId) -> String {
+    let id = id.as_str();
+    if id.len() + REVERT.len() <= CHANGE_ID_BYTES_MAX {
+        return format!("{id}{REVERT}");
+    }
+    let hash = digest(&SHA256, id.as_bytes());
+    let hash = hash.as_ref().iter().take(4).fold(0_u32, |number, byte| (number << 8) | u32::from(*byte));
+    let ending = format!("-{hash:08x}{REVERT}");
+    id.chars().take(CHANGE_ID_BYTES_MAX - ending.len()).chain(ending.chars()).collect()
+}
+
+fn cancel(row: &mut ChangeRow, now: WallTime) {
+    (row.stage, row.hold, row.ended_at) = (ChangeStage::Cancelled, None, now);
+}
+
+/// Refuses a patch that no twin could take.
+pub(crate) fn check<S: PropertyMetadata>(patch: Option<&Value>, now: WallTime) -> Result<(), Refusal> {
+    let Some(patch) = patch else { return Ok(()) };
+    let mut section = Section::<S>::new(Version::new(1), now);
+    let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch.clone()) })?;
+    section.apply(ops, now).map(drop)
+}

@@ -1,0 +1,257 @@
+//! How far the devices have followed a change: read from the twins as they are, so that a report costs no more while there is one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use twin_cluster::limits::QUESTION_PAGE_TWINS;
+use twin_cluster::rows::unreadable;
+use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
+use twin_core::convergence::Convergence;
+use twin_core::fleet_change::FleetChangedProperty;
+use twin_core::ids::{ChangeId, GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::numbers::{CellId, WallTime};
+use twin_core::refusal::Refusal;
+use twin_core::view::{StoredTwin, ViewError};
+use twin_storage::families::{Family, cluster as cluster_family, twin_head};
+
+use crate::feature::Changes;
+use crate::limits::{
+    CHANGE_COUNT_PAUSE_TIMES, CHANGE_COUNTS_AGE_MAX, CHANGE_LATE_SHOWN_MAX, CHANGES_ENDED_MAX, CHANGES_OPEN_MAX,
+};
+use crate::model::{ChangeRow, ChangeSample, ChangeTwinCounts, ChangeTwinRow, SiteChangeShare, TwinRolloutState};
+use crate::stored::{CachedChangeCounts, about};
+use crate::tasks::{ChangeTask, ChangeTaskDone};
+use crate::view::{ChangeCounts, ChangeError, LateTwin};
+
+/// A twin whose rows are still to be read.
+struct ChangedTwin {
+    twin: TwinId,
+    touched: Vec<FleetChangedProperty>,
+}
+
+impl Changes {
+    /// How far the twins of a change are. Of a large one this may be some seconds old: the next count begins after some times as long as one takes.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotFound`], and [`Refusal::Busy`] while other scans hold all permits.
+    pub async fn counts(&self, id: &ChangeId) -> Result<Arc<ChangeCounts>, ChangeError> {
+        self.cell.confirm_committed().await?;
+        let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        let clock = self.cell.clock();
+        let known = self.state.counted.lock().get(id).cloned();
+        if let Some(known) = known.filter(|known| known.number == row.number) {
+            let age = clock.monotonic().saturating_sub(known.at);
+            if age < (known.took * CHANGE_COUNT_PAUSE_TIMES).min(CHANGE_COUNTS_AGE_MAX) {
+                return Ok(known.counts);
+            }
+        }
+        let begun = clock.monotonic();
+        let counts = Arc::new(self.count_change(id, &row, None).await?);
+        let at = clock.monotonic();
+        let counted =
+            CachedChangeCounts { at, took: at.saturating_sub(begun), number: row.number, counts: counts.clone() };
+        self.state.counted.lock().insert(id.clone(), counted);
+        Ok(counts)
+    }
+
+    /// Counts the twins of a wave, or all, each site in its cell.
+    pub(crate) async fn count_change(
+        &self,
+        id: &ChangeId,
+        row: &ChangeRow,
+        wave: Option<u32>,
+    ) -> Result<ChangeCounts, Refusal> {
+        let number = row.number;
+        let read = move |this: &Self| {
+            let (mut counted, mut by_cell) = (Vec::new(), BTreeMap::<CellId, Vec<(SiteId, SiteChangeShare)>>::new());
+            for (site, share) in this.change_shares(number)? {
+                match share.last {
+                    _ if wave.is_some_and(|wave| wave != share.wave) => {}
+                    Some(last) => counted.push((site, share, last)),
+                    None => by_cell.entry(this.cell_with_rows_of(&site)?).or_default().push((site, share)),
+                }
+            }
+            Ok((counted, by_cell))
+        };
+        let (sites, by_cell) = self.read_blocking(read).await?;
+        let mut counts = ChangeCounts { sites, ..ChangeCounts::default() };
+        let asked = by_cell.iter().map(|(cell, shares)| {
+            let sites = shares.iter().map(|(site, _)| site.clone()).collect();
+            self.cell.ask::<Self>(*cell, ChangeTask::Count { number, sites })
+        });
+        let answers = try_join_all(asked.collect::<Vec<_>>()).await;
+        let answers =
+            answers.inspect_err(|refusal| tracing::debug!(change = %id, %refusal, "a change is not counted"))?;
+        for (shares, answer) in by_cell.into_values().zip(answers) {
+            let ChangeTaskDone::Counted(tallies, late) = answer else { return Err(owner_changed()) };
+            counts.late.extend(late);
+            for ((site, share), mut tally) in shares.into_iter().zip(tallies) {
+                // A site that was deleted and made anew in another cell has no rows there.
+                tally.gone += share.twins.saturating_sub(tally.twins());
+                counts.sites.push((site, share, tally));
+            }
+        }
+        for (_, _, tally) in &counts.sites {
+            counts.total.add_all(tally);
+        }
+        counts.sites.sort_by(|one, other| one.0.cmp(&other.0));
+        counts.late.sort_by(|one, other| (&one.site, &one.twin).cmp(&(&other.site, &other.twin)));
+        counts.late.truncate(CHANGE_LATE_SHOWN_MAX);
+        self.note_in_timeline(row, wave, &counts);
+        Ok(counts)
+    }
+
+    /// Earlier counts of a change, oldest first, as far as this node made them since it started.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotFound`].
+    pub fn timeline(&self, id: &ChangeId) -> Result<Vec<ChangeSample>, ChangeError> {
+        let row = self.change_row(id)?.ok_or_else(|| ChangeError::NotFound(id.clone()))?;
+        let timelines = self.state.timelines.lock();
+        Ok(timelines.get(&row.number).map(|timeline| timeline.samples().to_vec()).unwrap_or_default())
+    }
+
+    /// Notes the counts of a wave, or of all, once the change has begun.
+    fn note_in_timeline(&self, row: &ChangeRow, wave: Option<u32>, counts: &ChangeCounts) {
+        if row.begun_at == WallTime::default() {
+            return;
+        }
+        // A wave may have no sites.
+        let counted = wave.map_or(0..=row.wave, |wave| wave..=wave);
+        let mut waves: BTreeMap<u32, ChangeTwinCounts> =
+            counted.map(|wave| (wave, ChangeTwinCounts::default())).collect();
+        for (_, share, tally) in &counts.sites {
+            waves.entry(share.wave).or_default().add_all(tally);
+        }
+        let mut timelines = self.state.timelines.lock();
+        timelines.entry(row.number).or_default().note(self.cell.clock().wall(), row.wave, waves);
+        if timelines.len() > CHANGES_OPEN_MAX + CHANGES_ENDED_MAX {
+            timelines.pop_first();
+        }
+    }
+
+    /// Counts the twins of some of this cell's sites. Refused for a moment where one of them moves.
+    pub(crate) async fn count_sites(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+        sites: Vec<SiteId>,
+    ) -> Result<ChangeTaskDone, Refusal> {
+        let permit = self.cell.scan_permit().await?;
+        lead.confirmed_committed().await?;
+        let count = move |this: &Self| {
+            let (mut tallies, mut late) = (Vec::with_capacity(sites.len()), Vec::new());
+            for site in &sites {
+                let epoch = this.cell.site_epoch(site)?;
+                tallies.push(this.count_site(number, site, &mut late)?);
+                // The rows of a site that left meanwhile were being deleted.
+                if this.cell.site_epoch(site)? != epoch {
+                    return Err(owner_changed());
+                }
+            }
+            drop(permit);
+            Ok(ChangeTaskDone::Counted(tallies, late))
+        };
+        self.read_blocking(count).await
+    }
+
+    /// Blocks.
+    fn count_site(&self, number: u64, site: &SiteId, late: &mut Vec<LateTwin>) -> Result<ChangeTwinCounts, Refusal> {
+        let (mut tally, mut after): (ChangeTwinCounts, Option<Bytes>) = Default::default();
+        let prefix = cluster_family::change_twins_of(number, site);
+        loop {
+            let scan = self.scan_change_rows(&prefix, after.as_deref(), QUESTION_PAGE_TWINS)?;
+            let mut changed = Vec::new();
+            for (key, value) in &scan.rows {
+                let cluster_family::ClusterRowKind::ChangeTwin(_, _, twin) = about(key)? else { continue };
+                let (state, reason) = match self.present_twin_row(number, &twin, key, value)? {
+                    ChangeTwinRow::Changed(touched) => {
+                        changed.push(ChangedTwin { twin, touched });
+                        continue;
+                    }
+                    ChangeTwinRow::Waiting(_) | ChangeTwinRow::Withdrawn => (TwinRolloutState::Waiting, None),
+                    ChangeTwinRow::Gone => (TwinRolloutState::Gone, None),
+                    ChangeTwinRow::Refused(reason) => {
+                        tally.unfit += 1;
+                        (TwinRolloutState::Rejected, Some(reason))
+                    }
+                    ChangeTwinRow::Calling => (TwinRolloutState::Pending, Some(String::new())),
+                    ChangeTwinRow::Answered { status: 200..300, .. } => (TwinRolloutState::Applied, None),
+                    ChangeTwinRow::Answered { status, .. } => {
+                        (TwinRolloutState::Rejected, Some(format!("status {status}")))
+                    }
+                    ChangeTwinRow::Failed(reason) => (TwinRolloutState::Failed, Some(reason)),
+                    ChangeTwinRow::Unknown(reason) => (TwinRolloutState::Unknown, Some(reason)),
+                };
+                tally.add(state, false);
+                if let Some(reason) = reason {
+                    let state = state.name().to_owned();
+                    show(late, || LateTwin { twin, site: site.clone(), gateway: None, state, reason });
+                }
+            }
+            self.count_changed(site, changed, &mut tally, late)?;
+            match scan.rows.last() {
+                Some((key, _)) if scan.more => after = Some(key.clone()),
+                _ => return Ok(tally),
+            }
+        }
+    }
+
+    fn count_changed(
+        &self,
+        site: &SiteId,
+        changed: Vec<ChangedTwin>,
+        tally: &mut ChangeTwinCounts,
+        late: &mut Vec<LateTwin>,
+    ) -> Result<(), Refusal> {
+        let keys: Vec<Bytes> = changed.iter().map(|changed| twin_head::key(&changed.twin)).collect();
+        let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
+        let rows = self.cell.reader().join_keys(&families, &keys);
+        let rows = rows.map_err(|error| unreadable("twins on the disk", error))?;
+        for (ChangedTwin { twin, touched }, rows) in changed.into_iter().zip(&rows) {
+            let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+            let readable = |error: ViewError| unreadable(&twin, error);
+            if stored.head.is_none() || stored.site().map_err(readable)? != site.as_str() {
+                tally.add(TwinRolloutState::Gone, false);
+                continue;
+            }
+            let properties = touched.iter().map(|touched| stored.follows(touched));
+            let properties = properties.collect::<Result<Vec<_>, _>>().map_err(readable)?;
+            let state = TwinRolloutState::of(&properties);
+            let gateway = if state.is_open() || state == TwinRolloutState::Rejected {
+                stored.gateway().map_err(readable)?
+            } else {
+                None
+            };
+            let serves = |(site, name): (&str, &str)| {
+                let (site, name) = (SiteId::new(site).ok()?, GatewayName::new(name).ok()?);
+                Some(self.cell.is_connected_through(&GatewayId { site, name }, &twin))
+            };
+            tally.add(state, gateway.and_then(serves) != Some(true));
+            if state.is_open() || state == TwinRolloutState::Rejected {
+                let reason = properties.into_iter().find_map(|property| match property {
+                    Convergence::Rejected { reason } => Some(reason),
+                    _ => None,
+                });
+                let gateway = gateway.map(|(_, name)| name.to_owned());
+                show(late, || LateTwin {
+                    twin,
+                    site: site.clone(),
+                    gateway,
+                    state: state.name().to_owned(),
+                    reason: reason.unwrap_or_default(),
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn show(late: &mut Vec<LateTwin>, twin: impl FnOnce() -> LateTwin) {
+    if late.len() < CHANGE_LATE_SHOWN_MAX {
+        late.push(twin());
+    }
+}

@@ -1,0 +1,181 @@
+//! `devices.jobs`: how far each device of each of Azure's jobs is, in the order of job, site and device.
+
+use std::collections::BTreeSet;
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_core::view::Scalar;
+use twin_query::{FieldSource, ParsedQuery, ScanScope, TwinField};
+use twin_query_engine::QueryRequest;
+
+use crate::feature::Changes;
+use crate::limits::DEVICE_JOBS_TASKS_MAX;
+use crate::model::ChangeRow;
+use crate::outcomes::{DeviceOutcome, OutcomesRequest};
+use crate::tasks::{ChangeTask, ChangeTaskDone};
+use crate::view::ChangeView;
+
+/// A page of `devices.jobs`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DeviceJobsPage {
+    /// Jobs, each with some of its devices.
+    pub jobs: Vec<(ChangeView, Vec<(TwinId, DeviceOutcome)>)>,
+    /// Cursor of the next page, which may be empty; `None`: this was the last.
+    pub next: Option<String>,
+}
+
+/// The row behind which a page begins.
+struct DeviceJobsCursor {
+    /// Rows that were given so far.
+    given: usize,
+    job: ChangeId,
+    site: SiteId,
+    /// `None`: the page begins with the site's first device.
+    twin: Option<TwinId>,
+}
+
+impl DeviceJobsCursor {
+    fn read(text: &str) -> Result<Self, Refusal> {
+        let read = || {
+            let [given, job, site, twin] = text.split('/').collect::<Vec<_>>().try_into().ok()?;
+            let twin = if twin.is_empty() { None } else { Some(TwinId::new(twin).ok()?) };
+            Some(Self {
+                given: given.parse().ok()?,
+                job: ChangeId::new(job).ok()?,
+                site: SiteId::new(site).ok()?,
+                twin,
+            })
+        };
+        read().ok_or_else(|| Refusal::Invalid {
+            message: format!("{text:?} is not a cursor of this answer: take it from `next` of the page before"),
+        })
+    }
+
+    fn write(&self) -> String {
+        format!("{}/{}/{}/{}", self.given, self.job, self.site, self.twin.as_ref().map_or("", TwinId::as_str))
+    }
+}
+
+/// The fields by which `devices.jobs` is asked.
+struct DeviceJobRecord<'a> {
+    job: &'a ChangeId,
+    /// `None`: any device of the job.
+    twin: Option<&'a TwinId>,
+}
+
+impl FieldSource for DeviceJobRecord<'_> {
+    type Error = Refusal;
+
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
+        Ok(match field {
+            TwinField::JobId => Some(Scalar::Text(self.job.as_str())),
+            TwinField::DeviceId => self.twin.map(|twin| Scalar::Text(twin.as_str())),
+            _ => None,
+        })
+    }
+
+    fn value(&self, _: &TwinField) -> Result<Option<Value>, Refusal> {
+        Ok(None)
+    }
+}
+
+impl Changes {
+    /// Answers a question of `devices.jobs`, at any node. Jobs that have not begun, or were archived, have no devices. A request with a site
+    /// gets only that site's devices.
+    ///
+    /// # Errors
+    /// [`Refusal::Invalid`] for a cursor of another answer, and [`Refusal::Unavailable`] while a cell has no leader.
+    pub async fn device_jobs(&self, ask: &QueryRequest) -> Result<DeviceJobsPage, Refusal> {
+        let cursor = ask.after.as_deref().map(DeviceJobsCursor::read).transpose()?;
+        self.cell.confirm_registry().await?;
+        let mut jobs = self.read_blocking(Self::change_rows).await?;
+        jobs.retain(|(job, row)| {
+            let is_ahead = cursor.as_ref().is_none_or(|cursor| cursor.job <= *job);
+            row.plan.job.is_some() && row.has_shares() && is_ahead && may_hold(&ask.question, job)
+        });
+        if jobs.is_empty() { Ok(DeviceJobsPage::default()) } else { self.page_of_jobs(ask, jobs, cursor).await }
+    }
+
+    async fn page_of_jobs(
+        &self,
+        ask: &QueryRequest,
+        jobs: Vec<(ChangeId, ChangeRow)>,
+        cursor: Option<DeviceJobsCursor>,
+    ) -> Result<DeviceJobsPage, Refusal> {
+        let only: Option<Vec<TwinId>> = match ask.question.reach() {
+            ScanScope::Twins(ids) => Some(ids.iter().filter_map(|id| TwinId::new(id).ok()).collect()),
+            _ => None,
+        };
+        let sites = match &only {
+            Some(twins) if ask.site.is_none() => Some(self.sites_in_all_cells(twins).await?),
+            _ => None,
+        };
+        let (mut page, mut tasks) = (DeviceJobsPage::default(), 0);
+        let mut given = cursor.as_ref().map_or(0, |cursor| cursor.given);
+        let top = ask.question.top().unwrap_or(usize::MAX);
+        let end = given.saturating_add(ask.limit).min(top);
+        for (job, row) in jobs {
+            let (number, cursor) = (row.number, cursor.as_ref().filter(|cursor| cursor.job == job));
+            let mut devices = Vec::new();
+            'sites: for (site, _) in self.read_blocking(move |this| this.change_shares(number)).await? {
+                let is_passed = cursor.is_some_and(|cursor| site < cursor.site);
+                let is_foreign = ask.site.as_ref().is_some_and(|own| *own != site);
+                if is_passed || is_foreign || sites.as_ref().is_some_and(|sites| !sites.contains(&site)) {
+                    continue;
+                }
+                let mut after = cursor.filter(|cursor| cursor.site == site).and_then(|cursor| cursor.twin.clone());
+                loop {
+                    if given >= end || tasks >= DEVICE_JOBS_TASKS_MAX {
+                        page.next = Some(DeviceJobsCursor { given, job: job.clone(), site, twin: after }.write());
+                        break 'sites;
+                    }
+                    tasks += 1;
+                    let asked =
+                        OutcomesRequest { number, site: site.clone(), only: only.clone(), after, limit: end - given };
+                    let done =
+                        self.cell.ask::<Self>(self.cell_with_rows_of(&site)?, ChangeTask::Outcomes(asked)).await?;
+                    let ChangeTaskDone::Outcomes(outcomes, next) = done else { return Err(owner_changed()) };
+                    for (twin, outcome) in outcomes {
+                        if ask.question.holds(&DeviceJobRecord { job: &job, twin: Some(&twin) })? {
+                            devices.push((twin, outcome));
+                            given += 1;
+                        }
+                    }
+                    after = next;
+                    if after.is_none() {
+                        break;
+                    }
+                }
+            }
+            page.jobs.push((ChangeView::new(job, row), devices));
+            if page.next.is_some() {
+                break;
+            }
+        }
+        page.next.take_if(|_| given >= top);
+        Ok(page)
+    }
+
+    /// The sites that these twins are at now.
+    async fn sites_in_all_cells(&self, twins: &[TwinId]) -> Result<BTreeSet<SiteId>, Refusal> {
+        let (placement, mut sites) = (self.cell.placement()?, BTreeSet::new());
+        for cell in self.cell.cell_ids()? {
+            let ChangeTaskDone::Sites(of_cell) =
+                self.cell.ask::<Self>(cell, ChangeTask::SitesOf(twins.to_vec())).await?
+            else {
+                return Err(owner_changed());
+            };
+            sites.extend(of_cell.into_keys());
+        }
+        // A site that changed its cell meanwhile could be missing.
+        let has_stayed = placement.is_some() && self.cell.proven_placement().await? == placement;
+        if has_stayed { Ok(sites) } else { Err(owner_changed()) }
+    }
+}
+
+/// Can the condition hold for any device of a job? One that looks at devices is decided for each of them.
+fn may_hold(question: &ParsedQuery, job: &ChangeId) -> bool {
+    question.fields().contains(&TwinField::DeviceId) || question.holds(&DeviceJobRecord { job, twin: None }) == Ok(true)
+}

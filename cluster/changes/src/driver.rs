@@ -1,0 +1,219 @@
+//! Drives one change from stage to stage.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use twin_cluster::feature::Driver;
+use twin_consensus::LeaderHandle;
+use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
+use twin_core::ids::ChangeId;
+use twin_core::refusal::Refusal;
+
+use crate::feature::Changes;
+use crate::limits::{CHANGE_COUNT_PAUSE_TIMES, CHANGE_LOOK_INTERVAL, CHANGE_SETTLED_KEPT};
+use crate::model::{ChangeRow, ChangeStage, PauseReason, RolloutDecision, WavePhase, halt_reason, judge};
+
+/// Next step of a driver.
+pub(crate) enum ChangeDriverStep {
+    /// The next stage, at once.
+    Next,
+    /// Another look after a while.
+    After(Duration),
+    /// Nothing: the change is over, or waits for the back office.
+    Over,
+}
+
+/// Drives changes under one leadership of the first cell.
+#[derive(Clone)]
+pub(crate) struct ChangeDriver {
+    pub(crate) changes: Changes,
+    pub(crate) lead: LeaderHandle,
+}
+
+impl Driver for ChangeDriver {
+    type Job = ChangeId;
+    const KIND: &'static str = "change";
+
+    async fn pending(&self) -> Result<Vec<ChangeId>, Refusal> {
+        let rows = self.changes.read_blocking(Changes::change_rows).await?;
+        let to_archive = crate::retention::due(&rows, self.changes.cell.clock().wall());
+        let is_running = |row: &ChangeRow| !row.is_over() && row.hold.is_none() && row.stage != ChangeStage::Listing;
+        Ok(rows.into_iter().filter(|(id, row)| is_running(row) || to_archive.contains(id)).map(|(id, _)| id).collect())
+    }
+
+    async fn drive(&self, id: &ChangeId) {
+        let mut refused_before = false;
+        loop {
+            let pause = match self.changes.next_step(&self.lead, id).await {
+                Ok(ChangeDriverStep::Over) => return,
+                Ok(ChangeDriverStep::Next) => continue,
+                Ok(ChangeDriverStep::After(pause)) => pause,
+                Err(refusal) => {
+                    if !std::mem::replace(&mut refused_before, true) {
+                        tracing::warn!(change = %id, %refusal, "change is blocked; retrying");
+                    }
+                    refusal.retry_after().unwrap_or(Duration::from_millis(RETRY_UNAVAILABLE_MS))
+                }
+            };
+            if !self.changes.cell.pause(pause).await {
+                return;
+            }
+        }
+    }
+}
+
+impl Changes {
+    async fn next_step(&self, lead: &LeaderHandle, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
+        // What was under way is applied, or never will be: the rows say which twins are changed.
+        lead.confirmed().await?;
+        let Some(row) = self.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
+        if row.is_over() {
+            return self.archive(lead, id, &row).await;
+        }
+        if row.hold.is_some() {
+            return Ok(ChangeDriverStep::Over);
+        }
+        match &row.stage {
+            ChangeStage::Gathering(cursor) => {
+                if cursor.is_none()
+                    && let Some(step) = self.wait_for_start(lead, id, &row).await?
+                {
+                    return Ok(step);
+                }
+                self.gather_twins(lead, id, &row, cursor.clone()).await
+            }
+            ChangeStage::Changing => self.change_wave(lead, id, &row).await,
+            ChangeStage::Settling => self.settle_wave(lead, id, &row).await,
+            ChangeStage::Listing | ChangeStage::Completed | ChangeStage::Cancelled => Ok(ChangeDriverStep::Over),
+        }
+    }
+
+    /// Waits for the devices of the present wave, and decides whether the next one begins. Their time runs on while counts are refused.
+    async fn settle_wave(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+    ) -> Result<ChangeDriverStep, Refusal> {
+        let clock = self.cell.clock();
+        let begun = clock.monotonic();
+        let waited = || row.settled_ms.saturating_add(clock.monotonic().saturating_sub(begun).as_millis() as u64);
+        let is_last = row.is_at_last_wave();
+        // Each call has a timeout of its own, and the wave ends with the last of them.
+        let calls = row.plan.method.is_some();
+        let mut refused_before = false;
+        loop {
+            let counting = clock.monotonic();
+            let is_settled = !calls && waited() >= row.plan.rule.settle_ms;
+            let (verdict, took) = match self.judge_settling(id, row, is_settled).await {
+                Ok(verdict) => (verdict, clock.monotonic().saturating_sub(counting)),
+                Err(refusal) => {
+                    if !std::mem::replace(&mut refused_before, true) {
+                        tracing::warn!(change = %id, %refusal, "a change's wave cannot be counted; trying again");
+                    }
+                    (RolloutDecision::Wait, Duration::ZERO)
+                }
+            };
+            let (is_same, now) = ((row.wave, row.stage.clone()), clock.wall());
+            let is_same = |row: &ChangeRow| row.hold.is_none() && (row.wave, &row.stage) == (is_same.0, &is_same.1);
+            match verdict {
+                RolloutDecision::Next => {
+                    let next = |row: &mut ChangeRow| {
+                        let goes = is_same(row);
+                        if goes && is_last {
+                            (row.stage, row.ended_at) = (ChangeStage::Completed, now);
+                        } else if goes {
+                            if row.is_overruled {
+                                row.first_watched_wave = row.wave + 1;
+                            }
+                            (row.stage, row.wave, row.settled_ms, row.is_overruled) =
+                                (ChangeStage::Changing, row.wave + 1, 0, false);
+                        }
+                        goes
+                    };
+                    self.update_change(lead, id, Vec::new(), next).await?;
+                    return Ok(ChangeDriverStep::Next);
+                }
+                RolloutDecision::Pause(why) => return self.stop_by_rule(lead, id, why, is_same).await,
+                RolloutDecision::Wait => {}
+            }
+            let looks_at = (took * CHANGE_COUNT_PAUSE_TIMES).max(CHANGE_LOOK_INTERVAL);
+            let left = Duration::from_millis(row.plan.rule.settle_ms.saturating_sub(waited()));
+            if !self.cell.pause(if calls || is_settled { looks_at } else { looks_at.min(left) }).await {
+                return Ok(ChangeDriverStep::Over);
+            }
+            if !self.change_row(id)?.is_some_and(|row| is_same(&row)) {
+                return Ok(ChangeDriverStep::Next);
+            }
+            // A later leader goes on from there.
+            if clock.monotonic().saturating_sub(begun) >= CHANGE_SETTLED_KEPT {
+                let kept = |row: &mut ChangeRow| {
+                    row.settled_ms = waited();
+                    is_same(row)
+                };
+                self.update_change(lead, id, Vec::new(), kept).await?;
+                return Ok(ChangeDriverStep::Next);
+            }
+        }
+    }
+
+    /// Counts a wave that has gone out, and decides by the rule. `is_settled`: its devices' time is over.
+    async fn judge_settling(
+        &self,
+        id: &ChangeId,
+        row: &ChangeRow,
+        is_settled: bool,
+    ) -> Result<RolloutDecision, Refusal> {
+        if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
+            return Ok(RolloutDecision::Pause(why));
+        }
+        let (rule, wave) = (&row.plan.rule, self.count_change(id, row, Some(row.wave)).await?.total);
+        let verdict = judge(rule, &wave, if is_settled { WavePhase::Settled } else { WavePhase::Settling });
+        // No wave follows the last one, so only `halt` pauses it.
+        let is_waived = row.is_overruled || row.is_at_last_wave() && halt_reason(rule, &wave).is_none();
+        if !is_waived || !matches!(verdict, RolloutDecision::Pause(_)) {
+            return Ok(verdict);
+        }
+        let is_over = is_settled || wave.open() == 0 || row.is_overruled && row.plan.method.is_none();
+        Ok(if is_over { RolloutDecision::Next } else { RolloutDecision::Wait })
+    }
+
+    /// Says why the rejections in one of these waves stop the change. Each is judged alone, so that a large wave does not hide a small one's.
+    pub(crate) async fn halt_reason_of(
+        &self,
+        id: &ChangeId,
+        row: &ChangeRow,
+        waves: Range<u32>,
+    ) -> Result<Option<String>, Refusal> {
+        if row.plan.rule.halt_rejected.is_none() || row.is_overruled {
+            return Ok(None);
+        }
+        for wave in waves {
+            let counts = self.count_change(id, row, Some(wave)).await?;
+            if let Some(why) = halt_reason(&row.plan.rule, &counts.total) {
+                return Ok(Some(if wave == row.wave { why } else { format!("in wave {}, {why}", wave + 1) }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Stops a change, unless something else became of it meanwhile.
+    pub(crate) async fn stop_by_rule(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        why: String,
+        is_same: impl Fn(&ChangeRow) -> bool,
+    ) -> Result<ChangeDriverStep, Refusal> {
+        tracing::warn!(change = %id, %why, "a change stops by its rule");
+        let stopped = |row: &mut ChangeRow| {
+            let stops = is_same(row);
+            if stops {
+                row.hold = Some(PauseReason::Rule(why));
+            }
+            stops
+        };
+        self.update_change(lead, id, Vec::new(), stopped).await?;
+        Ok(ChangeDriverStep::Next)
+    }
+}

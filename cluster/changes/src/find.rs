@@ -1,0 +1,158 @@
+//! A cell finds its twins of a change, and keeps a row of each.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use twin_cluster::rows::{encode, unreadable};
+use twin_consensus::{LeaderHandle, WriteGuard};
+use twin_core::fleet_change::FleetChangeAction;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_query::ParsedQuery;
+use twin_query_engine::{QueryEngine, QueryError, QueryRequest, QueryRow};
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family};
+
+use crate::feature::Changes;
+use crate::limits::CHANGE_GATHERED_TWINS;
+use crate::model::ChangeTwinRow;
+use crate::stored::{about, commit_in_parts, twin_row};
+use crate::tasks::ChangeTaskDone;
+
+/// Asks which twins a condition holds for, and where they are.
+pub(crate) fn question(condition: &str) -> Result<ParsedQuery, Refusal> {
+    let wrong = |error: twin_query::QueryParseError| Refusal::Invalid { message: error.to_string() };
+    ParsedQuery::parse_condition(condition).map_err(wrong)?;
+    ParsedQuery::parse(&format!("SELECT deviceId, site FROM devices WHERE {condition}")).map_err(wrong)
+}
+
+/// Twins of a change, each with its row.
+type FoundTwins = Vec<(SiteId, TwinId, ChangeTwinRow)>;
+
+impl Changes {
+    /// Keeps rows of some more twins for which a condition holds.
+    pub(crate) async fn find_twins(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+        condition: &str,
+        after: Option<String>,
+    ) -> Result<ChangeTaskDone, Refusal> {
+        let question = Arc::new(question(condition)?);
+        let ask = QueryRequest { question, site: None, after, are_versions_short: false, limit: CHANGE_GATHERED_TWINS };
+        let answer = QueryEngine::new(self.cell.clone()).query(ask).await.map_err(|error| match error {
+            QueryError::Refusal(refusal) => refusal,
+            QueryError::Answer(error) => Refusal::Invalid { message: error.to_string() },
+        })?;
+        let found = answer.rows.iter().map(|row| {
+            let QueryRow::Fields(fields) = row else { return Err(unreadable("a twin", "it has no fields")) };
+            let text = |name: &str| match fields.get(name) {
+                Some(Value::String(text)) => Ok(&**text),
+                _ => Err(unreadable("a twin", format_args!("it has no {name}"))),
+            };
+            let site = SiteId::new(text("site")?).map_err(|error| unreadable("a twin", error))?;
+            let twin = TwinId::new(text("deviceId")?).map_err(|error| unreadable("a twin", error))?;
+            Ok((site, twin, ChangeTwinRow::Waiting(None)))
+        });
+        let found = found.collect::<Result<FoundTwins, Refusal>>()?;
+        let writing = self.write_twin_rows(lead).await?;
+        let added = self.commit_found(&writing, number, found).await?;
+        Ok(ChangeTaskDone::Found { added, next: answer.next })
+    }
+
+    /// Keeps rows of some more twins that the change `reverted` has changed, with what sets each back.
+    ///
+    /// **Invariant:** twins that the reverted change has not reached are withdrawn from it. A step that comes late changes none behind the revert.
+    pub(crate) async fn find_changed(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+        reverted: u64,
+        after: Option<String>,
+    ) -> Result<ChangeTaskDone, Refusal> {
+        let writing = self.write_twin_rows(lead).await?;
+        let read = move |this: &Self| {
+            let prefix = cluster_family::change_twins(reverted);
+            // Site and twin: the rest of a key.
+            let after = after.map(|after| [&prefix[..], after.as_bytes()].concat());
+            let scan = this.scan_change_rows(&prefix, after.as_deref(), CHANGE_GATHERED_TWINS)?;
+            let (mut found, mut withdrawn) = (Vec::new(), Vec::new());
+            for (key, value) in &scan.rows {
+                let cluster_family::ClusterRowKind::ChangeTwin(_, site, twin) = about(key)? else { continue };
+                match twin_row(&twin, value)? {
+                    ChangeTwinRow::Changed(mut touched) => {
+                        touched.retain(|touched| touched.before.is_some());
+                        if !touched.is_empty() {
+                            found.push((site, twin, ChangeTwinRow::Waiting(Some(FleetChangeAction::Undo(touched)))));
+                        }
+                    }
+                    ChangeTwinRow::Waiting(_) => withdrawn.push((site, twin, ChangeTwinRow::Withdrawn)),
+                    _ => {}
+                }
+            }
+            let last = scan.rows.last().filter(|_| scan.more);
+            let next = last.map(|(key, _)| String::from_utf8_lossy(&key[prefix.len()..]).into_owned());
+            Ok((found, this.rows_of_own_sites(reverted, withdrawn)?, next))
+        };
+        let (found, withdrawn, next) = self.read_blocking(read).await?;
+        commit_in_parts(lead, withdrawn).await?;
+        let added = self.commit_found(&writing, number, found).await?;
+        Ok(ChangeTaskDone::Found { added, next })
+    }
+
+    /// Commits the rows of twins that have none yet, and says how many these are.
+    async fn commit_found(&self, writing: &WriteGuard<'_>, number: u64, found: FoundTwins) -> Result<u64, Refusal> {
+        let read = move |this: &Self| {
+            let rows = this.rows_of_own_sites(number, found)?;
+            let keys: Vec<_> = rows.iter().map(|row| (row.family, &row.key)).collect();
+            let kept = this.cell.reader().get_many(&keys).map_err(|error| unreadable("changes", error))?;
+            Ok(rows.into_iter().zip(kept).filter_map(|(row, kept)| kept.is_none().then_some(row)).collect())
+        };
+        let new: Vec<RowChange> = self.read_blocking(read).await?;
+        let added = new.len() as u64;
+        commit_in_parts(writing.lead(), new).await?;
+        Ok(added)
+    }
+
+    /// Leaves out twins of sites that were deleted or have gone to another cell, where the next pass finds them. Blocks.
+    fn rows_of_own_sites(&self, number: u64, found: FoundTwins) -> Result<Vec<RowChange>, Refusal> {
+        let (mut held, mut rows) = (BTreeMap::new(), Vec::with_capacity(found.len()));
+        for (site, twin, row) in found {
+            if !held.contains_key(&site) {
+                held.insert(site.clone(), self.holds_site(&site)?);
+            }
+            if held.get(&site) == Some(&true) {
+                let key = cluster_family::change_twin(number, &site, &twin);
+                rows.push(RowChange::put(Family::Cluster, key, encode(&row)));
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Counts the rows that a change has of each of this cell's sites.
+    pub(crate) async fn twins_by_site(
+        &self,
+        lead: &LeaderHandle,
+        number: u64,
+    ) -> Result<BTreeMap<SiteId, u64>, Refusal> {
+        lead.confirmed().await?;
+        let count = move |this: &Self| {
+            let mut sites: BTreeMap<SiteId, u64> = BTreeMap::new();
+            this.each_change_row(&cluster_family::change_twins(number), |about, _| {
+                if let cluster_family::ClusterRowKind::ChangeTwin(_, site, _) = about {
+                    *sites.entry(site).or_default() += 1;
+                }
+                Ok(())
+            })?;
+            let mut own = BTreeMap::new();
+            for (site, twins) in sites {
+                if this.cell.is_site_placed_here(&site)? {
+                    own.insert(site, twins);
+                }
+            }
+            Ok(own)
+        };
+        self.read_blocking(count).await
+    }
+}

@@ -1,0 +1,112 @@
+//! Twins that a change is about: found once, in one cell after the other.
+//!
+//! **Invariant:** no site is missed on its way between two cells. A pass over the cells counts only where no site changed its cell meanwhile.
+//! Otherwise another pass follows, which adds the twins that have no row yet.
+
+use std::collections::BTreeMap;
+
+use twin_cluster::FIRST_CELL;
+use twin_cluster::limits::MOVE_RETRY_PAUSE;
+use twin_cluster::rows::encode;
+use twin_consensus::LeaderHandle;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::ChangeId;
+use twin_core::refusal::Refusal;
+use twin_storage::RowChange;
+use twin_storage::families::{Family, cluster as cluster_family};
+
+use crate::driver::ChangeDriverStep;
+use crate::feature::Changes;
+use crate::limits::CHANGE_TWINS_MAX;
+use crate::model::{ChangeRow, ChangeStage, ChangeTargets, SiteChangeShare, TargetSearchCursor, assign};
+use crate::tasks::{ChangeTask, ChangeTaskDone};
+
+impl Changes {
+    /// Has a cell find some more twins, or behind the last gives each site its wave.
+    pub(crate) async fn gather_twins(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+        cursor: Option<TargetSearchCursor>,
+    ) -> Result<ChangeDriverStep, Refusal> {
+        let Some(placement) = self.cell.placement()? else { return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE)) };
+        let cells = self.cell.cell_ids()?;
+        let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
+        let (cell, after) = cursor.map_or((FIRST_CELL, None), |cursor| (cursor.cell, cursor.after));
+        let Some(task) = self.finding_task(row, after)? else {
+            return self.begin_waves(lead, id, row, placement).await;
+        };
+        let ChangeTaskDone::Found { added, next } = self.cell.ask::<Self>(cell, task).await? else {
+            return Err(owner_changed());
+        };
+        if row.twins + added > CHANGE_TWINS_MAX {
+            let why = format!(
+                "it is about more than {CHANGE_TWINS_MAX} twins, which is the limit: cancel it, and begin several"
+            );
+            return self.stop_by_rule(lead, id, why, |row| row.hold.is_none()).await;
+        }
+        let next_cell = if next.is_some() { Some(cell) } else { cells.into_iter().find(|other| *other > cell) };
+        let Some(cell) = next_cell else { return self.begin_waves(lead, id, row, placement).await };
+        let further = |now: &mut ChangeRow| {
+            let goes = now.stage == row.stage;
+            now.stage = ChangeStage::Gathering(Some(TargetSearchCursor { placement, cell, after: next }));
+            now.twins += added;
+            goes
+        };
+        self.update_change(lead, id, Vec::new(), further).await?;
+        Ok(ChangeDriverStep::Next)
+    }
+
+    /// The task that finds more twins of a change; `None`: there is nothing to look for.
+    fn finding_task(&self, row: &ChangeRow, after: Option<String>) -> Result<Option<ChangeTask>, Refusal> {
+        let number = row.number;
+        Ok(match &row.plan.targets {
+            ChangeTargets::Where(condition) => Some(ChangeTask::Find { number, condition: condition.clone(), after }),
+            ChangeTargets::Revert(other) => {
+                let other = self.change_row(other)?.filter(|other| !other.is_archived);
+                other.map(|other| ChangeTask::FindChanged { number, reverted: other.number, after })
+            }
+            // Found when the list came.
+            ChangeTargets::List => None,
+        })
+    }
+
+    /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
+    async fn begin_waves(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+        placement: u64,
+    ) -> Result<ChangeDriverStep, Refusal> {
+        let (number, mut sites) = (row.number, BTreeMap::new());
+        for cell in self.cell.cell_ids()? {
+            let ChangeTaskDone::Sites(of_cell) = self.cell.ask::<Self>(cell, ChangeTask::Sites { number }).await?
+            else {
+                return Err(owner_changed());
+            };
+            sites.extend(of_cell);
+        }
+        if self.cell.proven_placement().await? != Some(placement) {
+            return Ok(ChangeDriverStep::Next);
+        }
+        let twins: u64 = sites.values().sum();
+        let shares = assign(&row.plan.waves, &sites).into_iter().map(|(site, wave)| {
+            let share = SiteChangeShare { wave, twins: sites.get(&site).copied().unwrap_or_default(), last: None };
+            RowChange::put(Family::Cluster, cluster_family::change_site(number, &site), encode(&share))
+        });
+        let begun_at = self.cell.clock().wall();
+        let begun = |now: &mut ChangeRow| {
+            let goes = now.stage == row.stage && now.hold.is_none();
+            (now.stage, now.twins, now.begun_at) = (ChangeStage::Changing, twins, begun_at);
+            // A pause that was overruled before the first wave was not about its devices.
+            now.is_overruled = false;
+            goes
+        };
+        if let Some(row) = self.update_change(lead, id, shares.collect(), begun).await? {
+            self.audit(id, &row, "begun");
+        }
+        Ok(ChangeDriverStep::Next)
+    }
+}

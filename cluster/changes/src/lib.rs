@@ -1,0 +1,47 @@
+//! Changes of many twins: rollouts in waves, price lists, method jobs and their reverts. [`Changes`] is the handle, and a cluster
+//! [feature](twin_cluster::feature).
+//!
+//! The leader of the first cell keeps each change with its waves and its rule. The cell of a site keeps a row for each of the site's twins,
+//! changes the twins and counts them.
+//!
+//! - `model` has the rows and the pure rules, and `stored` reads and writes the rows;
+//! - `control` starts, pauses, resumes, cancels and reverts a change, and `list` takes its list;
+//! - `driver` carries one change from stage to stage: `schedule`, `gather`, `wave`, and at last `retention`;
+//! - `tasks` are the driver's requests to cells: `find`, `apply` or `calls` (within `call_slots`), `count` and `outcomes`;
+//! - `site_rows` keeps a site's rows consistent while the site moves;
+//! - `device_jobs` lists the devices of Azure's jobs.
+//!
+//! **Invariant:** a twin's step and its progress row are in one entry, and a driver reads the rows only after everything in flight is applied.
+//! So a change takes effect once for each twin, whichever node is lost.
+
+mod apply;
+mod call_slots;
+mod calls;
+mod control;
+mod count;
+mod device_jobs;
+mod driver;
+mod feature;
+mod find;
+mod gather;
+pub mod limits;
+mod list;
+mod model;
+mod outcomes;
+mod retention;
+mod schedule;
+mod site_rows;
+mod stored;
+mod tasks;
+mod view;
+mod wave;
+
+pub use device_jobs::DeviceJobsPage;
+pub use feature::Changes;
+pub use list::{ChangeList, ListFault, ListedTwin};
+pub use model::{
+    AzureJobFields, ChangeMethod, ChangePlan, ChangeSample, ChangeTargets, ChangeTwinCounts, PauseReason, RolloutWave,
+    SiteChangeShare, WaveAdvanceRule,
+};
+pub use outcomes::DeviceOutcome;
+pub use view::{ChangeCounts, ChangeError, ChangeState, ChangeView, LateTwin};

@@ -1,0 +1,23 @@
+//! The rows of changes, and the pure rules by which a change advances.
+//!
+//! - [`plan`] is what was asked for, [`rows`] what is stored;
+//! - [`waves`] decides which site is in which wave;
+//! - [`tally`] counts twins, and [`rule`] decides by that whether the next wave begins;
+//! - [`timeline`] keeps some counts for a picture over time.
+
+mod plan;
+mod rows;
+mod rule;
+mod tally;
+mod timeline;
+mod waves;
+
+pub use plan::{AzureJobFields, ChangeMethod, ChangePlan, ChangeTargets, RolloutWave, WaveAdvanceRule};
+pub(crate) use rows::{ChangeRow, ChangeStage, ChangeTwinRow, TargetSearchCursor};
+pub use rows::{PauseReason, SiteChangeShare};
+pub(crate) use rule::{RolloutDecision, WavePhase, halt_reason, judge};
+pub use tally::ChangeTwinCounts;
+pub(crate) use tally::TwinRolloutState;
+pub(crate) use timeline::ChangeProgressTimeline;
+pub use timeline::ChangeSample;
+pub(crate) use waves::assign;

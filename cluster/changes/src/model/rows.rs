@@ -1,0 +1,194 @@
+//! Rows of changes.
+
+use serde::{Deserialize, Serialize};
+use twin_core::fleet_change::{FleetChangeAction, FleetChangedProperty};
+use twin_core::numbers::{CellId, WallTime};
+use twin_core::record;
+use twin_core::recovery::CounterRaise;
+use twin_core::value::Value;
+
+use super::plan::ChangePlan;
+use super::tally::ChangeTwinCounts;
+
+record! {
+    /// A change of many twins.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct ChangeRow {
+        /// Number by which the other rows are found. No two changes that there are have the same.
+        pub(crate) number: u64,
+        /// Plan, as it was asked for.
+        pub(crate) plan: ChangePlan,
+        /// Admin token that asked for it.
+        pub(crate) by: String,
+        /// When that was.
+        pub(crate) made_at: WallTime,
+        /// How far it is.
+        pub(crate) stage: ChangeStage,
+        /// Why it does not go on; `None`: it does.
+        pub(crate) hold: Option<PauseReason>,
+        /// Number of twins, as far as they are known.
+        pub(crate) twins: u64,
+        /// The present wave, from 0 on.
+        pub(crate) wave: u32,
+        /// How long the wave's devices have had to answer, in milliseconds.
+        pub(crate) settled_ms: u64,
+        /// The operator went on in spite of the rule: it does not count for the waves so far.
+        pub(crate) is_overruled: bool,
+        /// When the first twin was changed; zero: none was.
+        pub(crate) begun_at: WallTime,
+        /// When it ended; zero: it has not.
+        pub(crate) ended_at: WallTime,
+        /// Only the counts of its sites are left.
+        pub(crate) is_archived: bool = false,
+        /// Twins of earlier waves may wait again: a backup has the rows of further cells from an earlier moment than this one.
+        pub(crate) is_restored: bool = false,
+        /// First wave whose rejections still stop the change: the operator went on in spite of the earlier ones.
+        pub(crate) first_watched_wave: u32 = 0,
+    }
+}
+
+/// How far a change is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ChangeStage {
+    /// The list is awaited.
+    Listing,
+    /// Twins are being looked for, from this cursor on.
+    Gathering(Option<TargetSearchCursor>),
+    /// The present wave's twins are being changed.
+    Changing,
+    /// The present wave's devices have time to answer.
+    Settling,
+    /// The change is over.
+    Completed,
+    /// The change was ended before.
+    Cancelled,
+}
+
+record! {
+    /// Position of a pass over all cells that looks for the twins of a change.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub(crate) struct TargetSearchCursor {
+        /// Number of moves of sites when the pass began.
+        pub(crate) placement: u64,
+        /// The cell that is looking.
+        pub(crate) cell: CellId,
+        /// Cursor in that cell; `None`: its beginning.
+        pub(crate) after: Option<String>,
+    }
+}
+
+/// Reason for which a change does not go on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PauseReason {
+    /// The back office wants it so.
+    Asked,
+    /// The rule of the change or a check of the node, and what it found.
+    Rule(String),
+    /// The cluster was restored from a backup, or a cell recovered: what came after that is not known here.
+    Restored,
+}
+
+record! {
+    /// A site's share of a change.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SiteChangeShare {
+        /// Wave that the site is in, from 0 on.
+        pub wave: u32,
+        /// Number of twins.
+        pub twins: u64,
+        /// How far they were when the change was put away; `None`: each twin's state is still known.
+        pub last: Option<ChangeTwinCounts> = None,
+    }
+}
+
+/// A twin of a change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum ChangeTwinRow {
+    /// Not changed yet. `None`: as the plan says.
+    Waiting(Option<FleetChangeAction>),
+    /// Changed, at these properties. The twin's grain writes this variant, in the entry of its step.
+    Changed(Vec<FleetChangedProperty>),
+    /// Deleted before it was changed, or at another site.
+    Gone,
+    /// The twin could not take the change.
+    Refused(String),
+    /// Never to be changed: the change was reverted first.
+    Withdrawn,
+    /// The device's method is being called, or was by a node that has not committed the outcome.
+    Calling,
+    /// The device answered the call. A payload that is too large to be kept is null.
+    Answered { status: i32, payload: Value },
+    /// The call reached no handler, for this reason.
+    Failed(String),
+    /// The call was sent and not answered, for this reason.
+    Unknown(String),
+}
+
+impl ChangeRow {
+    #[cfg(test)]
+    pub(crate) fn for_tests(stage: ChangeStage) -> Self {
+        let rule = super::WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
+        let targets = super::ChangeTargets::Where("tags.a = 1".to_owned());
+        let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
+        Self {
+            number: 1,
+            plan: ChangePlan { targets, tags, desired, start_at, waves, rule, method: None, job: None },
+            by: "admin".to_owned(),
+            made_at: WallTime::new(1),
+            stage,
+            hold: None,
+            twins: 1,
+            wave: 0,
+            settled_ms: 0,
+            is_overruled: false,
+            begun_at: WallTime::new(2),
+            ended_at: WallTime::default(),
+            is_archived: false,
+            is_restored: false,
+            first_watched_wave: 0,
+        }
+    }
+
+    /// Will it never go on?
+    pub(crate) fn is_over(&self) -> bool {
+        matches!(self.stage, ChangeStage::Completed | ChangeStage::Cancelled)
+    }
+
+    /// Does no wave follow the present one?
+    pub(crate) fn is_at_last_wave(&self) -> bool {
+        self.wave as usize + 1 >= self.plan.waves.len()
+    }
+
+    /// Are its sites known, and each of their twins?
+    pub(crate) fn has_shares(&self) -> bool {
+        self.begun_at != WallTime::default() && !self.is_archived
+    }
+
+    /// This change as a restored cluster holds it: one that has not ended does not go on by itself.
+    pub(crate) fn restored(self) -> Self {
+        let stage = match self.stage {
+            ChangeStage::Completed | ChangeStage::Cancelled => return self,
+            // Devices may have been called since the backup, and none is called twice.
+            _ if self.plan.method.is_some() => {
+                let ended_at = self.made_at.max(self.begun_at);
+                return Self { stage: ChangeStage::Cancelled, hold: None, ended_at, ..self };
+            }
+            ChangeStage::Listing => ChangeStage::Listing,
+            ChangeStage::Gathering(_) => ChangeStage::Gathering(None),
+            ChangeStage::Changing | ChangeStage::Settling => ChangeStage::Changing,
+        };
+        Self { stage, hold: Some(PauseReason::Restored), is_restored: true, ..self }
+    }
+}
+
+impl ChangeTwinRow {
+    /// The row with its versions raised into a later lineage.
+    pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
+        if let Self::Changed(touched) | Self::Waiting(Some(FleetChangeAction::Undo(touched))) = &mut self {
+            for touched in touched.iter_mut() {
+                touched.raise(raise);
+            }
+        }
+        self
+    }
+}

@@ -1,0 +1,78 @@
+//! A change waits for its time. That is a decision by wall clock, so the leader compares its clock with those of the other nodes.
+
+use std::time::Duration;
+
+use twin_consensus::LeaderHandle;
+use twin_core::ids::ChangeId;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use crate::driver::ChangeDriverStep;
+use crate::feature::Changes;
+use crate::limits::{CHANGE_CLOCK_OFFSET_MS_MAX, CHANGE_LOOK_INTERVAL};
+use crate::model::{ChangeRow, ChangeStage};
+
+impl Changes {
+    /// Has a change wait for its `start_at`, and pauses it where that has come by some clocks while this node's is off. `None`: it may begin.
+    pub(crate) async fn wait_for_start(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        row: &ChangeRow,
+    ) -> Result<Option<ChangeDriverStep>, Refusal> {
+        let Some(start) = row.plan.start_at else { return Ok(None) };
+        let clock = self.cell.clock();
+        let asked = clock.wall();
+        let others = self.cell.other_wall_clocks().await?;
+        let now = clock.wall();
+        if let Some(ahead_ms) = ahead_of_most(asked, now, &others)
+            && !row.is_overruled
+            && now.get().max(now.get().saturating_sub(ahead_ms)) >= start.get()
+        {
+            let why = format!(
+                "the active node's clock is {} s {} those of the other nodes: set the clocks right, and resume the change",
+                ahead_ms.unsigned_abs() / 1000,
+                if ahead_ms > 0 { "ahead of" } else { "behind" }
+            );
+            let is_same = |row: &ChangeRow| row.hold.is_none() && row.stage == ChangeStage::Gathering(None);
+            return self.stop_by_rule(lead, id, why, is_same).await.map(Some);
+        }
+        if now >= start {
+            return Ok(None);
+        }
+        // Resumed before its time, it is held again where the clocks still differ.
+        if row.is_overruled {
+            let watched = |row: &mut ChangeRow| std::mem::take(&mut row.is_overruled);
+            self.update_change(lead, id, Vec::new(), watched).await?;
+        }
+        let left = Duration::from_millis(start.get().abs_diff(now.get()));
+        Ok(Some(ChangeDriverStep::After(left.min(CHANGE_LOOK_INTERVAL))))
+    }
+}
+
+/// Milliseconds by which this node's clock is ahead, where it is too far from more than half of the `others`. They were read between `asked` and
+/// `answered` by this clock, so a slow answer counts as no difference.
+fn ahead_of_most(asked: WallTime, answered: WallTime, others: &[WallTime]) -> Option<i64> {
+    let ahead = |other: &WallTime| other.get().max(asked.get()).min(answered.get()).saturating_sub(other.get());
+    let mut far: Vec<i64> =
+        others.iter().map(ahead).filter(|ms| ms.unsigned_abs() >= CHANGE_CLOCK_OFFSET_MS_MAX).collect();
+    far.sort_unstable();
+    (far.len() > others.len() / 2).then(|| far[far.len() / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_is_off_only_against_most_of_those_that_answered() {
+        let at = |seconds: i64| WallTime::new(seconds * 1000);
+        let ahead =
+            |others: &[i64]| ahead_of_most(at(1000), at(1002), &others.iter().copied().map(at).collect::<Vec<_>>());
+        assert_eq!(ahead(&[]), None, "all others are away");
+        assert_eq!(ahead(&[941, 1061]), None);
+        assert_eq!(ahead(&[1001, 5000]), None, "another node's clock is the wrong one");
+        assert_eq!(ahead(&[940, 940]), Some(60_000));
+        assert_eq!(ahead(&[1062]), Some(-60_000));
+    }
+}

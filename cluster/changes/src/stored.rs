@@ -1,0 +1,184 @@
+//! Rows of changes: read as they are applied here, and written by one at a time.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use twin_cluster::rows::{decode, encode, unreadable};
+use twin_cluster::security::SecurityEvent;
+use twin_consensus::limits::{ENTRY_FILL_BYTES, ENTRY_ROWS_MAX};
+use twin_consensus::{LeaderHandle, WriteGuard};
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, cluster as cluster_family};
+use twin_storage::{RowChange, ScanPage};
+
+use crate::call_slots::CallSlots;
+use crate::feature::Changes;
+use crate::model::{ChangeProgressTimeline, ChangeRow, ChangeTwinRow, SiteChangeShare};
+use crate::view::ChangeCounts;
+
+/// The in-memory state of changes in one cell.
+#[derive(Default)]
+pub struct ChangesState {
+    /// Held while rows of changes are read, changed and written.
+    pub(crate) writing: tokio::sync::Mutex<()>,
+    /// Held while the rows of changes' twins are read, changed and written.
+    pub(crate) writing_twins: tokio::sync::Mutex<()>,
+    /// Method calls that are under way in this cell.
+    pub(crate) calls: CallSlots,
+    /// There may be something to go on with.
+    pub(crate) woken: Notify,
+    /// Changes whose lists are coming.
+    pub(crate) listed: Mutex<BTreeSet<ChangeId>>,
+    /// Latest counts of each change.
+    pub(crate) counted: Mutex<HashMap<ChangeId, CachedChangeCounts>>,
+    /// Earlier counts, by the number of the change.
+    pub(crate) timelines: Mutex<BTreeMap<u64, ChangeProgressTimeline>>,
+}
+
+/// Counts, and what they cost.
+#[derive(Clone)]
+pub(crate) struct CachedChangeCounts {
+    /// By the node's monotonic clock.
+    pub(crate) at: Duration,
+    pub(crate) took: Duration,
+    /// Number of the change.
+    pub(crate) number: u64,
+    pub(crate) counts: Arc<ChangeCounts>,
+}
+
+impl Changes {
+    /// A change, as applied here.
+    pub(crate) fn change_row(&self, id: &ChangeId) -> Result<Option<ChangeRow>, Refusal> {
+        let row = self
+            .cell
+            .reader()
+            .get(Family::Cluster, &cluster_family::change(id))
+            .map_err(|error| unreadable("changes", error))?;
+        row.map(|row| decode("change", &row))
+            .transpose()
+            .map_err(|error| unreadable(format_args!("change {id}"), error))
+    }
+
+    /// All changes, as applied here.
+    pub(crate) fn change_rows(&self) -> Result<Vec<(ChangeId, ChangeRow)>, Refusal> {
+        let mut changes = Vec::new();
+        self.each_change_row(&cluster_family::changes(), |about, value| {
+            if let cluster_family::ClusterRowKind::Change(id) = about {
+                let row = decode("change", value).map_err(|error| unreadable(format_args!("change {id}"), error))?;
+                changes.push((id, row));
+            }
+            Ok(())
+        })?;
+        Ok(changes)
+    }
+
+    /// The sites of a change, in the order of their names. Blocks.
+    pub(crate) fn change_shares(&self, number: u64) -> Result<Vec<(SiteId, SiteChangeShare)>, Refusal> {
+        let mut shares = Vec::new();
+        self.each_change_row(&cluster_family::change_sites(number), |about, value| {
+            if let cluster_family::ClusterRowKind::ChangeSite(_, site) = about {
+                let share = decode("change's site", value).map_err(|error| unreadable("a change's site", error))?;
+                shares.push((site, share));
+            }
+            Ok(())
+        })?;
+        Ok(shares)
+    }
+
+    /// Reads all rows whose keys begin so, page by page. Blocks.
+    pub(crate) fn each_change_row(
+        &self,
+        prefix: &[u8],
+        mut each: impl FnMut(cluster_family::ClusterRowKind, &[u8]) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let mut after: Option<Bytes> = None;
+        loop {
+            let scan = self.scan_change_rows(prefix, after.as_deref(), usize::MAX)?;
+            for (key, value) in &scan.rows {
+                each(about(key)?, value)?;
+            }
+            match scan.rows.last() {
+                Some((key, _)) if scan.more => after = Some(key.clone()),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// A page of them. Blocks.
+    pub(crate) fn scan_change_rows(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<ScanPage, Refusal> {
+        let scan = self.cell.reader().scan(Family::Cluster, prefix, after, limit);
+        scan.map_err(|error| unreadable("changes", error))
+    }
+
+    /// Changes a row, together with others that go before it. `None`: there is no such change any more, or `update` left it as it was.
+    pub(crate) async fn update_change(
+        &self,
+        lead: &LeaderHandle,
+        id: &ChangeId,
+        rows: Vec<RowChange>,
+        update: impl FnOnce(&mut ChangeRow) -> bool,
+    ) -> Result<Option<ChangeRow>, Refusal> {
+        let writing = WriteGuard::new(lead.clone(), self.state.writing.lock().await)?;
+        let Some(mut row) = self.change_row(id)? else { return Ok(None) };
+        let was_over = row.is_over();
+        if !update(&mut row) {
+            return Ok(None);
+        }
+        let change = RowChange::put(Family::Cluster, cluster_family::change(id), encode(&row));
+        commit_in_parts(writing.lead(), rows.into_iter().chain([change])).await?;
+        drop(writing);
+        if row.is_over() && !was_over {
+            let how = if row.stage == crate::model::ChangeStage::Cancelled { "cancelled" } else { "completed" };
+            self.audit(id, &row, how);
+        }
+        Ok(Some(row))
+    }
+
+    /// For the audit log.
+    pub(crate) fn audit(&self, id: &ChangeId, row: &ChangeRow, how: &str) {
+        let how = format!("{how}, {} twins", row.twins);
+        self.cell.audit(SecurityEvent::Change { change: id.clone(), by: row.by.clone(), how });
+    }
+}
+
+/// Commits rows in entries of a usual size, in their order: the last says that the others are there.
+pub(crate) async fn commit_in_parts(
+    lead: &LeaderHandle,
+    rows: impl IntoIterator<Item = RowChange>,
+) -> Result<(), Refusal> {
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    for row in rows {
+        if part.len() >= ENTRY_ROWS_MAX || bytes + row.size_bytes() > ENTRY_FILL_BYTES && !part.is_empty() {
+            lead.commit_rows(std::mem::take(&mut part)).await?;
+            bytes = 0;
+        }
+        bytes += row.size_bytes();
+        part.push(row);
+    }
+    if part.is_empty() { Ok(()) } else { lead.commit_rows(part).await }
+}
+
+/// Subject of a row.
+pub(crate) fn about(key: &[u8]) -> Result<cluster_family::ClusterRowKind, Refusal> {
+    cluster_family::decode(key).map_err(|error| unreadable("a change", error))
+}
+
+/// Decodes the row of a change's twin.
+pub(crate) fn twin_row(twin: &TwinId, value: &[u8]) -> Result<ChangeTwinRow, Refusal> {
+    decode("change's twin", value).map_err(|error| unreadable(twin, error))
+}
+
+/// A number that no change has or had: the row with the highest one is never deleted.
+pub(crate) fn next_number(rows: &[(ChangeId, ChangeRow)]) -> u64 {
+    rows.iter().map(|(_, row)| row.number).max().unwrap_or(0) + 1
+}

@@ -1,0 +1,98 @@
+//! Work that the leader of the first cell asks of each cell's leader for a change.
+//!
+//! **Invariant:** a task may come twice, or late and from an earlier leader. Each looks at the twins' rows first, and none makes a twin wait again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_cluster::FIRST_CELL;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use crate::apply::SiteChangeOrder;
+use crate::feature::Changes;
+use crate::list::{ListedTwin, ListedTwinOutcome};
+use crate::model::ChangeTwinCounts;
+use crate::outcomes::{DeviceOutcome, OutcomesRequest};
+use crate::view::LateTwin;
+
+/// Work of a cell's leader. `number` is that of the change.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum ChangeTask {
+    /// Keep rows of some more twins for which a condition holds.
+    Find { number: u64, condition: String, after: Option<String> },
+    /// Keep rows of some more twins that the change `reverted` has changed.
+    FindChanged { number: u64, reverted: u64, after: Option<String> },
+    /// Keep rows of these twins of a list.
+    List { number: u64, twins: Vec<ListedTwin> },
+    /// Say how many twins of each site have a row.
+    Sites { number: u64 },
+    /// Change some twins of a site.
+    Step(Box<SiteChangeOrder>),
+    /// Count the twins of these sites.
+    Count { number: u64, sites: Vec<SiteId> },
+    /// Say what became of some twins of a site.
+    Outcomes(OutcomesRequest),
+    /// Say at which sites these twins are.
+    SitesOf(Vec<TwinId>),
+    /// Delete the twins' rows of all changes up to a number, but for the `kept` ones.
+    Sweep { up_to: u64, kept: BTreeSet<u64> },
+}
+
+/// Outcome of a [`ChangeTask`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ChangeTaskDone {
+    /// So many rows are new. `next` is the cursor of the following twins; `None`: the cell has no more.
+    Found { added: u64, next: Option<String> },
+    /// Outcome for each twin of a list, in its order.
+    Listed(Vec<ListedTwinOutcome>),
+    /// Number of twins of each site.
+    Sites(BTreeMap<SiteId, u64>),
+    /// Key behind which twins of the site may still wait; `None`: none does.
+    Stepped(Option<Bytes>),
+    /// Tally of each site that was asked for, and the first late twins.
+    Counted(Vec<ChangeTwinCounts>, Vec<LateTwin>),
+    /// Outcomes of some twins, and the twin behind which more come.
+    Outcomes(Vec<(TwinId, DeviceOutcome)>, Option<TwinId>),
+    /// The rows are deleted.
+    Swept,
+}
+
+impl Changes {
+    /// The cell that has a site's rows. Of a deleted site that is the first one, where sites are deleted.
+    pub(crate) fn cell_with_rows_of(&self, site: &SiteId) -> Result<CellId, Refusal> {
+        Ok(self.cell.cell_of_site(site)?.unwrap_or(FIRST_CELL))
+    }
+
+    /// Carries out a task as the leader of this cell.
+    pub(crate) async fn run_task(&self, task: ChangeTask) -> Result<ChangeTaskDone, Refusal> {
+        let lead = &self.cell.lead()?;
+        match task {
+            ChangeTask::Find { number, condition, after } => self.find_twins(lead, number, &condition, after).await,
+            ChangeTask::FindChanged { number, reverted, after } => {
+                self.find_changed(lead, number, reverted, after).await
+            }
+            ChangeTask::List { number, twins } => {
+                self.commit_listed(lead, number, twins).await.map(ChangeTaskDone::Listed)
+            }
+            ChangeTask::Sites { number } => self.twins_by_site(lead, number).await.map(ChangeTaskDone::Sites),
+            ChangeTask::Step(step) => self.step_site(lead, *step).await.map(ChangeTaskDone::Stepped),
+            ChangeTask::Count { number, sites } => self.count_sites(lead, number, sites).await,
+            ChangeTask::Outcomes(asked) => self.outcomes(lead, asked).await,
+            ChangeTask::SitesOf(twins) => self.sites_of(lead, twins).await.map(ChangeTaskDone::Sites),
+            ChangeTask::Sweep { up_to, kept } => self.sweep(lead, up_to, &kept).await.map(|()| ChangeTaskDone::Swept),
+        }
+    }
+
+    /// Runs a read that blocks on a thread for such work.
+    pub(crate) async fn read_blocking<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let this = self.clone();
+        tokio::task::spawn_blocking(move || read(&this)).await.unwrap_or_else(|_| Err(owner_changed()))
+    }
+}

@@ -1,0 +1,175 @@
+//! Views of changes for callers.
+
+use serde::{Deserialize, Serialize};
+use twin_cluster::FeatureError;
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use crate::limits::CHANGES_OPEN_MAX;
+use crate::model::{ChangePlan, ChangeRow, ChangeStage, ChangeTargets, ChangeTwinCounts, PauseReason, SiteChangeShare};
+
+/// A change of many twins.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ChangeView {
+    /// Id of the change.
+    pub id: ChangeId,
+    /// Plan, as it was asked for.
+    pub plan: ChangePlan,
+    /// Admin token that asked for it.
+    pub by: String,
+    /// How far it is.
+    pub state: ChangeState,
+    /// Why it does not go on, or was ended by the node; `None`: it goes on, has completed, or somebody cancelled it.
+    pub hold: Option<PauseReason>,
+    /// Number of twins, as far as they were found.
+    pub twins: u64,
+    /// The present wave, from 0 on.
+    pub wave: u32,
+    /// When it was asked for.
+    pub made_at: WallTime,
+    /// When the first twin was changed; `None`: none was.
+    pub begun_at: Option<WallTime>,
+    /// When it ended; `None`: it has not.
+    pub ended_at: Option<WallTime>,
+}
+
+/// State of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeState {
+    /// The list is awaited.
+    Listing,
+    /// The change begins at a later time.
+    Scheduled,
+    /// Twins are being looked for.
+    Preparing,
+    /// Twins are being changed, or their devices have time to answer.
+    Running,
+    /// The change waits for the back office.
+    Paused,
+    /// All twins were changed.
+    Completed,
+    /// The change was ended before.
+    Cancelled,
+}
+
+impl ChangeState {
+    /// Name in documents.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Listing => "listing",
+            Self::Scheduled => "scheduled",
+            Self::Preparing => "preparing",
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Completed => "completed",
+            Self::Cancelled => "cancelled",
+        }
+    }
+
+    /// Will it never go on?
+    pub const fn is_over(self) -> bool {
+        matches!(self, Self::Completed | Self::Cancelled)
+    }
+}
+
+impl ChangeView {
+    pub(crate) fn new(id: ChangeId, row: ChangeRow) -> Self {
+        let is_scheduled = row.plan.start_at.is_some()
+            && row.stage == ChangeStage::Gathering(None)
+            && (row.twins == 0 || row.plan.targets == ChangeTargets::List);
+        let state = match row.stage {
+            ChangeStage::Completed => ChangeState::Completed,
+            ChangeStage::Cancelled => ChangeState::Cancelled,
+            _ if row.hold.is_some() => ChangeState::Paused,
+            ChangeStage::Listing => ChangeState::Listing,
+            ChangeStage::Gathering(_) if is_scheduled => ChangeState::Scheduled,
+            ChangeStage::Gathering(_) => ChangeState::Preparing,
+            ChangeStage::Changing | ChangeStage::Settling => ChangeState::Running,
+        };
+        let some = |at: WallTime| Some(at).filter(|at| *at != WallTime::default());
+        Self {
+            id,
+            plan: row.plan,
+            by: row.by,
+            state,
+            hold: row.hold,
+            twins: row.twins,
+            wave: row.wave,
+            made_at: row.made_at,
+            begun_at: some(row.begun_at),
+            ended_at: some(row.ended_at),
+        }
+    }
+}
+
+/// How far a change's twins are.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ChangeCounts {
+    /// All of them.
+    pub total: ChangeTwinCounts,
+    /// Twins of each site.
+    pub sites: Vec<(SiteId, SiteChangeShare, ChangeTwinCounts)>,
+    /// The first that wait for their device, or were refused.
+    pub late: Vec<LateTwin>,
+}
+
+/// A twin whose device has not applied a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LateTwin {
+    /// The twin.
+    pub twin: TwinId,
+    /// Site of the twin.
+    pub site: SiteId,
+    /// Name of the gateway that serves the device; `None`: none does, or the change calls a method.
+    pub gateway: Option<String>,
+    /// `pending`, `delivered` or `rejected`; of a method call also `failed` or `unknown`.
+    pub state: String,
+    /// Why it was refused; empty: it was not, or nobody said.
+    pub reason: String,
+}
+
+/// Why something was not done with a change.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum ChangeError {
+    /// The rows cannot be read or written, or the plan is wrong.
+    #[error(transparent)]
+    Refusal(#[from] Refusal),
+    /// There is no such change.
+    #[error("there is no change {0}; `twinctl change ls` lists them")]
+    NotFound(ChangeId),
+    /// There is one of this id that does something else.
+    #[error("there is a change {0} that does something else: give this one another id")]
+    Exists(ChangeId),
+    /// The change has begun, and takes no list any more.
+    #[error("change {0} takes no list: it has begun, or finds its twins by a condition")]
+    Begun(ChangeId),
+    /// The change has ended.
+    #[error("change {0} is over: begin another one")]
+    Over(ChangeId),
+    /// Only the counts of the change are left.
+    #[error("change {0} ended so long ago that only its counts are left: it cannot be reverted")]
+    PutAway(ChangeId),
+    /// The change calls a method.
+    #[error(
+        "change {0} calls a method, and what devices did cannot be set back: `cancel` keeps it from calling more of them"
+    )]
+    Irreversible(ChangeId),
+    /// As many changes are under way as may be.
+    #[error("{CHANGES_OPEN_MAX} changes have not ended, which is the limit: wait for one, or cancel it")]
+    TooMany,
+    /// A node would not go on with it.
+    #[error(
+        "node {0} has a release that knows no changes of many twins, and would not go on with one: upgrade it first"
+    )]
+    NodesTooOld(String),
+}
+
+impl From<FeatureError> for ChangeError {
+    fn from(error: FeatureError) -> Self {
+        match error {
+            FeatureError::Refusal(refusal) => Self::Refusal(refusal),
+            FeatureError::NodesTooOld { node, .. } => Self::NodesTooOld(node),
+        }
+    }
+}

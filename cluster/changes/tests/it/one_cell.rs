@@ -1,0 +1,353 @@
+//! Changes of many twins: they take effect once for each twin, and go on by themselves.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use twin_changes::Changes;
+use twin_changes::limits::CHANGES_WHOLE_MAX;
+use twin_changes::{ChangeError, ChangePlan, ChangeState, ChangeView, PauseReason, RolloutWave};
+use twin_cluster::security::SecurityEvent;
+use twin_cluster::{CellHandle, ClusterOptions, EnrolmentPolicy, NodeHandle};
+use twin_cluster_harness::changes::{id, json, plan};
+use twin_cluster_harness::nodes::{Member, active_of};
+use twin_cluster_harness::world::features;
+use twin_cluster_harness::world::{World, document, twin};
+use twin_core::clock::{Clock, SystemClock};
+use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, TwinCommand};
+use twin_core::ids::{ChangeId, SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_storage::{DirectoryDisk, Storage, StorageOptions};
+use twin_testkit::wait_for;
+use twin_wires::TestNetwork;
+
+/// How long something may take on a machine that does much else.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// A wall clock that can be put forward.
+#[derive(Default)]
+struct ClockAhead {
+    clocks: SystemClock,
+    by_ms: AtomicI64,
+}
+
+impl Clock for ClockAhead {
+    fn wall(&self) -> WallTime {
+        WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.clocks.monotonic()
+    }
+}
+
+/// Stores with so many labels each.
+async fn furnish(cluster: &CellHandle, stores: usize, labels: usize) {
+    for store in 0..stores {
+        let site = SiteId::new(&format!("store-{store}")).unwrap();
+        cluster.sites().put_site(&site, EnrolmentPolicy::Open).await.unwrap();
+        let mut put = tokio::task::JoinSet::new();
+        for label in 0..labels {
+            let (cluster, site) = (cluster.clone(), site.clone());
+            put.spawn(async move {
+                let command = TwinCommand::PutBriefly {
+                    site: Some(site),
+                    tags: Some(json(r#"{"kind": "label"}"#)),
+                    desired: Some(json(r#"{"price": 1}"#)),
+                    precondition: Precondition::None,
+                    credentials: None,
+                };
+                cluster.call(&twin(&format!("l-{store}-{label}")), command, 100).await.unwrap();
+            });
+        }
+        put.join_all().await;
+    }
+}
+
+/// Waits until the change is in one of these states.
+async fn in_state(cluster: &CellHandle, change: &ChangeId, states: &[ChangeState]) -> ChangeView {
+    let read = async || match cluster.feature::<Changes>().get(change).await {
+        Err(ChangeError::Refusal(refusal)) if refusal.retry_after().is_some() => None,
+        view => Some(view.unwrap()),
+    };
+    wait_for("the change's state", read, |view| view.as_ref().is_some_and(|view| states.contains(&view.state)))
+        .await
+        .unwrap()
+}
+
+async fn read(world: &World, id: &str) -> (Option<Value>, u64) {
+    let document = world.read(id).await.unwrap();
+    let member = |name: &str| document.desired.as_object().unwrap().get(name).cloned();
+    (member("price"), document.version)
+}
+
+async fn steer(world: &World, id: &str, desired: &str) {
+    let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(desired)) });
+    let steer = TwinCommand::Steer { tags: None, desired, precondition: Precondition::None };
+    document(world.call(id, &steer).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_takes_effect_once_for_each_twin_though_the_lead_is_lost_again_and_again() {
+    let world = World::new().await;
+    furnish(&world.cluster, 3, 700).await;
+    let change = id("prices");
+    let plan = plan("tags.kind = 'label' AND site != 'store-2'", r#"{"price": 2}"#);
+    let (view, is_new) = world.cluster.feature::<Changes>().start(&change, plan.clone(), "tester").await.unwrap();
+    assert!(is_new && !view.state.is_over());
+    let mut states = BTreeSet::new();
+    for _ in 0..20 {
+        world.cluster.usurp().await;
+        tokio::time::sleep(Duration::from_millis(30)).await;
+        if let Ok(view) = world.cluster.feature::<Changes>().get(&change).await {
+            states.insert(view.state.name());
+            if view.state.is_over() {
+                break;
+            }
+        }
+    }
+    let world = world.restart().await;
+    let view = in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+    assert_eq!(view.twins, 1400, "{states:?}");
+    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
+    assert_eq!((counts.total.pending, counts.total.away, counts.sites.len()), (1400, 1400, 2), "{:?}", counts.total);
+    for store in 0..3 {
+        for label in 0..700 {
+            let changed = i64::from(store != 2);
+            // Once: the twin's version rose by one.
+            let expected = (Some((1 + changed).into()), 1 + changed.cast_unsigned());
+            assert_eq!(read(&world, &format!("l-{store}-{label}")).await, expected, "l-{store}-{label}");
+        }
+    }
+    // Asked for again, it is the same; another one needs another id.
+    let (again, is_new) = world.cluster.feature::<Changes>().start(&change, plan.clone(), "tester").await.unwrap();
+    assert_eq!((again.state, is_new), (ChangeState::Completed, false));
+    let other = ChangePlan { desired: Some(json(r#"{"price": 3}"#)), ..plan };
+    assert_eq!(
+        world.cluster.feature::<Changes>().start(&change, other, "tester").await,
+        Err(ChangeError::Exists(change))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revert_sets_back_what_is_still_the_changes() {
+    let world = World::new().await;
+    furnish(&world.cluster, 1, 20).await;
+    let change = id("prices");
+    world
+        .cluster
+        .feature::<Changes>()
+        .start(&change, plan("tags.kind = 'label'", r#"{"price": 2, "unit": "kg"}"#), "t")
+        .await
+        .unwrap();
+    in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+    steer(&world, "l-0-3", r#"{"price": 7}"#).await;
+    world.call("l-0-4", &TwinCommand::Delete { precondition: Precondition::None }).await.unwrap();
+    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
+    assert_eq!((counts.total.pending, counts.total.gone, counts.late.len()), (19, 1, 19), "{:?}", counts.total);
+    let (revert, _) = world.cluster.feature::<Changes>().revert(&change, "t").await.unwrap();
+    assert_eq!(revert.id, id("prices-revert"));
+    in_state(&world.cluster, &revert.id, &[ChangeState::Completed]).await;
+    for label in (0..20).filter(|label| *label != 4) {
+        let name = format!("l-0-{label}");
+        let desired = world.read(&name).await.unwrap().desired;
+        let desired = desired.as_object().unwrap();
+        assert_eq!(desired.get("unit"), None, "{name}");
+        assert_eq!(desired.get("price"), Some(&if label == 3 { 7 } else { 1 }.into()), "{name}");
+    }
+    let counts = world.cluster.feature::<Changes>().counts(&revert.id).await.unwrap();
+    assert_eq!(counts.total.gone, 1, "{:?}", counts.total);
+    // What was set back is no longer the first one's.
+    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
+    assert_eq!((counts.total.superseded, counts.total.gone), (19, 1), "{:?}", counts.total);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_wave_waits_for_the_rule_and_for_people() {
+    let world = World::new().await;
+    furnish(&world.cluster, 3, 10).await;
+    let change = id("firmware");
+    let store = SiteId::new("store-1").unwrap();
+    let mut plan = plan("tags.kind = 'label'", r#"{"price": 2}"#);
+    plan.waves = vec![RolloutWave::Sites(vec![store]), RolloutWave::Percent(10_000)];
+    plan.rule.next_applied = Some(9_000);
+    world.cluster.feature::<Changes>().start(&change, plan, "t").await.unwrap();
+    // No device answers.
+    let view = in_state(&world.cluster, &change, &[ChangeState::Paused]).await;
+    assert!(matches!(&view.hold, Some(PauseReason::Rule(why)) if why.contains("0 of 10")), "{view:?}");
+    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
+    assert_eq!((counts.total.pending, counts.total.waiting), (10, 20), "{:?}", counts.total);
+    assert_eq!(read(&world, "l-0-0").await.0, Some(1.into()));
+    assert_eq!(read(&world, "l-1-0").await.0, Some(2.into()));
+    // It stays so over a restart, until somebody goes on in spite of the rule.
+    let world = world.restart().await;
+    assert_eq!(in_state(&world.cluster, &change, &[ChangeState::Paused]).await.wave, 0);
+    world.cluster.feature::<Changes>().resume(&change).await.unwrap();
+    in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+    assert_eq!(read(&world, "l-0-0").await.0, Some(2.into()));
+    assert_eq!(world.cluster.feature::<Changes>().pause(&change).await, Err(ChangeError::Over(change.clone())));
+    assert_eq!(world.cluster.feature::<Changes>().cancel(&change).await, Err(ChangeError::Over(change)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_twin_cannot_take_is_counted_and_stops_nobody() {
+    let world = World::new().await;
+    furnish(&world.cluster, 1, 3).await;
+    let full = format!(r#"{{"text": {:?}}}"#, "x".repeat(8000));
+    for at in ["a", "b", "c"] {
+        steer(&world, "l-0-1", &format!(r#"{{"{at}": {full}}}"#)).await;
+    }
+    steer(&world, "l-0-1", &format!(r#"{{"f": {:?}}}"#, "x".repeat(2000))).await;
+    let change = id("long");
+    let wide = format!(r#"{{"d": {full}, "e": {{"text": "short"}}}}"#);
+    world.cluster.feature::<Changes>().start(&change, plan("tags.kind = 'label'", &wide), "t").await.unwrap();
+    in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+    let counts = world.cluster.feature::<Changes>().counts(&change).await.unwrap();
+    assert_eq!((counts.total.pending, counts.total.rejected), (2, 1), "{:?}", counts.total);
+    let refused = counts.late.iter().find(|late| late.state == "rejected").unwrap();
+    assert!(refused.twin == TwinId::new("l-0-1").unwrap() && refused.reason.contains("limit"), "{refused:?}");
+    // No twin could take this, so it does not begin.
+    let impossible = plan("tags.kind = 'label'", r#"{"a": "\u0000", "$b": 1}"#);
+    let refused = world.cluster.feature::<Changes>().start(&id("bad"), impossible, "t").await;
+    assert!(matches!(refused, Err(ChangeError::Refusal(Refusal::Rule(_)))), "{refused:?}");
+    assert_eq!(world.cluster.feature::<Changes>().get(&id("bad")).await, Err(ChangeError::NotFound(id("bad"))));
+    let answer = world.call("l-0-0", &TwinCommand::Read).await.unwrap();
+    assert!(matches!(answer, CommandAnswer::Document { .. }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_changes_that_ended_long_ago_only_the_counts_are_left() {
+    let (clock, directory) = (Arc::<ClockAhead>::default(), tempfile::tempdir().unwrap());
+    let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
+    let cluster =
+        NodeHandle::start(storage, ClusterOptions { features: features(), ..ClusterOptions::default() }, clock.clone())
+            .await
+            .unwrap()
+            .first_cell();
+    let world = World { directory, cluster };
+    furnish(&world.cluster, 2, 2).await;
+    let name = |number: usize| id(&format!("c-{number:03}"));
+    let last = CHANGES_WHOLE_MAX + 3;
+    for number in 0..=last {
+        if number == 1 {
+            clock.by_ms.store(8 * 24 * HOUR_MS, Ordering::Relaxed);
+        }
+        let plan = plan("tags.kind = 'label'", &format!(r#"{{"price": {number}}}"#));
+        world.cluster.feature::<Changes>().start(&name(number), plan, "t").await.unwrap();
+        in_state(&world.cluster, &name(number), &[ChangeState::Completed]).await;
+    }
+    let begun = tokio::time::Instant::now();
+    while world.cluster.feature::<Changes>().revert(&name(0), "t").await != Err(ChangeError::PutAway(name(0))) {
+        assert!(begun.elapsed() < PATIENCE, "its twins are still known");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let counts = world.cluster.feature::<Changes>().counts(&name(0)).await.unwrap();
+    assert_eq!((counts.sites.len(), counts.total.superseded, counts.late.len()), (2, 4, 0), "{:?}", counts.total);
+    assert_eq!(world.cluster.feature::<Changes>().counts(&name(last)).await.unwrap().total.pending, 4);
+    world.cluster.feature::<Changes>().revert(&name(last), "t").await.unwrap();
+    // A change of this week stays whole behind many newer ones.
+    world.cluster.feature::<Changes>().revert(&name(1), "t").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_run_side_by_side_and_each_is_reverted_alone_whatever_its_id() {
+    let world = World::new().await;
+    let cluster = &world.cluster;
+    furnish(cluster, 2, 5).await;
+    // Ids of the greatest length, which differ only at their ends.
+    let long = |ending: char| id(&format!("{}{ending}", "x".repeat(63)));
+    let changes = [(long('a'), r#"{"price": 2}"#), (long('b'), r#"{"unit": "kg"}"#), (id("c"), r#"{"row": 7}"#)];
+    for (change, desired) in &changes {
+        let mut plan = plan("tags.kind = 'label'", desired);
+        plan.rule.settle_ms = 3_600_000;
+        cluster.feature::<Changes>().start(change, plan, "t").await.unwrap();
+    }
+    let until_desired = async |expected: &str| {
+        let (begun, wanted) = (tokio::time::Instant::now(), json(expected));
+        for name in (0..10).map(|label| format!("l-{}-{}", label / 5, label % 5)) {
+            let has_it = |desired: Value| {
+                let is_alike =
+                    |key: &str| desired.as_object().unwrap().get(key) == wanted.as_object().unwrap().get(key);
+                ["price", "row", "unit"].into_iter().all(is_alike)
+            };
+            while !has_it(world.read(&name).await.unwrap().desired) {
+                assert!(begun.elapsed() < PATIENCE, "{name} never desires {expected}");
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    };
+    until_desired(r#"{"price": 2, "row": 7, "unit": "kg"}"#).await;
+
+    // A revert that is refused leaves its change running.
+    cluster.feature::<Changes>().start(&id("c-revert"), plan("tags.kind = 'none'", r#"{"a": 1}"#), "t").await.unwrap();
+    assert_eq!(cluster.feature::<Changes>().revert(&id("c"), "t").await, Err(ChangeError::Exists(id("c-revert"))));
+    for (change, _) in &changes {
+        assert_eq!(cluster.feature::<Changes>().get(change).await.unwrap().state, ChangeState::Running, "{change}");
+    }
+
+    for (change, _) in &changes[..2] {
+        let (revert, is_new) = cluster.feature::<Changes>().revert(change, "t").await.unwrap();
+        assert!(is_new && revert.id.as_str().ends_with("-revert"), "{revert:?}");
+        assert_eq!(cluster.feature::<Changes>().revert(change, "t").await.unwrap().0.id, revert.id);
+        assert_eq!(cluster.feature::<Changes>().get(change).await.unwrap().state, ChangeState::Cancelled);
+    }
+    until_desired(r#"{"price": 1, "row": 7}"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_leader_whose_clock_is_off_holds_a_scheduled_change_and_says_so() {
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<ClockAhead>::default());
+    let first = Member::found(&wires).await;
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(DirectoryDisk::new(directory.path()));
+    let (second, _) = first.join_by(clock.clone(), disk, directory, "n2", &wires).await;
+    let nodes = [first, second];
+    // The time has come by the second node's clock only.
+    let start_at = Some(WallTime::new(clock.wall().get() + HOUR_MS));
+    clock.by_ms.store(2 * HOUR_MS, Ordering::Relaxed);
+    let plan = ChangePlan { start_at, ..plan("tags.kind = 'label'", r#"{"price": 2}"#) };
+    let (change, begun) = (id("tonight"), tokio::time::Instant::now());
+    let why = loop {
+        let leader = &nodes[active_of(&nodes, |_| true).await].cluster;
+        match leader.feature::<Changes>().start(&change, plan.clone(), "t").await {
+            Ok((ChangeView { hold: Some(PauseReason::Rule(why)), .. }, _)) => break why,
+            other => assert!(begun.elapsed() < PATIENCE, "{other:?}"),
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    };
+    assert!(why.contains("clock is"), "{why}");
+    for node in &nodes {
+        node.cluster.node().shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_resumes_after_its_driver_panics() {
+    let has_panicked = Arc::new(AtomicBool::new(false));
+    let planted = has_panicked.clone();
+    // The driver reports that the change has begun, before it has changed any twin.
+    let audit = move |event| {
+        let is_first = matches!(event, SecurityEvent::Change { .. }) && !planted.swap(true, Ordering::Relaxed);
+        assert!(!is_first, "a planted panic");
+    };
+    let world =
+        World::with(ClusterOptions { on_security_event: Some(Arc::new(audit)), ..ClusterOptions::default() }).await;
+    furnish(&world.cluster, 1, 3).await;
+    let change = id("prices");
+    world
+        .cluster
+        .feature::<Changes>()
+        .start(&change, plan("tags.kind = 'label'", r#"{"price": 2}"#), "t")
+        .await
+        .unwrap();
+    in_state(&world.cluster, &change, &[ChangeState::Completed]).await;
+    assert!(has_panicked.load(Ordering::Relaxed));
+    assert_eq!(read(&world, "l-0-2").await, (Some(2.into()), 2));
+}

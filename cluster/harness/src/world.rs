@@ -1,0 +1,174 @@
+//! A node's storage and cluster in a temporary directory.
+
+use std::sync::Arc;
+
+use twin_changes::Changes;
+use twin_cluster::feature::Features;
+use twin_cluster::{CellHandle, ClusterOptions, NodeHandle};
+use twin_core::clock::SystemClock;
+use twin_core::command::{CommandAnswer, MessageSender, Precondition, StateBody, TwinCommand};
+use twin_core::document::TwinDocument;
+use twin_core::grain::ReplyHandle;
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::numbers::{AttachmentNo, OutboxId, Seq, Stay};
+use twin_core::op::Op;
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_storage::{Storage, StorageOptions};
+
+/// A single node.
+pub struct World {
+    /// The node's data directory.
+    pub directory: tempfile::TempDir,
+    /// The node's replica of the first cell.
+    pub cluster: CellHandle,
+}
+
+impl World {
+    /// Starts a node with the default options.
+    pub async fn new() -> Self {
+        Self::with(ClusterOptions::default()).await
+    }
+
+    /// Starts a node with these options.
+    pub async fn with(options: ClusterOptions) -> Self {
+        Self::open(tempfile::tempdir().unwrap(), options).await
+    }
+
+    /// Starts a node in this directory.
+    pub async fn open(directory: tempfile::TempDir, options: ClusterOptions) -> Self {
+        let storage = StorageOptions::in_directory(directory.path());
+        Self::on(storage, directory, options).await
+    }
+
+    /// Starts a node on this storage.
+    pub async fn on(storage: StorageOptions, directory: tempfile::TempDir, options: ClusterOptions) -> Self {
+        let cluster = start(storage, options).await;
+        Self { directory, cluster }
+    }
+
+    /// Stops the node, and starts it again with the default options.
+    pub async fn restart(self) -> Self {
+        self.restart_with(ClusterOptions::default()).await
+    }
+
+    /// Stops the node, and starts it again with these options.
+    pub async fn restart_with(self, options: ClusterOptions) -> Self {
+        let Self { directory, cluster } = self;
+        cluster.node().shutdown().await;
+        drop(cluster);
+        Self::open(directory, options).await
+    }
+
+    /// Creates or replaces an empty twin.
+    pub async fn put(&self, id: &str) -> TwinDocument {
+        document(self.call(id, &put(Precondition::None)).await)
+    }
+
+    /// As a client does: comes again when there is no room for one more active twin, as another one is about to leave.
+    pub async fn call(&self, id: &str, command: &TwinCommand) -> Result<CommandAnswer, Refusal> {
+        let begun = std::time::Instant::now();
+        loop {
+            match self.cluster.call(&twin(id), command.clone(), 10).await {
+                Err(Refusal::Busy { what, retry_after_ms })
+                    if what == "the number of active twins" && begun.elapsed() < std::time::Duration::from_secs(60) =>
+                {
+                    tokio::time::sleep(std::time::Duration::from_millis(retry_after_ms)).await;
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Reads a twin.
+    pub async fn read(&self, id: &str) -> Result<TwinDocument, Refusal> {
+        match self.call(id, &TwinCommand::Read).await? {
+            CommandAnswer::Document { document, .. } => Ok(*document),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Submits a command as a session does.
+    pub async fn submit(&self, id: &str, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.cluster.submit(&twin(id), command, 100, ReplyHandle::once(move |answer| sender.send(answer).unwrap()));
+        receiver.await.expect("every command is answered")
+    }
+
+    /// Attaches a device, as a session does.
+    pub async fn attach(&self, id: &str, sender: &MessageSender, saw: u64) -> Result<CommandAnswer, Refusal> {
+        let sender = sender.clone();
+        self.submit(id, TwinCommand::Attach { sender, saw: AttachmentNo::new(saw), may_create: false, is_new: true })
+            .await
+    }
+
+    /// Submits a report, as a session does.
+    pub async fn report(
+        &self,
+        id: &str,
+        sender: &MessageSender,
+        number: u64,
+        value: u64,
+    ) -> Result<CommandAnswer, Refusal> {
+        self.submit(id, report(sender, number, value)).await
+    }
+}
+
+/// The features that test nodes run, unless a test gives others.
+pub fn features() -> Features {
+    Features::default().with::<Changes>()
+}
+
+async fn start(storage: StorageOptions, options: ClusterOptions) -> CellHandle {
+    // `RUST_LOG=twin_cluster=debug` shows what a failing test did; without it nothing is printed.
+    let filter = tracing_subscriber::EnvFilter::from_default_env();
+    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).try_init();
+    let storage = Storage::open(storage).unwrap();
+    NodeHandle::start(storage, ClusterOptions { features: features(), ..options }, Arc::new(SystemClock::new()))
+        .await
+        .unwrap()
+        .first_cell()
+}
+
+/// Parses a twin id.
+pub fn twin(id: &str) -> TwinId {
+    TwinId::new(id).unwrap()
+}
+
+/// The command that puts an empty twin.
+pub fn put(precondition: Precondition) -> TwinCommand {
+    TwinCommand::Put { site: None, tags: Value::empty_object(), desired: Value::empty_object(), precondition }
+}
+
+/// Unwraps the document in an answer.
+pub fn document(answer: Result<CommandAnswer, Refusal>) -> TwinDocument {
+    match answer {
+        Ok(CommandAnswer::Document { document, .. }) => *document,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// A gateway of the default site.
+pub fn sender(gateway: &str) -> MessageSender {
+    MessageSender {
+        gateway: GatewayId { site: SiteId::default_site(), name: GatewayName::new(gateway).unwrap() },
+        outbox: OutboxId([gateway.len() as u8; 16]),
+        stay: Stay { boot: twin_core::numbers::Boot::new(1), counter: 1 },
+    }
+}
+
+/// The command that reports `value`.
+pub fn report(sender: &MessageSender, number: u64, value: u64) -> TwinCommand {
+    TwinCommand::State {
+        sender: sender.clone(),
+        first: Seq::new(number),
+        last: Seq::new(number),
+        body: StateBody::Report(vec![Op::Set { path: Path::from_keys(["value"]), value: value.cast_signed().into() }]),
+    }
+}
+
+/// A twin's reported `value`.
+pub fn reported(document: &TwinDocument) -> Option<&Value> {
+    document.reported.as_object().unwrap().get("value")
+}

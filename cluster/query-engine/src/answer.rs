@@ -1,0 +1,286 @@
+//! Turns twins into the rows of a query's answer.
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::value::Members;
+use twin_core::view::TwinView;
+use twin_query::{GroupAggregator, ParsedQuery, QueryResultError, ResultShape, TopRows, row_bytes};
+use twin_storage::GroupReader;
+
+use crate::limits::ANSWER_PAGE_BYTES;
+use crate::record::{TwinRecord, TwinRecordContext};
+use crate::scan::{NeededRows, TwinScan};
+
+/// A question with its page and its site.
+#[derive(Clone, Debug)]
+pub struct QueryRequest {
+    /// The question.
+    pub question: Arc<ParsedQuery>,
+    /// Selects the twins of this site; `None`: of all sites.
+    pub site: Option<SiteId>,
+    /// Cursor of the page before.
+    pub after: Option<String>,
+    /// Versions are those that Azure's SDKs know, which are below 2^31.
+    pub are_versions_short: bool,
+    /// Most rows of the page. Groups, and what has an order, come whole all the same.
+    pub limit: usize,
+}
+
+impl QueryRequest {
+    /// Cursor for a page that ends early, after `rows` rows of which the last is that of `twin`; `None`: the answer has no pages.
+    pub fn cursor_after(&self, rows: usize, twin: &TwinId) -> Option<String> {
+        if self.question.wants() == ResultShape::Groups || self.question.is_ordered() {
+            return None;
+        }
+        let before = self.after.as_deref().and_then(|cursor| QueryCursor::read(cursor).ok());
+        let given = before.map_or(0, |cursor| cursor.given).saturating_add(rows);
+        Some(QueryCursor::write(given, twin.as_str().as_bytes()))
+    }
+}
+
+/// A page of an answer.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QueryPage {
+    /// Rows of the page.
+    pub rows: Vec<QueryRow>,
+    /// Cursor of the next page; `None`: this was the last. The next one may be empty.
+    pub next: Option<String>,
+}
+
+/// A row of an answer.
+#[derive(Clone, Debug, PartialEq)]
+pub enum QueryRow {
+    /// A whole twin.
+    Twin {
+        /// Id of the twin.
+        id: TwinId,
+        /// The twin as the back office sees it.
+        view: TwinView,
+        /// When the device was last heard; zero: never.
+        last_activity: WallTime,
+        /// The model that the device says it is; empty: none.
+        model_id: String,
+        /// Why the back office enabled or disabled the device, in its words.
+        status_reason: String,
+    },
+    /// The selected fields, by name.
+    Fields(Members),
+}
+
+/// Why there is no answer.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum QueryError {
+    /// The twins cannot be read.
+    #[error(transparent)]
+    Refusal(#[from] Refusal),
+    /// The answer would not be whole.
+    #[error(transparent)]
+    Answer(#[from] QueryResultError),
+}
+
+/// A place in an answer that comes in pages: so many rows were given, up to this twin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct QueryCursor {
+    pub(crate) given: usize,
+    pub(crate) after: String,
+}
+
+impl QueryCursor {
+    pub(crate) fn read(text: &str) -> Result<Self, Refusal> {
+        let (given, after) = text.split_once('/').unwrap_or_default();
+        match (given.parse(), TwinId::new(after)) {
+            (Ok(given), Ok(_)) => Ok(Self { given, after: after.to_owned() }),
+            _ => Err(Refusal::Invalid {
+                message: format!("{text:?} is not a cursor of this answer: take it from `next` of the page before"),
+            }),
+        }
+    }
+
+    pub(crate) fn write(given: usize, after: &[u8]) -> String {
+        format!("{given}/{}", String::from_utf8_lossy(after))
+    }
+}
+
+/// A scan that nobody waits for any more.
+fn cancelled() -> Refusal {
+    Refusal::Unavailable { message: "the question was cancelled".to_owned(), retry_after_ms: 1000 }
+}
+
+/// Computes a query's answer, or a page of it. Blocks.
+pub(crate) fn answer(
+    reader: &GroupReader,
+    ask: &QueryRequest,
+    beside: TwinRecordContext<'_>,
+    cancel: &CancellationToken,
+) -> Result<QueryPage, QueryError> {
+    let (gathered, passed) = gather(reader, ask, beside, cancel)?;
+    gathered.finish(passed.as_deref())
+}
+
+/// All rows of the answer, or of a page of it, and the id of the last twin that was looked at, if there may be more behind it. Blocks.
+pub(crate) fn gather<'q>(
+    reader: &GroupReader,
+    ask: &'q QueryRequest,
+    beside: TwinRecordContext<'_>,
+    cancel: &CancellationToken,
+) -> Result<(QueryAccumulator<'q>, Option<Vec<u8>>), QueryError> {
+    let QueryRequest { question, site, after, limit, .. } = ask;
+    let cursor = after.as_deref().map(QueryCursor::read).transpose()?;
+    let comes_whole = question.wants() == ResultShape::Groups || question.is_ordered();
+    if comes_whole && cursor.is_some() {
+        let message = "this answer came whole: there is no page behind it".to_owned();
+        return Err(Refusal::Invalid { message }.into());
+    }
+    let needs = NeededRows::of(question);
+    let mut gathered = QueryAccumulator::new(question, cursor.as_ref().map_or(0, |cursor| cursor.given), *limit);
+    let mut scan = TwinScan::new(reader, question, site.as_ref(), cursor.as_ref().map(|cursor| cursor.after.as_str()));
+    while !scan.is_over() && !gathered.is_all() {
+        if cancel.is_cancelled() {
+            return Err(cancelled().into());
+        }
+        for rows in &scan.next_page()? {
+            let stored = needs.stored(rows);
+            let id = String::from_utf8_lossy(&rows.key);
+            let record = TwinRecord::new(&id, stored, beside);
+            if let Some(site) = site
+                && record.readable(stored.site())? != site.as_str()
+            {
+                continue;
+            }
+            if !question.holds(&record)? {
+                continue;
+            }
+            if gathered.is_full() {
+                // It is the first of the next page.
+                let last = gathered.last();
+                return Ok((gathered, Some(last)));
+            }
+            gathered.add(&record, || {
+                let view = record.readable(stored.view())?;
+                let last_activity = record.readable(stored.heard_at())?.unwrap_or_default();
+                let (model_id, status_reason) = record.readable(stored.notes())?;
+                let (model_id, status_reason) = (model_id.to_owned(), status_reason.to_owned());
+                Ok(QueryRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
+            })?;
+        }
+        if gathered.is_full() && !scan.is_over() {
+            let passed = scan.passed().map(|passed| passed.to_vec()).unwrap_or_default();
+            return Ok((gathered, Some(passed)));
+        }
+    }
+    Ok((gathered, None))
+}
+
+/// The part of an answer that was gathered so far.
+pub(crate) struct QueryAccumulator<'q> {
+    question: &'q ParsedQuery,
+    pub(crate) rows: AccumulatedRows<'q>,
+    /// Rows of this page and of those before.
+    given: usize,
+    /// Most rows of this page.
+    room: usize,
+    bytes: usize,
+}
+
+pub(crate) enum AccumulatedRows<'q> {
+    /// Rows that are answered in pages.
+    Plain(Vec<(TwinId, QueryRow)>),
+    Ordered(TopRows<(TwinId, QueryRow)>),
+    Groups(GroupAggregator<'q>),
+}
+
+impl<'q> QueryAccumulator<'q> {
+    fn new(question: &'q ParsedQuery, given: usize, limit: usize) -> Self {
+        let rows = match question.wants() {
+            ResultShape::Groups => AccumulatedRows::Groups(GroupAggregator::new(question)),
+            _ if question.is_ordered() => AccumulatedRows::Ordered(TopRows::new(question)),
+            _ => AccumulatedRows::Plain(Vec::new()),
+        };
+        let left = question.top().map_or(usize::MAX, |top| top.saturating_sub(given));
+        Self { question, rows, given, room: limit.min(left), bytes: 0 }
+    }
+
+    /// Id of the last twin that has a row here.
+    fn last(&self) -> Vec<u8> {
+        match &self.rows {
+            AccumulatedRows::Plain(rows) => {
+                rows.last().map(|(twin, _)| twin.as_str().as_bytes().to_vec()).unwrap_or_default()
+            }
+            AccumulatedRows::Ordered(_) | AccumulatedRows::Groups(_) => Vec::new(),
+        }
+    }
+
+    /// Has the page no room for another row?
+    fn is_full(&self) -> bool {
+        match &self.rows {
+            AccumulatedRows::Plain(rows) => rows.len() >= self.room || self.bytes >= ANSWER_PAGE_BYTES,
+            AccumulatedRows::Ordered(_) | AccumulatedRows::Groups(_) => false,
+        }
+    }
+
+    /// Does the answer have all the rows that `TOP` allows?
+    fn is_all(&self) -> bool {
+        matches!(self.rows, AccumulatedRows::Plain(_)) && self.question.top().is_some_and(|top| self.given >= top)
+    }
+
+    fn add(
+        &mut self,
+        record: &TwinRecord<'_>,
+        whole: impl FnOnce() -> Result<QueryRow, Refusal>,
+    ) -> Result<(), QueryError> {
+        let question = self.question;
+        let row = || {
+            let row = if question.wants() == ResultShape::Twins {
+                whole()?
+            } else {
+                QueryRow::Fields(question.fields_of(record)??)
+            };
+            let bytes = row.size_bytes();
+            Ok::<_, QueryError>(((record.twin()?, row), bytes))
+        };
+        match &mut self.rows {
+            AccumulatedRows::Groups(groups) => groups.add(record)??,
+            AccumulatedRows::Ordered(ranking) => ranking.add(question, record, row)??,
+            AccumulatedRows::Plain(rows) => {
+                let (row, bytes) = row()?;
+                rows.push(row);
+                self.bytes += bytes;
+                self.given = self.given.saturating_add(1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Cursor of the next page.
+    pub(crate) fn next(&self, passed: Option<&[u8]>) -> Option<String> {
+        passed.filter(|_| !self.is_all()).map(|passed| QueryCursor::write(self.given, passed))
+    }
+
+    /// `passed`: id of the last twin that was looked at, if there may be more behind it.
+    fn finish(self, passed: Option<&[u8]>) -> Result<QueryPage, QueryError> {
+        let next = self.next(passed);
+        let only_row = |(_, row)| row;
+        let rows = match self.rows {
+            AccumulatedRows::Plain(rows) => rows.into_iter().map(only_row).collect(),
+            AccumulatedRows::Ordered(ranking) => ranking.finish().into_iter().map(only_row).collect(),
+            AccumulatedRows::Groups(groups) => groups.finish()?.into_iter().map(QueryRow::Fields).collect(),
+        };
+        Ok(QueryPage { rows, next })
+    }
+}
+
+impl QueryRow {
+    /// Size in memory, about.
+    fn size_bytes(&self) -> usize {
+        match self {
+            Self::Twin { id, view, model_id, status_reason, .. } => {
+                id.as_str().len() + view.packed().len() + model_id.len() + status_reason.len()
+            }
+            Self::Fields(members) => row_bytes(members),
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Whether an event is of a twin that an observer asked for.
+
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+use twin_core::view::Scalar;
+use twin_query::{FieldSource, ParsedQuery, TwinField};
+use twin_storage::families::twin_head;
+
+use crate::engine::QueryEngine;
+use crate::record::{TwinRecord, TwinRecordContext};
+use crate::scan::NeededRows;
+
+/// The remains of a twin that was deleted.
+struct DeletedTwinRecord<'a> {
+    twin: &'a TwinId,
+    site: &'a SiteId,
+}
+
+impl FieldSource for DeletedTwinRecord<'_> {
+    type Error = Refusal;
+
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
+        Ok(match field {
+            TwinField::DeviceId => Some(Scalar::Text(self.twin.as_str())),
+            TwinField::Site => Some(Scalar::Text(self.site.as_str())),
+            _ => None,
+        })
+    }
+
+    fn value(&self, _: &TwinField) -> Result<Option<Value>, Refusal> {
+        Ok(None)
+    }
+}
+
+impl QueryEngine {
+    /// Does a condition hold for a twin as it is committed here? Of one that was deleted it may have held, unless its id or site say otherwise;
+    /// and where the twin cannot be read, an event too many is better than one that is missing. Blocks.
+    pub fn may_concern(&self, condition: &ParsedQuery, twin: &TwinId, site: &SiteId) -> bool {
+        let needs = NeededRows::of_condition(condition);
+        let Ok(rows) = self.cell.reader().join_keys(&needs.families(), &[twin_head::key(twin)]) else {
+            return true;
+        };
+        let Some(rows) = rows.first().filter(|rows| rows.value(0).is_some()) else {
+            return condition.truth(&DeletedTwinRecord { twin, site }) != Ok(Some(false));
+        };
+        let beside = TwinRecordContext { cell: &self.cell, is_active: true, are_versions_short: false };
+        condition.holds(&TwinRecord::new(twin.as_str(), needs.stored(rows), beside)).unwrap_or(true)
+    }
+}

@@ -1,0 +1,74 @@
+//! The handle by which queries are run.
+
+use tokio_util::sync::CancellationToken;
+use twin_cluster::feature::FeatureContext;
+use twin_consensus::refusals::owner_changed;
+use twin_storage::GroupReader;
+
+use crate::answer::{QueryError, QueryPage, QueryRequest, answer};
+use crate::partial::{PartialAnswer, partial_answer};
+use crate::record::TwinRecordContext;
+use crate::scan::is_wide;
+
+/// Runs queries in one cell. Cheap to clone.
+#[derive(Clone)]
+pub struct QueryEngine {
+    pub(crate) cell: FeatureContext,
+}
+
+impl QueryEngine {
+    /// Creates the engine of a cell.
+    pub const fn new(cell: FeatureContext) -> Self {
+        Self { cell }
+    }
+
+    /// Answers a query from what was committed before the call, or later. Dropping the future cancels the scan.
+    ///
+    /// # Errors
+    /// [`QueryError::Answer`] if the answer is too large. A refusal for a foreign cursor or an unknown site, and `busy` while other queries
+    /// hold all permits to scan.
+    pub async fn query(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
+        self.cell.confirm_committed().await?;
+        self.run(request, true, answer).await
+    }
+
+    /// Answers a query from this node's own copy. Only the leader knows whether devices are connected.
+    ///
+    /// # Errors
+    /// As [`Self::query`].
+    pub async fn query_stale(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
+        self.run(request, self.cell.is_leader(), answer).await
+    }
+
+    /// Computes this cell's part of an answer over all cells. `is_stale`: from this node's own copy.
+    ///
+    /// # Errors
+    /// As [`Self::query`].
+    pub async fn query_part(&self, request: QueryRequest, is_stale: bool) -> Result<PartialAnswer, QueryError> {
+        if !is_stale {
+            self.cell.confirm_committed().await?;
+        }
+        self.run(request, !is_stale || self.cell.is_leader(), partial_answer).await
+    }
+
+    async fn run<A: Send + 'static>(
+        &self,
+        request: QueryRequest,
+        is_active: bool,
+        answer: fn(&GroupReader, &QueryRequest, TwinRecordContext<'_>, &CancellationToken) -> Result<A, QueryError>,
+    ) -> Result<A, QueryError> {
+        request.site.as_ref().map_or(Ok(()), |site| self.cell.check_site(site))?;
+        let is_wide = is_wide(&request.question.reach(), request.site.as_ref());
+        let permit = if is_wide { Some(self.cell.scan_permit().await?) } else { None };
+        let (cell, cancel) = (self.cell.clone(), CancellationToken::new());
+        // Dropped with the caller's future.
+        let _cancelled = cancel.clone().drop_guard();
+        let answered = tokio::task::spawn_blocking(move || {
+            let context = TwinRecordContext { cell: &cell, is_active, are_versions_short: request.are_versions_short };
+            let answered = answer(cell.reader(), &request, context, &cancel);
+            drop(permit);
+            answered
+        });
+        answered.await.unwrap_or_else(|_| Err(owner_changed().into()))
+    }
+}

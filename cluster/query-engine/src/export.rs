@@ -1,0 +1,166 @@
+//! Exporting twins by site and id, page by page, from committed rows: it activates no grain.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::limits::PAGE_TWINS_MAX;
+use twin_cluster::rows::unreadable;
+use twin_consensus::refusals::owner_changed;
+use twin_core::history::History;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::view::{StoredTwin, TwinView};
+use twin_query::ParsedQuery;
+use twin_storage::families::{Family, site_twin, twin_head};
+
+use crate::engine::QueryEngine;
+use crate::limits::EXPORT_PAGE_SITES_MAX;
+use crate::record::{TwinRecord, TwinRecordContext};
+
+/// Selects the twins to export.
+#[derive(Clone, Debug, Default)]
+pub struct ExportQuery {
+    /// Selects the twins of this site; `None`: of all sites.
+    pub site: Option<SiteId>,
+    /// Selects the twins whose ids begin with this.
+    pub prefix: String,
+    /// Selects the twins that meet this query's condition.
+    pub condition: Option<Arc<ParsedQuery>>,
+    /// Selects the twins behind this cursor.
+    pub after: Option<ExportCursor>,
+    /// Most twins of the page.
+    pub limit: usize,
+    /// Also read the twins' histories.
+    pub with_history: bool,
+}
+
+/// A page of an export, ordered by site and id.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExportPage {
+    /// The twins as the back office is shown them. May be none although more come.
+    pub twins: Vec<(TwinId, TwinView)>,
+    /// With [`ExportQuery::with_history`], the history of each of the twins. It is read after the twin, and may have later entries.
+    pub histories: Vec<History>,
+    /// Start of the next page; `None` on the last page.
+    pub next: Option<ExportCursor>,
+    /// Why the twin behind these cannot be shown, today or tomorrow. Then there is no next page.
+    pub unreadable: Option<Refusal>,
+}
+
+/// A place in an export: at or between twins.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportCursor(Bytes);
+
+impl ExportCursor {
+    /// Creates a cursor at a twin of a site, whether the twin exists or not.
+    pub fn at(site: &SiteId, twin: &TwinId) -> Self {
+        Self(site_twin::key(site, twin))
+    }
+}
+
+impl QueryEngine {
+    /// Reads the first page of an export, linearizably.
+    pub async fn export(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
+        self.cell.confirm_committed().await?;
+        self.export_on(query).await
+    }
+
+    /// Reads a further page, or a page of this node's own copy. No proof of leadership is needed: applied state never goes back behind the
+    /// first page.
+    pub async fn export_on(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
+        let (cell, is_active) = (self.cell.clone(), self.cell.is_leader());
+        let site = query.site.clone().filter(|_| is_active && self.cell.has_further_cells());
+        let read = move || page(TwinRecordContext { cell: &cell, is_active, are_versions_short: false }, &query);
+        let page = tokio::task::spawn_blocking(read).await.unwrap_or_else(|_| Err(owner_changed()))?;
+        // A site that moved away meanwhile leaves an empty page, which must not pass for the end.
+        site.map_or(Ok(()), |site| self.cell.check_site(&site))?;
+        Ok(page)
+    }
+}
+
+/// A page of an export. The state is what was committed when the page was begun or later.
+fn page(beside: TwinRecordContext<'_>, query: &ExportQuery) -> Result<ExportPage, Refusal> {
+    let cell = beside.cell;
+    let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
+    let after = query.after.as_ref().map(|place| place.0.clone());
+    let (keys, next) = match &query.site {
+        Some(site) => keys(cell, &site_twin::prefix_of_ids(site, &query.prefix), after.as_deref(), limit)?,
+        None if query.prefix.is_empty() => keys(cell, &[], after.as_deref(), limit)?,
+        None => keys_across_sites(cell, &query.prefix, after, limit)?,
+    };
+    let twin_of = |key: &Bytes| match site_twin::decode(key) {
+        Ok((_, twin)) => Ok(twin),
+        Err(error) => Err(unreadable("the listing", error)),
+    };
+    let ids: Vec<TwinId> = keys.iter().map(twin_of).collect::<Result<_, _>>()?;
+    let mut twins = Vec::with_capacity(ids.len());
+    let keys: Vec<Bytes> = ids.iter().map(twin_head::key).collect();
+    let rows = cell.reader().join_keys(&FAMILIES, &keys).map_err(|error| unreadable("twins on the disk", error))?;
+    let (mut next, mut unreadable) = (next.map(ExportCursor), None);
+    for (id, rows) in ids.iter().zip(&rows) {
+        let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+        // Without it the twin was deleted since it was listed.
+        if stored.head.is_none() {
+            continue;
+        }
+        let record = TwinRecord::new(id.as_str(), stored, beside);
+        let holds = query.condition.as_ref().map_or(Ok(true), |condition| condition.holds(&record));
+        match holds.and_then(|holds| if holds { record.readable(stored.view()).map(Some) } else { Ok(None) }) {
+            Ok(view) => twins.extend(view.map(|view| (id.clone(), view))),
+            Err(refusal) => {
+                (next, unreadable) = (None, Some(refusal));
+                break;
+            }
+        }
+    }
+    let with_history: Vec<TwinId> = twins.iter().filter(|_| query.with_history).map(|(id, _)| id.clone()).collect();
+    let histories = cell.histories(&with_history)?;
+    Ok(ExportPage { twins, histories, next, unreadable })
+}
+
+/// The rows that a view is made of.
+const FAMILIES: [Family; 3] = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
+
+/// The listing's keys that begin with a prefix, and the last one, if there are more.
+fn keys(
+    cell: &FeatureContext,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    limit: usize,
+) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
+    if after.is_some_and(|after| after > prefix && !after.starts_with(prefix)) {
+        return Ok((Vec::new(), None));
+    }
+    let scan = cell.reader().scan(Family::SiteTwin, prefix, after, limit);
+    let scan = scan.map_err(|error| unreadable("the listing", error))?;
+    let keys: Vec<Bytes> = scan.rows.into_iter().map(|(key, _)| key).collect();
+    let next = keys.last().filter(|_| scan.more).cloned();
+    Ok((keys, next))
+}
+
+/// Scans the listing keys of ids with a prefix across all sites: within each site from its first such id, then on to the next site.
+fn keys_across_sites(
+    cell: &FeatureContext,
+    prefix: &str,
+    mut after: Option<Bytes>,
+    limit: usize,
+) -> Result<(Vec<Bytes>, Option<Bytes>), Refusal> {
+    let mut found = Vec::new();
+    for _ in 0..EXPORT_PAGE_SITES_MAX {
+        let (ahead, _) = keys(cell, &[], after.as_deref(), 1)?;
+        let Some(ahead) = ahead.first() else { return Ok((found, None)) };
+        let (site, _) = site_twin::decode(ahead).map_err(|error| unreadable("the listing", error))?;
+        let wanted = site_twin::prefix_of_ids(&site, prefix);
+        let (here, next) = keys(cell, &wanted, after.as_deref(), limit - found.len())?;
+        found.extend(here);
+        if next.is_some() {
+            return Ok((found, next));
+        }
+        after = Some(site_twin::end(&site));
+        if found.len() >= limit {
+            break;
+        }
+    }
+    Ok((found, after))
+}

@@ -1,0 +1,191 @@
+//! A twin's fields, as a question names them.
+
+use std::cell::OnceCell;
+
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::rows::unreadable;
+use twin_cluster::{FIRST_CELL, FIRST_CELL_NAME};
+use twin_core::credentials::{AuthenticationMethod, DeviceCredentials};
+use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
+use twin_core::numbers::Version;
+use twin_core::recovery::short_version;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::value::{Number, Value};
+use twin_core::view::{Scalar, StoredTwin, ViewError};
+use twin_query::{FieldSource, SectionPart, TwinField};
+use twin_transports::auth::hex;
+
+/// Credentials of a device, as Azure's users know them.
+struct DeviceRegistration {
+    status: &'static str,
+    authentication_type: &'static str,
+    /// Thumbprints of the certificates that let the device in.
+    thumbprints: [Option<String>; 2],
+}
+
+/// Facts about twins that do not stand in their rows.
+#[derive(Clone, Copy)]
+pub(crate) struct TwinRecordContext<'a> {
+    pub(crate) cell: &'a FeatureContext,
+    /// This node has the gateways' sessions.
+    pub(crate) is_active: bool,
+    /// Versions are shown as Azure's SDKs know them: see [`short_version`].
+    pub(crate) are_versions_short: bool,
+}
+
+impl TwinRecordContext<'_> {
+    fn registration(&self, twin: &TwinId, site: &SiteId) -> Result<DeviceRegistration, Refusal> {
+        let DeviceCredentials { proof, is_disabled } = self.cell.device_credentials(twin)?;
+        let has_keys = self.cell.has_derived_keys(site)?;
+        let thumbprint = |at: usize| match &proof {
+            AuthenticationMethod::Thumbprints(thumbprints) => {
+                thumbprints.get(at).map(|thumbprint| hex(thumbprint).to_uppercase())
+            }
+            _ => None,
+        };
+        Ok(DeviceRegistration {
+            status: if is_disabled { "disabled" } else { "enabled" },
+            authentication_type: proof.kind(has_keys),
+            thumbprints: [thumbprint(0), thumbprint(1)],
+        })
+    }
+
+    fn version(&self, version: u64) -> Scalar<'static> {
+        let shown = if self.are_versions_short { u64::from(short_version(version)) } else { version };
+        Scalar::Integer(i64::try_from(shown).unwrap_or(i64::MAX))
+    }
+}
+
+/// A twin of a scan.
+pub(crate) struct TwinRecord<'a> {
+    id: &'a str,
+    stored: StoredTwin<'a>,
+    beside: TwinRecordContext<'a>,
+    cell: OnceCell<String>,
+    etag: OnceCell<String>,
+    registration: OnceCell<DeviceRegistration>,
+}
+
+impl<'a> TwinRecord<'a> {
+    pub(crate) fn new(id: &'a str, stored: StoredTwin<'a>, beside: TwinRecordContext<'a>) -> Self {
+        Self { id, stored, beside, cell: OnceCell::new(), etag: OnceCell::new(), registration: OnceCell::new() }
+    }
+
+    /// Says which twin it was that cannot be read.
+    pub(crate) fn readable<T>(&self, read: Result<T, ViewError>) -> Result<T, Refusal> {
+        read.map_err(|error| unreadable(self.id, error))
+    }
+
+    pub(crate) fn twin(&self) -> Result<TwinId, Refusal> {
+        TwinId::new(self.id).map_err(|error| unreadable(self.id, error))
+    }
+
+    fn site(&self) -> Result<SiteId, Refusal> {
+        SiteId::new(self.readable(self.stored.site())?).map_err(|error| unreadable(self.id, error))
+    }
+
+    fn cell(&self) -> Result<&str, Refusal> {
+        let cell = self.beside.cell;
+        if cell.id() == FIRST_CELL {
+            return Ok(FIRST_CELL_NAME);
+        }
+        if let Some(cell) = self.cell.get() {
+            return Ok(cell);
+        }
+        let name = cell.name_of_cell(cell.id())?;
+        Ok(self.cell.get_or_init(|| name))
+    }
+
+    fn registration(&self) -> Result<&DeviceRegistration, Refusal> {
+        if let Some(registration) = self.registration.get() {
+            return Ok(registration);
+        }
+        let registration = self.beside.registration(&self.twin()?, &self.site()?)?;
+        Ok(self.registration.get_or_init(|| registration))
+    }
+
+    fn connection_state(&self) -> Result<&'static str, Refusal> {
+        let Some((site, name)) = self.readable(self.stored.gateway())? else { return Ok("Disconnected") };
+        if !self.beside.is_active {
+            return Ok("Unknown");
+        }
+        let wrong = |error| unreadable(self.id, error);
+        let gateway =
+            GatewayId { site: SiteId::new(site).map_err(wrong)?, name: GatewayName::new(name).map_err(wrong)? };
+        Ok(if self.beside.cell.is_connected_through(&gateway, &self.twin()?) { "Connected" } else { "Disconnected" })
+    }
+
+    fn versions(&self) -> Result<[u64; 3], Refusal> {
+        let version = |kind| self.readable(self.stored.version(kind)).map(Version::get);
+        Ok([version(SectionKind::Tags)?, version(SectionKind::Desired)?, version(SectionKind::Reported)?])
+    }
+
+    fn etag(&self) -> Result<&str, Refusal> {
+        if let Some(etag) = self.etag.get() {
+            return Ok(etag);
+        }
+        let incarnation = self.readable(self.stored.incarnation())?;
+        let [tags, desired, _] = self.versions()?;
+        Ok(self.etag.get_or_init(|| format!("{incarnation}-{tags}-{desired}")))
+    }
+}
+
+impl FieldSource for TwinRecord<'_> {
+    type Error = Refusal;
+
+    fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Refusal> {
+        let stored = &self.stored;
+        Ok(match field {
+            TwinField::DeviceId => Some(Scalar::Text(self.id)),
+            TwinField::Site => Some(Scalar::Text(self.readable(stored.site())?)),
+            TwinField::Gateway => self.readable(stored.gateway())?.map(|(_, name)| Scalar::Text(name)),
+            TwinField::Cell => Some(Scalar::Text(self.cell()?)),
+            TwinField::ConnectionState => Some(Scalar::Text(self.connection_state()?)),
+            TwinField::LastActivityTime => self.readable(stored.heard_at())?.map(Scalar::Time),
+            TwinField::Version => {
+                let versions = self.versions()?;
+                // Each begins at 1, and so does the twin's.
+                Some(
+                    self.beside.version(
+                        versions.iter().fold(0_u64, |sum, version| sum.wrapping_add(*version)).wrapping_sub(2),
+                    ),
+                )
+            }
+            TwinField::Etag => Some(Scalar::Text(self.etag()?)),
+            TwinField::Status => Some(Scalar::Text(self.registration()?.status)),
+            TwinField::AuthenticationType => Some(Scalar::Text(self.registration()?.authentication_type)),
+            TwinField::Thumbprint(at) => self.registration()?.thumbprints[*at].as_deref().map(Scalar::Text),
+            TwinField::CloudToDeviceMessageCount => Some(Scalar::Integer(0)),
+            TwinField::IotEdge => Some(Scalar::Bool(false)),
+            TwinField::Section(kind, SectionPart::Value(path)) => self.readable(stored.scalar(*kind, path))?,
+            TwinField::Section(kind, SectionPart::Version) => {
+                Some(self.beside.version(self.readable(stored.version(*kind))?.get()))
+            }
+            TwinField::Section(kind, SectionPart::ChangedAt(path)) => {
+                self.readable(stored.changed_at(*kind, path))?.map(Scalar::Time)
+            }
+            TwinField::Section(kind, SectionPart::ChangedBy(path)) => {
+                self.readable(stored.changed_by(*kind, path))?.map(|version| self.beside.version(version.get()))
+            }
+            TwinField::Convergence(path) => {
+                self.readable(stored.convergence(path))?.map(|state| Scalar::Text(state.name()))
+            }
+            TwinField::JobId | TwinField::Missing => None,
+        })
+    }
+
+    fn value(&self, field: &TwinField) -> Result<Option<Value>, Refusal> {
+        if let TwinField::Section(kind, SectionPart::Value(path)) = field {
+            return self.readable(self.stored.value(*kind, path));
+        }
+        Ok(self.scalar(field)?.and_then(|scalar| match scalar {
+            Scalar::Bool(value) => Some(value.into()),
+            Scalar::Integer(value) => Some(Value::Number(Number::Integer(value))),
+            Scalar::Float(value) => Some(Value::Number(Number::Float(value))),
+            Scalar::Text(text) => Some(text.into()),
+            Scalar::Time(at) => Some(Value::String(twin_core::time_text::rfc3339(at).into())),
+            Scalar::Other => None,
+        }))
+    }
+}

@@ -1,0 +1,165 @@
+//! Walking the twins that a question reaches, in the order of their ids.
+//!
+//! **Invariant:** a scan holds a page of rows, however many twins there are, and no lock while it looks at them.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use twin_cluster::limits::QUESTION_PAGE_TWINS;
+use twin_cluster::rows::unreadable;
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::view::StoredTwin;
+use twin_query::{ParsedQuery, ResultShape, ScanScope, TwinField};
+use twin_storage::families::{Family, site_twin};
+use twin_storage::{GroupReader, SameKeyRows};
+
+/// Rows of twins that a question reads: always the head row, as it says which twins there are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NeededRows {
+    hot: bool,
+    desired: bool,
+}
+
+impl NeededRows {
+    pub(crate) fn of(question: &ParsedQuery) -> Self {
+        if question.wants() == ResultShape::Twins {
+            Self { hot: true, desired: true }
+        } else {
+            Self::of_condition(question)
+        }
+    }
+
+    /// The rows needed to evaluate only the question's condition.
+    pub(crate) fn of_condition(question: &ParsedQuery) -> Self {
+        let mut needs = Self::default();
+        for field in question.fields() {
+            let (hot, desired) = match field {
+                TwinField::Gateway
+                | TwinField::ConnectionState
+                | TwinField::LastActivityTime
+                | TwinField::Section(SectionKind::Reported, _) => (true, false),
+                TwinField::Section(SectionKind::Desired, _) => (false, true),
+                TwinField::Version | TwinField::Etag | TwinField::Convergence(_) => (true, true),
+                _ => (false, false),
+            };
+            needs = Self { hot: needs.hot || hot, desired: needs.desired || desired };
+        }
+        needs
+    }
+
+    pub(crate) fn families(self) -> Vec<Family> {
+        let hot = self.hot.then_some(Family::TwinHot);
+        let desired = self.desired.then_some(Family::TwinDesired);
+        std::iter::once(Family::TwinHead).chain(hot).chain(desired).collect()
+    }
+
+    /// Picks a twin's stored rows out of the joined ones.
+    pub(crate) fn stored(self, rows: &SameKeyRows) -> StoredTwin<'_> {
+        let hot = if self.hot { rows.value(1) } else { None };
+        let desired = if self.desired { rows.value(1 + usize::from(self.hot)) } else { None };
+        StoredTwin { head: rows.value(0), hot, desired }
+    }
+}
+
+/// The twins that are still to be looked at.
+pub(crate) struct TwinScan<'a> {
+    reader: &'a GroupReader,
+    families: Vec<Family>,
+    way: ScanStrategy,
+    /// The last that was looked at.
+    after: Option<Bytes>,
+    is_over: bool,
+}
+
+enum ScanStrategy {
+    /// Scans the file for the ids with this prefix.
+    Ids(String),
+    /// Scans the listing of a site.
+    Site(SiteId),
+    /// Looks up each of these ids.
+    Twins(BTreeSet<String>),
+}
+
+impl ScanStrategy {
+    /// `None`: there is no such twin.
+    fn of(reach: ScanScope, site: Option<&SiteId>) -> Option<Self> {
+        Some(match (reach, site) {
+            (ScanScope::Twins(ids), _) => Self::Twins(ids),
+            (_, Some(site)) => Self::Site(site.clone()),
+            (ScanScope::Site(site), None) => Self::Site(SiteId::new(&site).ok()?),
+            (ScanScope::Prefix(prefix), None) => Self::Ids(prefix),
+            (ScanScope::All, None) => Self::Ids(String::new()),
+        })
+    }
+}
+
+/// Is the whole file walked, or a good part of it?
+pub(crate) fn is_wide(reach: &ScanScope, site: Option<&SiteId>) -> bool {
+    site.is_none() && matches!(reach, ScanScope::All | ScanScope::Prefix(_))
+}
+
+impl<'a> TwinScan<'a> {
+    /// Creates a scan of the twins behind `after` that the question reaches, within `site` if one is named.
+    pub(crate) fn new(
+        reader: &'a GroupReader,
+        question: &ParsedQuery,
+        site: Option<&SiteId>,
+        after: Option<&str>,
+    ) -> Self {
+        let way = ScanStrategy::of(question.reach(), site);
+        let is_over = way.is_none();
+        let way = way.unwrap_or_else(|| ScanStrategy::Twins(BTreeSet::new()));
+        let after = after.map(|after| Bytes::copy_from_slice(after.as_bytes()));
+        Self { reader, families: NeededRows::of(question).families(), way, after, is_over }
+    }
+
+    /// Has the scan reached its end?
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Id of the last twin that was looked at.
+    pub(crate) fn passed(&self) -> Option<&Bytes> {
+        self.after.as_ref()
+    }
+
+    /// The next twins' rows, those of one twin from one moment. Maybe none, though more come. Blocks.
+    pub(crate) fn next_page(&mut self) -> Result<Vec<SameKeyRows>, Refusal> {
+        let failed = |error| unreadable("twins on the disk", error);
+        let (keys, next) = match &self.way {
+            ScanStrategy::Ids(prefix) => {
+                let page =
+                    self.reader.join(&self.families, prefix.as_bytes(), self.after.as_deref(), QUESTION_PAGE_TWINS);
+                let page = page.map_err(failed)?;
+                self.is_over = page.next.is_none();
+                self.after = page.next;
+                return Ok(page.rows);
+            }
+            ScanStrategy::Site(site) => {
+                let prefix = site_twin::prefix(site);
+                let after = self.after.as_ref().map(|after| Bytes::from([&prefix[..], &after[..]].concat()));
+                let listed = self.reader.scan(Family::SiteTwin, &prefix, after.as_deref(), QUESTION_PAGE_TWINS);
+                let listed = listed.map_err(failed)?;
+                let keys: Vec<Bytes> = listed.rows.iter().map(|(key, _)| key.slice(prefix.len()..)).collect();
+                let next = keys.last().filter(|_| listed.more).cloned();
+                (keys, next)
+            }
+            ScanStrategy::Twins(ids) => {
+                let behind = |id: &&String| self.after.as_ref().is_none_or(|after| id.as_bytes() > &after[..]);
+                let mut left = ids.iter().filter(behind);
+                let keys: Vec<Bytes> =
+                    left.by_ref().take(QUESTION_PAGE_TWINS).map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
+                let next = keys.last().filter(|_| left.next().is_some()).cloned();
+                (keys, next)
+            }
+        };
+        let mut rows = self.reader.join_keys(&self.families, &keys).map_err(failed)?;
+        // Deleted since it was listed, or never there.
+        rows.retain(|rows| rows.value(0).is_some());
+        self.is_over = next.is_none();
+        self.after = next;
+        Ok(rows)
+    }
+}

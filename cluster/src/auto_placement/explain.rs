@@ -1,0 +1,182 @@
+//! Tells an operator why a site is in its cell.
+
+use std::time::Duration;
+
+use twin_core::ids::{GatewayName, SiteId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use super::measurements::AutoPlacement;
+use super::surveys::SiteSurveys;
+use crate::limits::NEARER_MARGIN;
+use crate::nearness::{PlacementDecision, PlacementHistory};
+use crate::sites::PlacementView;
+
+/// The part of the rule that decides about a site now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlacementReason {
+    /// The cluster has one cell.
+    OneCell,
+    /// An operator has named the cell.
+    Pinned,
+    /// There are too few measurements.
+    Unmeasured,
+    /// No cell is nearer by the margin.
+    Nearest,
+    /// Another cell is nearer, but not for long enough yet.
+    Waiting,
+    /// The site would move, and something holds it back.
+    Held,
+    /// The site is on its way, or about to be.
+    Moving,
+}
+
+/// A site's distance to one cell. `None`: not measured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CellDistance {
+    /// Name of the cell.
+    pub cell: String,
+    /// Name of the node that led it.
+    pub leader: Option<String>,
+    /// Round trip from the site to that node.
+    pub to_leader: Option<Duration>,
+    /// Round trip from that node to the nearest other voter.
+    pub to_voter: Option<Duration>,
+}
+
+/// The reasons for a site's place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacementExplanation {
+    /// The place; `None`: the cluster has one cell.
+    pub place: Option<PlacementView>,
+    /// The part of the rule that decides.
+    pub rule: PlacementReason,
+    /// The decision in a sentence.
+    pub detail: String,
+    /// The gateway that answered the latest survey, and when.
+    pub measured: Option<(GatewayName, WallTime)>,
+    /// Distances by that survey. Without one, the round trip of a gateway's own link to this cell's leader.
+    pub distances: Vec<CellDistance>,
+}
+
+impl AutoPlacement {
+    /// Explains the place of a site of this cell, which this node leads.
+    ///
+    /// # Errors
+    /// There is no such site, or this node does not lead its cell.
+    pub async fn explain_site(&self, site: &SiteId) -> Result<PlacementExplanation, Refusal> {
+        let view = self.cell.sites().site(site).await?;
+        let Some(place) = view.place else {
+            let detail = "the cluster has one cell; `twinctl cell add` makes another".to_owned();
+            return Ok(PlacementExplanation {
+                place: None,
+                rule: PlacementReason::OneCell,
+                detail,
+                measured: None,
+                distances: Vec::new(),
+            });
+        };
+        let row = self.cell.directory.latest_move(site)?;
+        let mut sites = self.cell.nearness.sites.lock();
+        if let Some(surveys) = sites.get_mut(site) {
+            surveys.follow(row.clone(), self.cell.node.clock.monotonic());
+        }
+        let surveys = sites.get(site);
+        let (rule, detail) = match &place.moving {
+            Some(cell) => (PlacementReason::Moving, format!("the site is on its way to cell {cell}")),
+            None if *site == SiteId::default_site() => {
+                (PlacementReason::Pinned, format!("site {site} always stays in its cell"))
+            }
+            None => self.describe_rule(site, self.site_standing(row.as_ref()), surveys)?,
+        };
+        let latest = surveys.and_then(|surveys| surveys.latest.clone());
+        drop(sites);
+        let mut distances = Vec::new();
+        if let Some(latest) = &latest {
+            for ((cell, reach), distance) in latest.cells.iter().zip(&latest.distances) {
+                let leader = reach.as_ref().map(|reach| reach.leader.clone());
+                distances.push(CellDistance {
+                    cell: self.cell.registry().name_of_cell(*cell)?,
+                    leader,
+                    to_leader: distance.to_leader,
+                    to_voter: distance.to_voter,
+                });
+            }
+        } else {
+            let links = view.gateways.iter().filter(|gateway| gateway.connected);
+            let to_leader = links
+                .filter_map(|gateway| gateway.status?.health.round_trip_us)
+                .min()
+                .map(|us| Duration::from_micros(us.into()));
+            let to_voter = self.reach_of(self.cell.id)?.to_voter;
+            distances.push(CellDistance { cell: place.cell.clone(), leader: place.node.clone(), to_leader, to_voter });
+        }
+        Ok(PlacementExplanation {
+            place: Some(place),
+            rule,
+            detail,
+            measured: latest.map(|latest| (latest.gateway, latest.at)),
+            distances,
+        })
+    }
+
+    fn describe_rule(
+        &self,
+        site: &SiteId,
+        standing: PlacementHistory,
+        surveys: Option<&SiteSurveys>,
+    ) -> Result<(PlacementReason, String), Refusal> {
+        let verdict = match surveys {
+            Some(surveys) => surveys.trend.verdict(standing, self.cell.node.clock.monotonic()),
+            None if standing == PlacementHistory::Pinned => PlacementDecision::Pinned,
+            None => PlacementDecision::Unmeasured,
+        };
+        let held = surveys.and_then(|surveys| surveys.held.as_deref());
+        Ok(match (verdict, held) {
+            (PlacementDecision::Pinned, _) => (
+                PlacementReason::Pinned,
+                format!("an operator named its cell; `twinctl site move {site} --auto` leaves it to the rule"),
+            ),
+            (PlacementDecision::Move(cell), Some(held)) => (
+                PlacementReason::Held,
+                format!("cell {} is nearer, but {held}", self.cell.registry().name_of_cell(cell)?),
+            ),
+            (PlacementDecision::Move(cell), None) => (
+                PlacementReason::Moving,
+                format!("the site is about to move to cell {}", self.cell.registry().name_of_cell(cell)?),
+            ),
+            (PlacementDecision::Wait(cell, left), _) => {
+                let (cell, minutes) = (self.cell.registry().name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
+                (
+                    PlacementReason::Waiting,
+                    format!("cell {cell} is nearer; the site moves there if that lasts for {minutes} more minutes"),
+                )
+            }
+            (PlacementDecision::Stay, _) => {
+                let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
+                (PlacementReason::Nearest, format!("no further cell is nearer by {ms} ms and {percent} %"))
+            }
+            (PlacementDecision::Unmeasured, Some(held)) => {
+                (PlacementReason::Held, format!("measuring began anew, as {held}"))
+            }
+            (PlacementDecision::Unmeasured, None) => {
+                (PlacementReason::Unmeasured, unmeasured_in_words(surveys).to_owned())
+            }
+        })
+    }
+}
+
+fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
+    match surveys {
+        None => "no gateway of the site is connected, so nothing is measured",
+        Some(surveys) if surveys.unanswered > 0 => {
+            "its gateways answer no survey, as those with an earlier SDK do: the site stays where it is"
+        }
+        Some(SiteSurveys { latest: Some(latest), .. })
+            if latest.distances.iter().any(|distance| distance.total().is_none()) =>
+        {
+            "the way to some cell could not be measured: its leader is away, advertises no address, or is not reached from the site"
+        }
+        Some(_) => "the ways to the cells are being measured",
+    }
+}

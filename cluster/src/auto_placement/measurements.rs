@@ -1,0 +1,74 @@
+//! The loop that measures and moves a cell's sites.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{MissedTickBehavior, interval};
+use twin_core::ids::SiteId;
+
+use super::surveys::SiteSurveys;
+use crate::FIRST_CELL;
+use crate::directory::moves::{MoveRow, PlacedBy};
+use crate::limits::NEARNESS_LOOK_INTERVAL;
+use crate::nearness::PlacementHistory;
+use crate::replica::CellHandle;
+
+/// Measurements of a cell's leader.
+#[derive(Debug, Default)]
+pub(crate) struct DistanceMeasurements {
+    /// By site, of those that have gateways here or had lately.
+    pub(super) sites: Mutex<HashMap<SiteId, SiteSurveys>>,
+    /// Round trips to the nearest other voter at the latest looks; empty: none answers.
+    pub(super) to_voter: Mutex<VecDeque<Duration>>,
+    /// Cloned by each [`AutoMovePauseGuard`].
+    pub(super) holds: Arc<()>,
+}
+
+/// The automatic placement of one cell's sites. Cheap to clone.
+#[derive(Clone)]
+pub struct AutoPlacement {
+    pub(crate) cell: CellHandle,
+}
+
+impl CellHandle {
+    /// The automatic placement of the cell's sites.
+    pub fn auto_placement(&self) -> AutoPlacement {
+        AutoPlacement { cell: self.clone() }
+    }
+}
+
+impl AutoPlacement {
+    /// Surveys and moves this cell's sites while this node leads it. Runs until the node stops.
+    pub(crate) async fn run(self) {
+        let mut looks = interval(NEARNESS_LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let looking = async {
+            loop {
+                looks.tick().await;
+                if self.cell.registry().has_further_cells() && self.cell.is_ready() {
+                    self.measure_voters();
+                    self.survey_sites().await;
+                    self.request_moves().await;
+                } else {
+                    self.cell.nearness.sites.lock().clear();
+                    self.cell.nearness.to_voter.lock().clear();
+                }
+            }
+        };
+        self.cell.node.stop.run_until_cancelled(looking).await;
+    }
+
+    /// The standing of a site of this cell whose row of moves this is.
+    pub(super) fn site_standing(&self, row: Option<&MoveRow>) -> PlacementHistory {
+        match row.map(|row| (row.by, row.number)) {
+            // Older than the further cells, or restored: it is in use, and in no hurry.
+            None if self.cell.id == FIRST_CELL => PlacementHistory::Settled,
+            None | Some((PlacedBy::Default, _)) => PlacementHistory::New,
+            Some((PlacedBy::Pinned, _)) => PlacementHistory::Pinned,
+            Some((PlacedBy::Nearest, 0)) => PlacementHistory::Settled,
+            Some((PlacedBy::Nearest, _)) => PlacementHistory::Moved,
+        }
+    }
+}

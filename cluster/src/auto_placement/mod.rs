@@ -1,0 +1,17 @@
+//! Sites go to their nearest cell by themselves.
+//!
+//! The leader of each cell has one gateway of each of its sites measure the way to all leaders (`surveys`), who say how far their nearest other voter is
+//! (`reach`). It applies the [rule](crate::nearness), and asks the leader of the registry for the move (`moving`). `explain` shows it all to operators.
+//! Measurements live in the leader's memory only; the registry keeps by whom a site is placed.
+
+mod explain;
+mod measurements;
+mod moving;
+mod reach;
+mod surveys;
+
+pub use explain::{CellDistance, PlacementExplanation, PlacementReason};
+pub use measurements::AutoPlacement;
+pub(crate) use measurements::DistanceMeasurements;
+pub use moving::AutoMovePauseGuard;
+pub(crate) use moving::AutoMoveRequest;

@@ -1,0 +1,133 @@
+//! The trait that a feature implements, and the list of a node's features.
+
+use std::any::{Any, TypeId};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use twin_consensus::LeaderHandle;
+use twin_core::ids::SiteId;
+use twin_core::recovery::CounterRaise;
+use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
+use twin_storage::families::RowType;
+
+use super::context::FeatureContext;
+use super::requests::answer_encoded;
+use crate::limits::QUESTION_TIMEOUT;
+use crate::rows::RowError;
+
+/// A capability that lives in a crate of its own, and sees a cell through a [`FeatureContext`].
+///
+/// A value is a cheap handle to the feature in one cell, made by [`FeatureContext::feature`] or [`CellHandle::feature`].
+pub trait Feature: Sized + Send + 'static {
+    /// The cluster feature that nodes with this feature announce, and that its [row types](RowType) name.
+    const CLUSTER_FEATURE: ClusterFeature;
+    /// The name under which [`Self::Request`] travels between nodes. Unique, and never changed.
+    const REQUEST_NAME: &'static str;
+    /// Longest wait for the response of another node.
+    const REQUEST_TIMEOUT: Duration = QUESTION_TIMEOUT;
+
+    /// In-memory state, one for each cell on a node.
+    type State: Default + Send + Sync + 'static;
+    /// A request to a cell's leader, see [`FeatureContext::ask`]. It may arrive twice, or late.
+    type Request: Serialize + DeserializeOwned + Send + Sync + 'static;
+    /// The response to a [`Self::Request`].
+    type Response: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Creates a handle.
+    fn new(cell: FeatureContext, state: Arc<Self::State>) -> Self;
+
+    /// Runs while this node leads the cell; the future is dropped when that leadership ends. Long-running work belongs under
+    /// [`FeatureContext::supervise`].
+    fn lead(self, _lead: LeaderHandle) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Answers a request, on the node that leads the cell. Runs to its end even if the caller has gone.
+    fn answer(self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Refusal>> + Send;
+
+    /// Resolves once the feature writes no more rows of a site that was just sealed for a move. The rows are copied after that.
+    fn settle_site(self, _site: SiteId) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
+    /// Runs on the first cell's leader before a further cell is recovered, which loses that cell's latest entries.
+    fn prepare_cell_recovery(self) -> impl Future<Output = Result<(), Refusal>> + Send {
+        async { Ok(()) }
+    }
+
+    /// Converts one of the feature's rows for a restored or recovered cluster, in which all versions are raised.
+    fn restore_row(_row_type: &RowType, value: Bytes, _raise: CounterRaise) -> Result<Bytes, RowError> {
+        Ok(value)
+    }
+}
+
+/// The features of a node.
+#[derive(Clone, Debug, Default)]
+pub struct Features(Vec<FeatureHooks>);
+
+/// A [`Feature`] with its type erased.
+#[derive(Clone, Debug)]
+pub(crate) struct FeatureHooks {
+    pub(crate) cluster_feature: ClusterFeature,
+    pub(crate) request_name: &'static str,
+    pub(crate) lead: fn(FeatureContext, LeaderHandle) -> BoxFuture<'static, ()>,
+    /// Takes an encoded request, and returns the encoded result.
+    pub(crate) answer: fn(FeatureContext, Vec<u8>) -> BoxFuture<'static, Vec<u8>>,
+    pub(crate) settle_site: fn(FeatureContext, SiteId) -> BoxFuture<'static, ()>,
+    pub(crate) prepare_cell_recovery: fn(FeatureContext) -> BoxFuture<'static, Result<(), Refusal>>,
+    pub(crate) restore_row: fn(&RowType, Bytes, CounterRaise) -> Result<Bytes, RowError>,
+}
+
+impl Features {
+    /// Adds a feature.
+    pub fn with<F: Feature>(mut self) -> Self {
+        self.0.push(FeatureHooks {
+            cluster_feature: F::CLUSTER_FEATURE,
+            request_name: F::REQUEST_NAME,
+            lead: |cell, lead| Box::pin(cell.feature::<F>().lead(lead)),
+            answer: |cell, request| Box::pin(answer_encoded::<F>(cell, request)),
+            settle_site: |cell, site| Box::pin(cell.feature::<F>().settle_site(site)),
+            prepare_cell_recovery: |cell| Box::pin(cell.feature::<F>().prepare_cell_recovery()),
+            restore_row: F::restore_row,
+        });
+        self
+    }
+
+    /// The names that a node with these features announces.
+    pub fn names(&self) -> Vec<String> {
+        let named = self.iter().map(|hooks| hooks.cluster_feature).filter(|feature| feature.is_named());
+        named.map(|feature| feature.name().to_owned()).collect()
+    }
+
+    /// Do the core and these features together handle all rows of a type?
+    pub fn handles(&self, row_type: &RowType) -> bool {
+        row_type.feature.is_none_or(|feature| feature == ClusterFeature::CELLS) || self.owner_of(row_type).is_some()
+    }
+
+    /// The feature that a type of row belongs to.
+    pub(crate) fn owner_of(&self, row_type: &RowType) -> Option<&FeatureHooks> {
+        self.iter().find(|hooks| Some(hooks.cluster_feature) == row_type.feature)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &FeatureHooks> {
+        self.0.iter()
+    }
+}
+
+/// The [`Feature::State`]s of one cell, each created at its first use.
+#[derive(Default)]
+pub(crate) struct FeatureStates(Mutex<HashMap<TypeId, Arc<dyn Any + Send + Sync>>>);
+
+impl FeatureStates {
+    pub(super) fn of<F: Feature>(&self) -> Arc<F::State> {
+        let state = self.0.lock().entry(TypeId::of::<F>()).or_insert_with(|| Arc::<F::State>::default()).clone();
+        state.downcast().unwrap_or_else(|_| unreachable!("a state is stored under the type of its feature"))
+    }
+}

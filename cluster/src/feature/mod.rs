@@ -1,0 +1,16 @@
+//! The interface between a cell and the features that live in other crates.
+//!
+//! A feature implements [`Feature`], which the cell calls, and calls the cell through a [`FeatureContext`]. It declares its rows as
+//! [row types](twin_storage::families::RowType), and runs long jobs as a [`Driver`].
+
+mod context;
+mod definition;
+mod requests;
+mod supervisor;
+
+pub use context::FeatureContext;
+pub(crate) use definition::FeatureStates;
+pub use definition::{Feature, Features};
+pub(crate) use requests::answer_feature_request;
+pub use supervisor::Driver;
+pub(crate) use supervisor::supervise;

@@ -1,0 +1,111 @@
+//! Requests of a feature to the leader of a cell.
+//!
+//! On the wire a request is a map of one entry, from the feature's request name to the cell and the request. Serde encodes the variants of
+//! the core's own requests in the same way, so both share one stream.
+
+use std::collections::BTreeMap;
+
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::context::FeatureContext;
+use super::definition::Feature;
+use crate::limits::FEATURE_LEADER_LOOK_INTERVAL;
+use crate::node::{NodeHandle, encode_response};
+use crate::replica::CellHandle;
+use crate::routing::NodeRole;
+
+impl FeatureContext {
+    /// Has the leader of a cell answer a request, whichever node that is.
+    ///
+    /// # Errors
+    /// The feature's own refusal, or [`Refusal::Unavailable`] if the cell has no leader or changes it. With several cells it names the cell.
+    pub async fn ask<F: Feature>(&self, cell: CellId, request: F::Request) -> Result<F::Response, Refusal> {
+        let response = match self.cell.node().cell(cell).filter(CellHandle::is_ready) {
+            Some(local) => answer_to_the_end::<F>(local.feature_context(), request).await,
+            None => self.ask_other_node::<F>(cell, request).await,
+        };
+        response.map_err(|refusal| match (refusal, self.name_of_cell(cell)) {
+            (Refusal::Unavailable { message, retry_after_ms }, Ok(name)) if self.has_further_cells() => {
+                Refusal::Unavailable { message: format!("cell {name}: {message}"), retry_after_ms }
+            }
+            (refusal, _) => refusal,
+        })
+    }
+
+    /// Waits for the other node only as long as it leads the cell.
+    async fn ask_other_node<F: Feature>(&self, cell: CellId, request: F::Request) -> Result<F::Response, Refusal> {
+        let leader = || match self.cell.node().role_in(cell) {
+            NodeRole::Standby { active } => active.map(|active| active.replica),
+            NodeRole::Active | NodeRole::TakingOver => None,
+        };
+        let (Some(node), Some(peers)) = (leader(), &self.cell.node.peers) else { return Err(owner_changed()) };
+        let request = envelope(F::REQUEST_NAME, cell, request);
+        let replaced = async { while self.pause(FEATURE_LEADER_LOOK_INTERVAL).await && leader() == Some(node) {} };
+        tokio::select! {
+            response = timeout(F::REQUEST_TIMEOUT, peers.ask(node, &request)) => {
+                response.ok().and_then(Result::ok).unwrap_or_else(|| Err(owner_changed()))
+            }
+            () = replaced => Err(owner_changed()),
+        }
+    }
+}
+
+/// Answers another node's request if it is for one of this node's features; `None`: it is not.
+pub(crate) async fn answer_feature_request(node: &NodeHandle, bytes: &[u8]) -> Option<Vec<u8>> {
+    let (name, cell, request) = open_envelope(bytes)?;
+    let hooks = node.options.features.iter().find(|hooks| hooks.request_name == name)?;
+    Some(match node.cell(cell) {
+        Some(cell) => (hooks.answer)(cell.feature_context(), request.to_vec()).await,
+        None => encode_response::<()>(&Err(owner_changed())),
+    })
+}
+
+pub(super) async fn answer_encoded<F: Feature>(cell: FeatureContext, request: Vec<u8>) -> Vec<u8> {
+    encode_response(&match rmp_serde::from_slice(&request) {
+        Ok(request) => answer_to_the_end::<F>(cell, request).await,
+        Err(error) => Err(Refusal::Invalid { message: error.to_string() }),
+    })
+}
+
+/// **Invariant:** a request runs to its end even if its caller goes. Otherwise the next one could read rows whose writes are in flight.
+async fn answer_to_the_end<F: Feature>(cell: FeatureContext, request: F::Request) -> Result<F::Response, Refusal> {
+    let answered = cell.spawn(cell.feature::<F>().answer(request));
+    answered.await.ok().flatten().unwrap_or_else(|| Err(owner_changed()))
+}
+
+fn envelope<R>(name: &'static str, cell: CellId, request: R) -> BTreeMap<&'static str, (CellId, R)> {
+    BTreeMap::from([(name, (cell, request))])
+}
+
+/// Splits an encoded envelope into the request name, the cell and the encoded request.
+fn open_envelope(mut bytes: &[u8]) -> Option<(&str, CellId, &[u8])> {
+    rmp::decode::read_map_len(&mut bytes).ok().filter(|entries| *entries == 1)?;
+    let (name, mut bytes) = rmp::decode::read_str_from_slice(bytes).ok()?;
+    rmp::decode::read_array_len(&mut bytes).ok().filter(|members| *members == 2)?;
+    let cell = CellId::new(rmp::decode::read_int(&mut bytes).ok()?);
+    Some((name, cell, bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A request as nodes of d45e8361 send and expect it.
+    #[derive(serde::Serialize)]
+    enum Released {
+        ChangeTask(CellId, Vec<u64>),
+        WallClock,
+    }
+
+    #[test]
+    fn an_envelope_is_encoded_like_a_released_nodes_request() {
+        let (cell, request) = (CellId::new(300), vec![1_u64, 2]);
+        let released = rmp_serde::to_vec(&Released::ChangeTask(cell, request.clone())).unwrap();
+        assert_eq!(rmp_serde::to_vec(&envelope("ChangeTask", cell, &request)).unwrap(), released);
+        assert_eq!(open_envelope(&released), Some(("ChangeTask", cell, &rmp_serde::to_vec(&request).unwrap()[..])));
+        assert_eq!(open_envelope(&rmp_serde::to_vec(&Released::WallClock).unwrap()), None);
+    }
+}

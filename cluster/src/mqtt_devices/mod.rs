@@ -1,0 +1,9 @@
+//! Devices that speak MQTT to the node: their credentials, sessions and wills.
+
+mod aws_sessions;
+mod device_cells;
+mod registration;
+mod wills;
+
+pub use device_cells::DeviceCells;
+pub use registration::{MqttDevice, MqttDevices};

@@ -1,0 +1,81 @@
+//! Nodes of another cluster, as this one's operators and devices should hear of them.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use twin_storage::families::Family;
+
+use super::handle::NodeHandle;
+
+/// Evidence that two clusters take one address for their own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AddressConflict {
+    /// Nodes of another cluster call this node as one of theirs.
+    Callers {
+        /// The callers' addresses.
+        from: Vec<IpAddr>,
+        /// This node has no twins: it lost its disk, or was set up by mistake.
+        is_empty: bool,
+    },
+    /// A node of another cluster answers where these members should.
+    InPlaceOf(Vec<String>),
+}
+
+impl fmt::Display for AddressConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Callers { from, .. } => {
+                let from: Vec<String> = from.iter().map(ToString::to_string).collect();
+                write!(
+                    f,
+                    "nodes of another cluster, at {}, call this node as one of theirs, and it is a cluster of its own",
+                    from.join(", ")
+                )
+            }
+            Self::InPlaceOf(names) => {
+                write!(f, "a node of another cluster answers at the address of {}", names.join(", "))
+            }
+        }
+    }
+}
+
+impl AddressConflict {
+    /// Advice to the operator.
+    pub fn remedy(&self) -> String {
+        match self {
+            Self::Callers { .. } => {
+                "if it lost its disk, stop it, and start it on an empty directory with --join and a token of theirs (`twinctl node invite --replace NAME`, \
+                 asked there); if it is to stay by itself, give it another --peer address"
+                    .to_owned()
+            }
+            Self::InPlaceOf(names) => {
+                let name = names.first().map_or("NAME", String::as_str);
+                format!(
+                    "its disk was lost, and it was started without --join: stop it, and start it on an empty directory with --join and the token of \
+                     `twinctl node invite --replace {name}`"
+                )
+            }
+        }
+    }
+}
+
+impl NodeHandle {
+    /// Signs of another cluster at an address of this one; `None`: there are none at the moment.
+    pub fn address_conflict(&self) -> Option<AddressConflict> {
+        let membership = &self.membership;
+        let from = membership.called_by_foreign_nodes();
+        if !from.is_empty() {
+            let twins = self.first.store.reader().scan(Family::SiteTwin, &[], None, 1);
+            let is_empty = twins.is_ok_and(|twins| twins.rows.is_empty());
+            return Some(AddressConflict::Callers { from: from.into_iter().collect(), is_empty });
+        }
+        let displaced = membership.displaced();
+        (!displaced.is_empty())
+            .then(|| AddressConflict::InPlaceOf(displaced.into_iter().map(|member| member.name).collect()))
+    }
+
+    /// Is this an empty node that others take for a member of their cluster? It knows none of their devices, and must not say so to them.
+    pub fn is_mistaken_for_member(&self) -> bool {
+        matches!(self.address_conflict(), Some(AddressConflict::Callers { is_empty: true, .. }))
+    }
+}

@@ -1,0 +1,135 @@
+//! Starts and stops this node's replicas of further cells, as its copy of the registry changes.
+
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::Storage;
+use twin_storage::consensus::ReplicaId;
+
+use super::handle::NodeHandle;
+use super::peer_requests::MemberRequest;
+use super::zones::OutOfZoneLeads;
+use crate::FIRST_CELL;
+use crate::cell_recovery::CellRecoveries;
+use crate::directory::CellRow;
+use crate::limits::CELLS_LOOK_INTERVAL;
+use crate::membership::lineages::may_stand;
+use crate::replica::CellHandle;
+use crate::routing::NodeRole;
+
+impl NodeHandle {
+    /// Has earlier releases refuse this node's files.
+    pub(crate) async fn raise_format_for_cells(&self) -> Result<(), Refusal> {
+        let raised = self.storage.lock().as_ref().map(Storage::raise_format_for_cells).ok_or_else(owner_changed)?;
+        raised.await.map_err(|failure| Refusal::Unavailable { message: failure.to_string(), retry_after_ms: 10_000 })
+    }
+
+    /// Replica that leads a further cell in which this node votes.
+    pub(crate) fn known_leader(&self, cell: CellId) -> Option<ReplicaId> {
+        match self.further_cell(cell)?.role() {
+            NodeRole::Active => Some(self.membership.own.replica),
+            NodeRole::Standby { active } => active.map(|active| active.replica),
+            NodeRole::TakingOver => None,
+        }
+    }
+
+    /// Runs this node's part in further cells as soon as its copy of the registry has them, and learns who leads the others, until the node stops.
+    pub(crate) async fn reconcile_cells(self) {
+        let mut looks = interval(CELLS_LOOK_INTERVAL);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut is_ready, mut turn, mut abroad) = (false, 0, OutOfZoneLeads::new());
+        let mut recoveries = CellRecoveries::default();
+        loop {
+            tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = looks.tick() => {}
+            }
+            let registry = &self.registry;
+            registry.look_for_cells();
+            if !registry.has_further_cells() {
+                continue;
+            }
+            if !is_ready {
+                // A node that joined since the first of them was made. And one whose cluster goes on elsewhere is about to hear of it.
+                let may_stand = match &self.peers {
+                    Some(peers) => may_stand(peers, registry).await.is_ok(),
+                    None => true,
+                };
+                is_ready = may_stand && self.raise_format_for_cells().await.is_ok();
+                if !is_ready {
+                    continue;
+                }
+                self.redirects_gateways.send_replace(true);
+            }
+            turn += 1;
+            let cells = registry.cells().unwrap_or_default();
+            for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
+                if !self.cell_recovery().reconcile_recovery(&row, &mut recoveries).await {
+                    self.return_leadership_to_zone(&row, &mut abroad).await;
+                    self.reconcile_cell(row, turn, &mut recoveries).await;
+                }
+            }
+            let known: Vec<CellId> = self.leaders.lock().keys().copied().collect();
+            for group in self.stored_groups().into_iter().chain(known) {
+                if registry.is_retired(group) == Ok(true)
+                    && !recoveries.uses(group)
+                    && let Err(refusal) = self.drop_cell(group).await
+                {
+                    tracing::warn!(%group, %refusal, "the files of a cell that is no more stay; trying again");
+                }
+            }
+        }
+    }
+
+    pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
+        if let Err(refusal) = self.reconcile_voters(&row).await {
+            tracing::debug!(cell = row.name, %refusal, "the voters of a cell are not as they shall be yet");
+        }
+        let me = self.membership.own.replica;
+        if row.voters.contains(&me) {
+            if self.further_cell(row.cell).is_none() && self.cell_recovery().may_start(row.cell, recoveries).await {
+                let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
+                let founders = founds.then(|| row.voters.iter().copied().collect());
+                if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {
+                    tracing::error!(cell = row.name, %error, "this node's part of a cell does not start; trying again");
+                }
+            }
+            return;
+        }
+        let Some(voter) = row.voters.get(turn % row.voters.len().max(1)) else { return };
+        let question = MemberRequest::Leader(row.cell);
+        let asked = timeout(CELLS_LOOK_INTERVAL, self.ask_node::<Option<ReplicaId>>(*voter, &question));
+        if let Ok(Ok(leader)) = asked.await {
+            let leader = leader.and_then(|leader| self.membership.by_replica(leader));
+            let mut leaders = self.leaders.lock();
+            match leader {
+                Some(leader) => drop(leaders.insert(row.cell, leader)),
+                None => drop(leaders.remove(&row.cell)),
+            }
+        }
+    }
+
+    /// Tells the node whether it leads a further cell now.
+    pub(crate) fn update_leads_further_cell(&self) {
+        self.leads_further_cell.send_if_modified(|before| {
+            let leads = self.further_cells.lock().values().any(|part| part.role().is_active());
+            std::mem::replace(before, leads) != leads
+        });
+    }
+}
+
+impl CellHandle {
+    /// Says to the node whether it leads a further cell, and so serves gateways. Until it stops.
+    pub(crate) async fn publish_leadership(self) {
+        let mut roles = self.roles();
+        loop {
+            let _now = roles.borrow_and_update().is_active();
+            self.node().update_leads_further_cell();
+            tokio::select! {
+                () = self.node.stop.cancelled() => return,
+                changed = roles.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! A further cell is removed: each node stops its replica and deletes its files once its copy of the registry says so, also one that was away.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::{Storage, StorageFailure};
+
+use super::handle::NodeHandle;
+
+impl NodeHandle {
+    /// The groups of which this node has files, in use or not.
+    pub fn stored_groups(&self) -> Vec<CellId> {
+        self.storage.lock().as_ref().map(Storage::groups).unwrap_or_default()
+    }
+
+    /// Stops this node's replica of a group that is over, and deletes its rows and its log.
+    pub(crate) async fn drop_cell(&self, cell: CellId) -> Result<(), Refusal> {
+        self.stop_cell(cell).await;
+        // After a crash the copy of the registry must not have the cell again: this replica would start it with no memory of its votes.
+        self.make_registry_durable().await?;
+        let node = self.clone();
+        let drop_group = move || node.storage.lock().as_ref().map(|storage| storage.drop_group(cell));
+        let dropped = tokio::task::spawn_blocking(drop_group).await.ok().flatten();
+        dropped.ok_or_else(owner_changed)?.map_err(|failure| failed(&failure))?;
+        tracing::info!(%cell, "the files of a cell that is no more are deleted");
+        Ok(())
+    }
+
+    /// Resolves once no restart finds an older copy of the registry than the present one.
+    pub(crate) async fn make_registry_durable(&self) -> Result<(), Refusal> {
+        let checkpoint = self.storage.lock().as_ref().map(Storage::checkpoint).ok_or_else(owner_changed)?;
+        let written = self.stop.run_until_cancelled(checkpoint).await;
+        written.ok_or_else(owner_changed)?.map_err(|failure| failed(&failure))
+    }
+
+    /// Stops this node's replica of a further cell, if one runs, with its sessions, observers and tasks. Its files stay.
+    pub(crate) async fn stop_cell(&self, cell: CellId) {
+        let node = &self;
+        node.leaders.lock().remove(&cell);
+        let Some(part) = node.further_cells.lock().remove(&cell) else { return };
+        if let Some(peers) = &node.peers {
+            peers.forget_group(cell);
+        }
+        part.stop_replica().await;
+        self.update_leads_further_cell();
+    }
+}
+
+fn failed(failure: &StorageFailure) -> Refusal {
+    Refusal::Unavailable { message: failure.to_string(), retry_after_ms: 10_000 }
+}

@@ -1,0 +1,106 @@
+//! How a node's part of the cluster is started, and why it may not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::rand::SecureRandom;
+use twin_consensus::{GroupError, PlantedBug};
+use twin_core::ids::GatewayName;
+use twin_core::limits::{ACTIVE_GRAINS_MAX, ADMITTED_BYTES_MAX, GRAIN_IDLE_AFTER};
+use twin_core::refusal::Refusal;
+
+use crate::events::OnSecurityEvent;
+use crate::feature::Features;
+use crate::limits::KEPT_EVENTS_BYTES_MAX;
+use crate::membership::PeersOptions;
+use crate::membership::lineages::LineageMismatch;
+use crate::zones::Zone;
+
+/// Why a node's cluster part does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// A Raft group does not start.
+    #[error("group {group} does not start: {cause}")]
+    Group {
+        /// The group's name.
+        group: String,
+        /// Description of the error.
+        cause: String,
+    },
+    /// The cluster that the disk was recovered from is still running.
+    #[error(transparent)]
+    OtherLineage(#[from] LineageMismatch),
+    /// The cluster uses a feature that this release does not have.
+    #[error("the cluster uses the feature {0}, which this release does not support: install the cluster's release")]
+    UnsupportedFeature(String),
+    /// The rows of a new cluster could not be committed.
+    #[error("the directory cannot be founded: {0}")]
+    Founding(Refusal),
+}
+
+impl From<GroupError> for StartError {
+    fn from(GroupError { group, cause }: GroupError) -> Self {
+        Self::Group { group, cause }
+    }
+}
+
+impl StartError {
+    pub(crate) fn group(group: &str, cause: impl std::fmt::Display) -> Self {
+        Self::Group { group: group.to_owned(), cause: cause.to_string() }
+    }
+}
+
+/// How a node takes part.
+#[derive(Clone)]
+pub struct ClusterOptions {
+    /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::membership::NODE_NAME_DEFAULT).
+    pub node_name: Option<String>,
+    /// The node's [zone](crate::zones).
+    pub zone: Option<Zone>,
+    /// Address of the node's REST, shown to people.
+    pub http: Option<String>,
+    /// The address that the QUIC endpoint listens on, for display.
+    pub quic: Option<String>,
+    /// Most grains active at once.
+    pub active_grains_max: usize,
+    /// Budget of bytes of commands under way.
+    pub admitted_bytes_max: usize,
+    /// A grain without a message for this long passivates.
+    pub grain_idle_after: Duration,
+    /// Bytes of events of devices that are kept for observers who come back. For alarms there is a part of it more.
+    pub kept_events_bytes_max: u64,
+    /// Random numbers for credentials.
+    pub random: Arc<dyn SecureRandom + Send + Sync>,
+    /// Name and product key of the gateway that the node is for the MQTT devices of a site. `None`: it serves none.
+    pub mqtt_gateway: Option<(GatewayName, &'static str)>,
+    /// Hears of what should not happen where all is well.
+    pub on_security_event: Option<OnSecurityEvent>,
+    /// Options for links to other nodes; `None`: the node runs by itself.
+    pub peers: Option<PeersOptions>,
+    /// The features that run in each cell.
+    pub features: Features,
+    /// A deliberate bug, to show that the auditor finds it. Never set by the node's binary.
+    #[doc(hidden)]
+    pub planted: Option<PlantedBug>,
+}
+
+impl Default for ClusterOptions {
+    fn default() -> Self {
+        Self {
+            node_name: None,
+            zone: None,
+            http: None,
+            quic: None,
+            active_grains_max: ACTIVE_GRAINS_MAX,
+            admitted_bytes_max: ADMITTED_BYTES_MAX,
+            grain_idle_after: GRAIN_IDLE_AFTER,
+            kept_events_bytes_max: KEPT_EVENTS_BYTES_MAX,
+            random: Arc::new(ring::rand::SystemRandom::new()),
+            mqtt_gateway: None,
+            on_security_event: None,
+            peers: None,
+            features: Features::default(),
+            planted: None,
+        }
+    }
+}

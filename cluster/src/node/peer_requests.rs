@@ -1,0 +1,190 @@
+//! Requests between nodes, beside Raft.
+
+use std::sync::Weak;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{GatewayId, SiteId, TwinId};
+use twin_core::numbers::{CellId, OwnerOrder};
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::ReplicaId;
+
+use super::handle::NodeHandle;
+use crate::auto_placement::AutoMoveRequest;
+use crate::directory::ClaimRow;
+use crate::directory::moves::PlacedBy;
+use crate::feature::answer_feature_request;
+use crate::gateways::GatewayRow;
+use crate::limits::QUESTION_TIMEOUT;
+use crate::moves::MoveTask;
+use crate::replica::{CellState, FreedIdFloors, IdCheck, answer_id_check};
+use crate::routing::NodeRole;
+use crate::sites::SiteRelease;
+
+/// A request from one member to another. Asked again after an answer was lost, it changes nothing more.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum MemberRequest {
+    /// Have earlier releases refuse this node's files.
+    RaiseFormat,
+    /// The node with this replica stands in this zone. To the leader of the first cell.
+    Zone(ReplicaId, String),
+    /// Asks one of the cell's voters for the replica that leads it.
+    Leader(CellId),
+    /// Asks a node for its relation to the group of a further cell.
+    Standing(CellId),
+    /// Was this group removed or given up? To any node.
+    GivenUp(CellId),
+    /// The first of these groups is recovered as the second, with floors in this span. To the leader of the first cell.
+    Recovered(CellId, CellId, u64),
+    /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
+    Claims(CellId, Vec<(TwinId, SiteId)>),
+    /// Asks a cell's leader which of these ids have no twin there. The cell then makes none by their claims up to these
+    /// numbers.
+    Free(CellId, Vec<(TwinId, Option<u64>)>),
+    /// Begin the site in this cell. To the leader of the first cell.
+    Place(SiteId, CellId),
+    /// A further cell has deleted all of a site. To the leader of the first cell.
+    Release(SiteRelease),
+    /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
+    Move(SiteId, CellId, String, PlacedBy),
+    /// Asks the leader of a cell where gateways reach it, and how far its nearest other voter is.
+    Reach(CellId),
+    /// Asks the leader of the first cell for a move that the rule of nearness wants.
+    MoveNearer(AutoMoveRequest),
+    /// A task for the leader of this cell in the move of a site with this number.
+    MoveTask(CellId, SiteId, u64, MoveTask),
+    /// Asks the leader of the site's cell for the credential that a gateway must prove.
+    Credential(GatewayId),
+    /// Asks the owner of the site's twins for its position among all owners.
+    Owner(SiteId),
+    /// How a cell is. To its leader.
+    Health(CellId),
+    /// See [`crate::RegistryHandle::proven_placement`]. To the leader of the first cell.
+    Placement,
+    /// The key that keys of MQTT devices are derived from, made if there is none. To the leader of the first cell.
+    DeviceMasterKey,
+    /// Have this AWS certificate, by the SHA-256 of its public key, stand for things of the site of a further cell. To the leader of the first cell.
+    PlaceCertificate(SiteId, [u8; 32]),
+    /// The certificate stands for nothing of the site any more. To the leader of the first cell.
+    ForgetCertificate(SiteId, [u8; 32]),
+    /// Asks a node for its round trips to the others.
+    RoundTrips,
+    /// Asks a node for the time by its wall clock.
+    WallClock,
+    /// Record the first use of the named cluster feature. To the leader of the first cell.
+    EnableFeature(String),
+    /// Do these ids belong to other sites than those that want them? To the leader of this cell.
+    CheckIds(CellId, IdCheck, Vec<(TwinId, SiteId)>),
+}
+
+/// Outcome of each claim of a question.
+pub(crate) type ClaimResults = Vec<Result<ClaimRow, Refusal>>;
+
+impl NodeHandle {
+    /// Asks the node that leads a cell, if that is another one.
+    pub(crate) async fn ask_leader<A: DeserializeOwned>(
+        &self,
+        cell: CellId,
+        question: &MemberRequest,
+    ) -> Result<A, Refusal> {
+        let NodeRole::Standby { active: Some(leader) } = self.role_in(cell) else { return Err(owner_changed()) };
+        self.ask_node(leader.replica, question).await
+    }
+
+    /// Asks another node.
+    pub(crate) async fn ask_node<A: DeserializeOwned>(
+        &self,
+        node: ReplicaId,
+        question: &MemberRequest,
+    ) -> Result<A, Refusal> {
+        let peers = self.peers.as_ref().ok_or_else(owner_changed)?;
+        match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, node, "a node does not answer what it is asked about a cell");
+                Err(owner_changed())
+            }
+            Err(_) => Err(owner_changed()),
+        }
+    }
+
+    async fn answer(&self, question: MemberRequest) -> Vec<u8> {
+        match question {
+            MemberRequest::RaiseFormat => encode_response(&self.raise_format_for_cells().await),
+            MemberRequest::Zone(replica, zone) => encode_response(&self.registry.set_zone(replica, zone).await),
+            MemberRequest::Leader(cell) => encode_response(&Ok::<_, Refusal>(self.known_leader(cell))),
+            MemberRequest::Standing(group) => encode_response(&Ok::<_, Refusal>(self.cell_recovery().standing(group))),
+            MemberRequest::GivenUp(group) => encode_response(&self.cell_recovery().is_given_up(group)),
+            MemberRequest::Recovered(old, into, span) => {
+                encode_response(&self.registry.replace_group(old, into, span).await)
+            }
+            MemberRequest::Claims(cell, wanted) => encode_response(&self.first_cell().grant_claims(cell, wanted).await),
+            MemberRequest::Free(cell, ids) => encode_response::<FreedIdFloors>(&match self.cell(cell) {
+                Some(part) => part.free_ids(ids).await,
+                None => Err(owner_changed()),
+            }),
+            MemberRequest::Place(site, cell) => encode_response(&self.registry.place_site(&site, cell).await),
+            MemberRequest::Move(site, cell, reason, by) => {
+                encode_response(&self.registry().begin_move(&site, cell, reason, by).await)
+            }
+            MemberRequest::Reach(cell) => encode_response(&self.first_cell().auto_placement().reach_of(cell)),
+            MemberRequest::MoveNearer(wanted) => {
+                encode_response(&self.first_cell().auto_placement().grant_nearer_move(wanted).await)
+            }
+            MemberRequest::Release(release) => encode_response(&self.first_cell().sites().take_release(release).await),
+            MemberRequest::MoveTask(cell, site, number, task) => encode_response(&match self.cell(cell) {
+                Some(part) => part.site_moves().run_task(&site, number, task).await,
+                None => Err(owner_changed()),
+            }),
+            MemberRequest::EnableFeature(name) => {
+                encode_response(&Ok::<_, Refusal>(self.registry().enable_feature(&name).await))
+            }
+            MemberRequest::Credential(gateway) => {
+                encode_response::<Option<GatewayRow>>(&match self.led_cell_of_site(&gateway.site) {
+                    Some(cell) => cell.gateway_backend().credential_row(&gateway).await,
+                    None => Err(owner_changed()),
+                })
+            }
+            MemberRequest::Owner(site) => encode_response::<OwnerOrder>(&match self.led_cell_of_site(&site) {
+                Some(cell) => cell.gateway_backend().proven_owner(&site).await,
+                None => Err(owner_changed()),
+            }),
+            MemberRequest::Health(cell) => encode_response(&self.registry().health_of_cell(cell)),
+            MemberRequest::RoundTrips => encode_response(&self.round_trips_from_here()),
+            MemberRequest::WallClock => encode_response(&Ok::<_, Refusal>(self.clock.wall())),
+            MemberRequest::CheckIds(cell, check, ids) => {
+                encode_response(&answer_id_check(self, cell, check, ids).await)
+            }
+            MemberRequest::Placement => encode_response(&self.registry().placement_here().await),
+            MemberRequest::DeviceMasterKey => encode_response(&self.registry().make_device_master_key().await),
+            MemberRequest::PlaceCertificate(site, sha256) => {
+                encode_response(&self.registry.place_certificate(&site, &sha256).await)
+            }
+            MemberRequest::ForgetCertificate(site, sha256) => {
+                encode_response(&self.registry.revoke_aws_certificate(&site, &sha256).await)
+            }
+        }
+    }
+}
+
+/// Answers an encoded request of another node.
+pub(super) async fn answer_peer(first: Weak<CellState>, request: Vec<u8>) -> Vec<u8> {
+    let Some(node) = first.upgrade().map(|first| NodeHandle { first }) else {
+        return encode_response::<()>(&Err(owner_changed()));
+    };
+    if let Some(response) = answer_feature_request(&node, &request).await {
+        return response;
+    }
+    match rmp_serde::from_slice(&request) {
+        Ok(request) => node.answer(request).await,
+        Err(error) => encode_response::<()>(&Err(Refusal::Invalid { message: error.to_string() })),
+    }
+}
+
+/// Encodes the response to a request.
+pub(crate) fn encode_response<T: Serialize>(response: &Result<T, Refusal>) -> Vec<u8> {
+    // Plain records always encode.
+    rmp_serde::to_vec(response).unwrap_or_default()
+}

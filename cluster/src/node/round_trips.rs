@@ -1,0 +1,79 @@
+//! Round-trip times between nodes, as QUIC measures them on the connections that carry Raft, and the other nodes' clocks.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use super::handle::NodeHandle;
+use super::peer_requests::MemberRequest;
+use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
+
+/// The round trip from one node to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoundTrip {
+    /// Name of the node that measured the round trip.
+    pub from: String,
+    /// Name of the other node.
+    pub to: String,
+    /// The usual time there and back.
+    pub time: Duration,
+}
+
+impl NodeHandle {
+    /// Asks each node for its round trips. A node that does not answer, or is of a release that does not tell, gives none.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
+    pub async fn round_trips(&self) -> Result<Vec<RoundTrip>, Refusal> {
+        let Some(peers) = &self.peers else { return Ok(Vec::new()) };
+        let (members, silences) = (self.registry.members()?, peers.silences());
+        let mut asked = Vec::new();
+        for member in &members {
+            let is_here = member.replica == peers.replica();
+            let is_heard = silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER);
+            asked.push(async move {
+                if is_here {
+                    self.round_trips_from_here().ok()
+                } else if is_heard {
+                    timeout(CELL_HEALTH_TIMEOUT, self.ask_node(member.replica, &MemberRequest::RoundTrips))
+                        .await
+                        .ok()?
+                        .ok()
+                } else {
+                    None
+                }
+            });
+        }
+        let answers = members.iter().zip(join_all(asked).await);
+        let trips = answers.flat_map(|(member, trips)| {
+            trips.into_iter().flatten().map(|(to, time)| RoundTrip { from: member.name.clone(), to, time })
+        });
+        Ok(trips.collect())
+    }
+
+    /// Asks the other nodes for their wall clocks. A node that is offline or slow is left out.
+    pub(crate) async fn other_wall_clocks(&self) -> Result<Vec<WallTime>, Refusal> {
+        let Some(peers) = &self.peers else { return Ok(Vec::new()) };
+        let (members, silences) = (self.registry.members()?, peers.silences());
+        let is_online = |replica: &_| silences.get(replica).is_some_and(|silence| *silence < AWAY_AFTER);
+        let others = members.iter().map(|member| member.replica).filter(|replica| *replica != peers.replica());
+        let ask = async |replica| {
+            timeout(CELL_HEALTH_TIMEOUT, self.ask_node(replica, &MemberRequest::WallClock)).await.ok()?.ok()
+        };
+        let asked: Vec<_> = others.filter(is_online).map(ask).collect();
+        Ok(join_all(asked).await.into_iter().flatten().collect())
+    }
+
+    /// This node's round trips, by the other node's name. A connection outlives its node for a while, so silent nodes are left out.
+    pub(crate) fn round_trips_from_here(&self) -> Result<Vec<(String, Duration)>, Refusal> {
+        let Some(peers) = &self.peers else { return Ok(Vec::new()) };
+        let (members, silences) = (self.registry.members()?, peers.silences());
+        let heard = members
+            .into_iter()
+            .filter(|member| silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER));
+        Ok(heard.filter_map(|member| Some((member.name, peers.round_trip(member.replica)?))).collect())
+    }
+}

@@ -1,0 +1,362 @@
+//! A node's part of the cluster starts.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use ring::rand::SecureRandom;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use twin_consensus::limits::DISK_FULL_ANSWER_AFTER;
+use twin_consensus::peers::PeerLinks;
+use twin_consensus::{FOUNDING_REPLICA, is_sole_voter};
+use twin_core::clock::Clock;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_core::used_keys::UsedIdempotencyKeys;
+use twin_storage::consensus::{Raft, ReplicaId};
+use twin_storage::{Storage, StorageBudgets};
+
+use super::handle::{NodeHandle, SharedNodeState};
+use super::old_directory;
+use super::options::{ClusterOptions, StartError};
+use super::peer_requests::answer_peer;
+use crate::cell::Cell;
+use crate::directory::{ClusterRow, Directory, MemberRoster};
+use crate::events::SecurityEvent;
+use crate::limits::{PASSIVATION_INTERVAL, SCANS_MAX};
+use crate::membership::joining::JoinHandler;
+use crate::membership::lineages::may_stand;
+use crate::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
+use crate::moves::{MoveSignals, drive_moves};
+use crate::replica::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
+use crate::routing::{LeaderRoute, NodeRole};
+use crate::{FIRST_CELL, OLD_DIRECTORY};
+
+impl NodeHandle {
+    /// Starts the first cell, which has the registry, on the current tokio runtime, and founds it in an empty storage.
+    pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
+        let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
+        let registry = stored.directory().clone();
+        let features = options.features.names();
+        if let Some(feature) =
+            registry.feature_missing_from(&features).map_err(|error| StartError::group("registry", error))?
+        {
+            return Err(StartError::UnsupportedFeature(feature));
+        }
+        let joined = options.peers.as_ref().and_then(|peers| peers.joined.clone());
+        let number = joined.as_ref().map_or(FOUNDING_REPLICA, |joined| joined.replica);
+        let roster = Arc::new(MemberRoster::new(registry.clone(), joined));
+
+        // 1. The socket for other nodes, and their word on whether this disk may take part.
+        let peers = bind_peers(&options, number, &roster)?;
+        let replicas = peers.as_ref().map(|peers| peers.of_group(FIRST_CELL));
+        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        // A start that fails leaves nothing behind.
+        let unwind = stop.clone().drop_guard();
+        let asked = match &peers {
+            Some(peers) => meet_peers(peers, &registry, &tasks, &stop).await?,
+            None => false,
+        };
+
+        // 2. The replica of the first cell, which applies its log again.
+        let founders = (number == FOUNDING_REPLICA).then(|| BTreeSet::from([number]));
+        let replica = ReplicaOptions { number, founders, peers: replicas.clone() };
+        let replicated = stored.start(replica, (storage.budgets(), &options), roster.clone()).await?;
+
+        // 3. What all cells of the node share.
+        let route = LeaderRoute::new(replicas, clock.clone());
+        let own = LocalNodeInfo {
+            given_name: options.node_name.clone(),
+            http: options.http.clone(),
+            quic: options.quic.clone(),
+            reached_at: OnceLock::new(),
+            replica: number,
+            started_at: clock.wall(),
+            options: options.peers.clone(),
+            peers: peers.clone(),
+            features,
+        };
+        let membership =
+            Membership::new(own, registry.clone(), roster.clone(), route.clone(), clock.clone(), stop.clone());
+        let node = Arc::new(SharedNodeState {
+            options,
+            clock,
+            registry,
+            membership,
+            peers,
+            budgets: storage.budgets(),
+            storage: Mutex::new(Some(storage)),
+            further_cells: Mutex::default(),
+            leaders: Mutex::default(),
+            leads_further_cell: watch::Sender::new(false),
+            redirects_gateways: watch::Sender::new(false),
+            granting: IdsBeingGranted::default(),
+            sites_by_cell: Mutex::default(),
+            moves: MoveSignals::default(),
+            scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            tasks,
+            stop,
+        });
+        let node = Self { first: replicated.on(node, route) };
+
+        // 4. The cell serves: at once where the node is alone. Further cells are started by a background task.
+        let first = node.first_cell();
+        first.serve(roster)?;
+        if is_sole_voter(&first.raft_at_start()?).await {
+            node.start_as_sole_voter(asked).await?;
+        } else if let Some(storage) = &*node.storage.lock() {
+            drop_old_directory(storage)?;
+        }
+        node.start_background_tasks(first.raft_at_start()?);
+        unwind.disarm();
+        Ok(node)
+    }
+
+    /// Starts this node's replica of a further cell. `founders`: this node founds the cell's group, unless it did so before, with these
+    /// replicas. `voters`: those that have copies of the cell.
+    pub(crate) async fn start_cell(
+        &self,
+        id: CellId,
+        founders: Option<BTreeSet<ReplicaId>>,
+        voters: Vec<ReplicaId>,
+    ) -> Result<CellHandle, StartError> {
+        let node = &self.first.node;
+        let (stored, budgets) = {
+            let storage = node.storage.lock();
+            let storage = storage.as_ref().ok_or_else(|| StartError::group("storage", "it is shut down"))?;
+            (OpenedCell::new(id, storage, &node.options, &node.clock, Some(node.registry.clone()))?, storage.budgets())
+        };
+        let peers = node.peers.as_ref().map(|peers| peers.of_group(id));
+        let replica = ReplicaOptions { number: node.membership.own.replica, founders, peers: peers.clone() };
+        let roster = node.membership.roster();
+        let replicated = stored.start(replica, (budgets, &node.options), roster.clone()).await?;
+        let cell = CellHandle::new(replicated.on(node.clone(), self.first.route.beside(peers.clone())), self.clone());
+        let raft = cell.raft_at_start()?;
+        match peers {
+            Some(peers) => {
+                let stand = node.membership.clone().stand_in_further_cell(peers, raft.clone(), voters);
+                cell.spawn_until_stopped(stand);
+            }
+            None => raft.runtime_config().elect(true),
+        }
+        cell.serve(roster)?;
+        node.further_cells.lock().insert(id, cell.clone());
+        cell.spawn_until_stopped(cell.clone().publish_leadership());
+        cell.spawn_until_stopped(node.membership.clone().tell_who_leads_cell(id, cell.route.clone()));
+        cell.spawn_until_stopped(node.membership.clone().keep_drain(raft.clone(), cell.route.clone()));
+        cell.start_leader_tasks(raft);
+        Ok(cell)
+    }
+
+    /// Starts a node that leads because there is no other. `asked` means that another node that it knew did not object.
+    async fn start_as_sole_voter(&self, asked: bool) -> Result<(), StartError> {
+        self.first_cell().until_leading().await;
+        let (directory, commits) = (&self.first.directory, &self.first.commits);
+        let SharedNodeState { options, clock, budgets, .. } = &**self;
+        let storage = self.storage.lock().take();
+        if let Some(storage) = &storage {
+            old_directory::take_over(storage, directory, clock.clone(), commits.clone()).await?;
+            drop_old_directory(storage)?;
+        }
+        *self.storage.lock() = storage;
+        // A node that joined just before this one was killed stood in the log only until now. Nobody was served yet.
+        if let Some(peers) = self.peers.as_ref().filter(|_| !asked)
+            && directory.members().is_ok_and(|members| members.len() == 2)
+        {
+            may_stand(peers, directory).await?;
+        }
+        let name = options.node_name.as_deref().unwrap_or(NODE_NAME_DEFAULT);
+        let found = || directory.found(name, || new_cluster(&*options.random));
+        once_there_is_room(budgets, found).await.map_err(StartError::Founding)?;
+        let (me, life) = (self.membership.own_member(), leading_bytes(&random_bytes(&*options.random)));
+        once_there_is_room(budgets, || directory.settle(&me, &self.membership.own.features, life))
+            .await
+            .map_err(StartError::Founding)?;
+        // The sender lives as long as this handle.
+        let _ = self.first_cell().roles().wait_for(NodeRole::is_active).await;
+        Ok(())
+    }
+
+    /// Serves the other nodes, if there may be any, and does what each new leader of the registry has to do.
+    fn start_background_tasks(&self, raft: Raft) {
+        let SharedNodeState { tasks, membership, options, peers, budgets, .. } = &**self;
+        if let (Some(peers), Some(how)) = (peers, &options.peers) {
+            let joining = Arc::new(JoinHandler {
+                membership: Arc::downgrade(membership),
+                files: how.files.clone(),
+                raft: raft.clone(),
+                seals: how.seals,
+                encrypts: how.encrypts,
+                on_security_event: options.on_security_event.clone(),
+            });
+            peers.on_join(Arc::new(move |asks, send, recv| {
+                let joining = Arc::clone(&joining);
+                Box::pin(async move { joining.answer(asks, send, recv).await })
+            }));
+            if let Some(notify) = options.on_security_event.clone() {
+                peers.on_refused(Arc::new(move |from, how| {
+                    notify(SecurityEvent::NodeRefused { name: String::new(), peer: from.ip().to_string(), how });
+                }));
+            }
+            let asked = Arc::downgrade(&self.first);
+            peers.on_question(Arc::new(move |question| Box::pin(answer_peer(asked.clone(), question))));
+            let first = self.first_cell();
+            tasks.spawn(membership.clone().keep(raft.clone(), move || first.is_ready()));
+            tasks.spawn(membership.clone().keep_drain(raft.clone(), self.first.route.clone()));
+            tasks.spawn(membership.clone().tell_condition());
+            tasks.spawn(membership.clone().tell_people());
+            if let Some(stats) = self.storage.lock().as_ref().map(Storage::stats) {
+                let (budgets, runtime) = (budgets.clone(), tokio::runtime::Handle::current());
+                let node = Arc::downgrade(&self.first.node);
+                let further_cells = Arc::new(move || {
+                    let parts = node.upgrade().map(|node| node.further_cells.lock().clone()).unwrap_or_default();
+                    parts
+                        .into_iter()
+                        .filter_map(|(cell, part)| Some((cell, part.raft().ok()?, part.directory.clone())))
+                        .collect()
+                });
+                let watch = membership.clone().watch_disk(raft.clone(), budgets, stats, runtime, further_cells);
+                let peers = peers.clone();
+                tasks.spawn(async move { peers.on_threads(watch).await });
+            }
+        }
+        tasks.spawn(membership.clone().stand(raft.clone()));
+        tasks.spawn(self.clone().announce_zone());
+        tasks.spawn(self.clone().reconcile_cells());
+        self.first_cell().spawn_until_stopped(self.first_cell().while_leading(drive_moves));
+        self.first_cell().start_leader_tasks(raft);
+    }
+}
+
+/// Binds the socket for other nodes, unless this node is to stay alone.
+fn bind_peers(
+    options: &ClusterOptions,
+    number: ReplicaId,
+    roster: &Arc<MemberRoster>,
+) -> Result<Option<PeerLinks>, StartError> {
+    let bound = options.peers.as_ref().map(|peers| {
+        PeerLinks::bind(peers.addr, &peers.tls, peers.data_dir.clone(), FIRST_CELL, number, roster.clone())
+    });
+    bound.transpose().map_err(|error| StartError::group("peers", error))
+}
+
+/// Begins to answer other nodes, and asks them first where this node could lead without them. `true`: they were asked.
+async fn meet_peers(
+    peers: &PeerLinks,
+    registry: &Directory,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> Result<bool, StartError> {
+    let serving = (peers.clone(), peers.clone().run(stop.clone()));
+    tasks.spawn(async move { serving.0.on_threads(serving.1).await });
+    // What was just recovered has no other members, and of two nodes one votes alone: both would go on at once.
+    let must_ask = registry.is_new_lineage() || registry.members().is_ok_and(|members| members.len() == 2);
+    if must_ask {
+        may_stand(peers, registry).await?;
+    }
+    Ok(must_ask)
+}
+
+fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
+    storage.drop_group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))
+}
+
+/// Carries out what a start cannot do without, as often as the disk has no room for it: only people make room, and a start that gives
+/// up makes none. What it carries out looks first whether that was done.
+pub(crate) async fn once_there_is_room<W>(budgets: &StorageBudgets, work: impl Fn() -> W) -> Result<(), Refusal>
+where
+    W: Future<Output = Result<(), Refusal>>,
+{
+    let mut again = tokio::time::interval(DISK_FULL_ANSWER_AFTER);
+    loop {
+        again.tick().await;
+        match work().await {
+            Err(refusal) if refusal.retry_after().is_some() && budgets.disk_pressure().is_some() => {
+                tracing::debug!(%refusal, "the start waits for room on the disk");
+            }
+            done => return done,
+        }
+    }
+}
+
+/// Draws random bytes for names, not for secrets: they may be zeros.
+pub(crate) fn random_bytes(random: &dyn SecureRandom) -> [u8; 24] {
+    let mut bytes = [0; 24];
+    if random.fill(&mut bytes).is_err() {
+        tracing::warn!("the system gave no random numbers for names");
+    }
+    bytes
+}
+
+fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
+    let bytes = random_bytes(random);
+    let (cluster_id, product_key) =
+        (u128::from_be_bytes(leading_bytes(&bytes)), u64::from_be_bytes(leading_bytes(&bytes[16..])));
+    ClusterRow {
+        cluster_id: format!("{cluster_id:032x}"),
+        product_key: format!("pk-{product_key:016x}"),
+        handed_over: None,
+        site_epoch_floor: 0,
+        token_keys: UsedIdempotencyKeys::default(),
+        life: [0; 16],
+        life_lineage: 0,
+        last_node: 1,
+        invitations: Vec::new(),
+        device_master_key: None,
+        former_device_key: None,
+        last_move: 0,
+        sites_given: 0,
+        sites_arrived: 0,
+        last_cell: 0,
+        highest_span: 0,
+    }
+}
+
+pub(crate) fn leading_bytes<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    std::array::from_fn(|at| bytes.get(at).copied().unwrap_or_default())
+}
+
+async fn passivate_idle(cell: Arc<Cell>, idle_after: Duration, stop: CancellationToken) {
+    let mut ticks = tokio::time::interval(PASSIVATION_INTERVAL);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = ticks.tick() => cell.passivate_idle(idle_after),
+        }
+    }
+}
+
+impl CellHandle {
+    /// Runs a task that knows only of the node's end until the cell ends here.
+    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.node.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    fn raft_at_start(&self) -> Result<Raft, StartError> {
+        self.raft().map_err(|refusal| StartError::group("cell", refusal))
+    }
+
+    /// Keeps the cell's grains, sessions and role in order while the node runs.
+    fn serve(&self, roster: Arc<MemberRoster>) -> Result<(), StartError> {
+        let (tasks, stop) = (&self.node.tasks, &self.stop);
+        tasks.spawn(passivate_idle(self.store.clone(), self.node.options.grain_idle_after, stop.clone()));
+        self.spawn_until_stopped(self.sites().end_old_keys());
+        tasks.spawn(self.route.keep_role(self.raft_at_start()?, roster, self.hosts.serves(), stop.clone()));
+        Ok(())
+    }
+
+    /// Does what each new leader of the cell has to do, and looks how old this node's copy of it is.
+    fn start_leader_tasks(&self, raft: Raft) {
+        let (tasks, stop) = (&self.node.tasks, &self.stop);
+        tasks.spawn(self.sites().clone().resume_deletions_when_leading());
+        for hooks in self.node.options.features.iter() {
+            let run = hooks.lead;
+            self.spawn_until_stopped(self.clone().while_leading(move |cell, lead| run(cell.feature_context(), lead)));
+        }
+        self.spawn_until_stopped(self.auto_placement().clone().run());
+        tasks.spawn(self.route.clone().keep_copy_age(raft, stop.clone()));
+    }
+}

@@ -1,0 +1,33 @@
+//! The orderly stop of a node's cells and storage.
+
+use super::handle::NodeHandle;
+
+impl NodeHandle {
+    /// Gives the lead to another node if there is one, lets entries in flight finish, stops the group and writes a last checkpoint.
+    pub async fn shutdown(&self) {
+        self.hand_over_all().await;
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+        // What waits for room on the disk was answered so, and may fail now: nothing of it was acknowledged.
+        if let Some(storage) = &*self.storage.lock() {
+            storage.give_up_waiting();
+        }
+        let further_cells = std::mem::take(&mut *self.further_cells.lock());
+        for cell in further_cells.values().chain([&self.first_cell()]) {
+            let group = cell.group.lock().take();
+            if let Some(group) = group {
+                group.shutdown().await;
+            }
+        }
+        if let Some(peers) = &self.peers {
+            peers.shutdown().await;
+        }
+        let Some(storage) = self.storage.lock().take() else { return };
+        match tokio::task::spawn_blocking(move || storage.shutdown()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::error!(%error, "the last checkpoint was not written; the log has everything"),
+            Err(error) => tracing::error!(%error, "the storage did not shut down"),
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Listing, adding and removing cells.
+
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::ReplicaId;
+
+use super::handle::RegistryHandle;
+use crate::FIRST_CELL;
+use crate::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
+use crate::limits::{CELL_NAME_BYTES_MAX, CELLS_LOOK_INTERVAL, HANDOVER_STEP_TIMEOUT, VOTERS_MAX};
+use crate::membership::ClusterMember;
+use crate::membership::changes::NodeChangeError;
+use crate::membership::overview::NodeState;
+use crate::node::MemberRequest;
+use crate::routing::NodeRole;
+use crate::zones::{VoterCandidate, fill_voters};
+
+/// A cell, as operators see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CellView {
+    /// Name of the cell.
+    pub name: String,
+    /// The node that leads it, if one is known to.
+    pub leader: Option<String>,
+    /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
+    pub voters: Vec<String>,
+    /// The nodes of the cell that do not answer the leader of the first cell.
+    pub away: Vec<String>,
+    /// The node from whose copy it is being recovered.
+    pub recovering_from: Option<String>,
+    /// The zone that it is to be led from, if there is one.
+    pub zone: Option<String>,
+    /// The number of the cell's sites.
+    pub sites: usize,
+}
+
+impl RegistryHandle {
+    /// All cells. To be asked of the leader of the first one.
+    pub async fn cells(&self) -> Result<Vec<CellView>, Refusal> {
+        self.node.first_cell().committed_before().await?;
+        let registry = &self.node.registry;
+        let (members, sites) = (registry.members()?, registry.sites_by_cell()?);
+        let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
+        let away = self.offline_nodes()?;
+        let view = |row: CellRow| {
+            let leader = match self.node.role_in(row.cell) {
+                NodeRole::Active => Some(self.node.this_node().name),
+                NodeRole::Standby { active } => active.map(|active| active.name),
+                NodeRole::TakingOver => None,
+            };
+            // A replica goes on naming a leader that is lost until there is another.
+            let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
+            let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));
+            let voters: Vec<String> = if row.cell == FIRST_CELL {
+                members.iter().map(|member| member.name.clone()).collect()
+            } else {
+                row.voters.iter().filter_map(|voter| name(*voter)).collect()
+            };
+            let sites = sites.get(&row.cell).copied().unwrap_or_default();
+            let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
+            let away = voters.iter().filter(|voter| away.contains(voter)).cloned().collect();
+            CellView {
+                name,
+                leader,
+                voters,
+                away,
+                recovering_from,
+                zone: Some(row.zone).filter(|zone| !zone.is_empty()),
+                sites,
+            }
+        };
+        Ok(registry.cells()?.into_iter().map(view).collect())
+    }
+
+    /// Makes a further cell with three voters, led from the node `near`, or from one that leads none. To be asked of the leader of the first
+    /// one. Resolves when a node leads it, or a while later.
+    ///
+    /// **Invariant:** no earlier release opens the files of any node from then on. It would lead the first cell without a look at claims.
+    pub async fn add_cell(&self, name: &str, near: Option<&str>) -> Result<CellView, NodeChangeError> {
+        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+        if name.is_empty() || name.len() > CELL_NAME_BYTES_MAX || !name.bytes().all(is_name) {
+            let message = format!(
+                "a cell's name has 1 to {CELL_NAME_BYTES_MAX} letters, digits, dots, dashes and underscores, which {name:?} has not"
+            );
+            return Err(Refusal::Invalid { message }.into());
+        }
+        let voters = self.voters_near(near).await?;
+        // Before the step that cannot be undone: a cell that is refused leaves the way back to the earlier release open.
+        self.node.registry.new_cell(name.to_owned(), voters.clone())?;
+        let others = self.node.other_nodes();
+        self.node.raise_format_for_cells().await?;
+        for ClusterMember { name, replica, .. } in &others {
+            let raised: Result<(), Refusal> = self.node.ask_node(*replica, &MemberRequest::RaiseFormat).await;
+            raised.map_err(|refusal| {
+                let message = format!(
+                    "node {name} does not say that it can have further cells, and all nodes must: bring it back, or upgrade it ({refusal})"
+                );
+                NodeChangeError::Needed(message)
+            })?;
+        }
+        let row = self.node.registry.add_cell(name.to_owned(), voters).await?;
+        let is_led = || matches!(self.node.role_in(row.cell), NodeRole::Active | NodeRole::Standby { active: Some(_) });
+        let led = async { while !is_led() && self.node.first_cell().pause(CELLS_LOOK_INTERVAL / 10).await {} };
+        let _led_or_late = timeout(HANDOVER_STEP_TIMEOUT * 2, led).await;
+        let added = self.cells().await?.into_iter().find(|cell| cell.name == name);
+        added.ok_or_else(|| owner_changed().into())
+    }
+
+    /// Three nodes that answer: the one that is named, or leads least, and two more by their zones.
+    async fn voters_near(&self, near: Option<&str>) -> Result<Vec<ReplicaId>, NodeChangeError> {
+        let view = self.node.first_cell().proven_overview().await?;
+        let cells = self.node.registry.cells()?;
+        let members = self.node.registry.members()?;
+        if let Some(name) = near
+            && members.iter().all(|member| member.name != name)
+        {
+            return Err(NodeChangeError::NotFound { name: name.to_owned() });
+        }
+        if let Some(away) = view.nodes.iter().find(|node| node.state == NodeState::Away) {
+            let message = format!("node {} does not answer, and all nodes must when a cell is added", away.name);
+            return Err(NodeChangeError::Needed(message));
+        }
+        if members.len() < VOTERS_MAX {
+            let message = format!("a further cell needs {VOTERS_MAX} nodes, and there are {}", members.len());
+            return Err(NodeChangeError::Needed(message));
+        }
+        let (names, candidates): (Vec<String>, Vec<VoterCandidate>) = self.candidates()?.into_iter().unzip();
+        let leader = names.iter().zip(&candidates).min_by_key(|(name, candidate)| {
+            let founded = cells.iter().filter(|cell| cell.voters.first() == Some(&candidate.replica)).count();
+            let leads = founded + usize::from(view.active.as_ref() == Some(*name));
+            (near.is_some_and(|near| near != *name), leads, candidate.votes)
+        });
+        let (_, leader) = leader.ok_or_else(owner_changed)?;
+        Ok(fill_voters(vec![leader.replica], &leader.zone, &candidates))
+    }
+
+    /// Removes a further cell. To be asked of the leader of the first one.
+    ///
+    /// # Errors
+    /// [`CellChangeError::NotEmpty`]: it has sites, or one is on its way to it or from it.
+    pub async fn remove_cell(&self, name: &str) -> Result<(), CellChangeError> {
+        self.node.registry.remove_cell(name).await
+    }
+
+    /// All nodes as candidates for a vote in a further cell, with their names.
+    pub(crate) fn candidates(&self) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
+        let (cells, nodes) = (self.node.registry.cells()?, self.node.registry.nodes()?);
+        let candidates = nodes.into_iter().map(|(_, row)| {
+            let votes = cells.iter().filter(|cell| cell.voters.contains(&row.replica)).count();
+            (row.name, VoterCandidate { replica: row.replica, zone: row.zone, votes })
+        });
+        Ok(candidates.collect())
+    }
+}

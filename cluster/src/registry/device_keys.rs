@@ -1,0 +1,79 @@
+//! The master key from which the keys of MQTT devices are derived, and the sites of AWS certificates.
+
+use std::time::Duration;
+
+use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, cluster as cluster_family};
+use twin_storage::{ClusterFeature, RowChange};
+
+use super::handle::RegistryHandle;
+use crate::FIRST_CELL;
+use crate::directory::{ClusterRow, FormerDeviceKey};
+use crate::node::MemberRequest;
+use crate::rows::encode;
+
+impl RegistryHandle {
+    /// The key that the keys of MQTT devices are derived from, as committed and applied here; `None`: none was registered yet.
+    pub fn device_master_key(&self) -> Result<Option<[u8; 32]>, Refusal> {
+        Ok(self.node.registry.cluster()?.device_master_key)
+    }
+
+    /// The key before [`Self::device_master_key`], while keys that were derived from it still work.
+    pub fn former_device_master_key(&self) -> Result<Option<[u8; 32]>, Refusal> {
+        let now = self.node.clock.wall();
+        let former = self.node.registry.cluster()?.former_device_key;
+        Ok(former.filter(|former| now < former.until).map(|former| former.key))
+    }
+
+    /// Makes a new [`Self::device_master_key`], beside which the present one works for a while longer. Gives the end of that.
+    pub async fn rotate_device_master_key(&self, overlap: Duration) -> Result<WallTime, Refusal> {
+        let writing = self.node.registry.writing().await?;
+        let cluster = self.node.registry.cluster()?;
+        if let Some(node) = self.node.registry.node_lacking(ClusterFeature::DEVICE_KEY_ROTATION)? {
+            let message = format!("node {node} has a release that would forget the old key at once: upgrade it first");
+            return Err(Refusal::Invalid { message });
+        }
+        let until = self.node.clock.wall().plus(overlap);
+        let former_device_key = cluster.device_master_key.map(|key| FormerDeviceKey { key, until });
+        let row = ClusterRow { device_master_key: Some(self.random_key()?), former_device_key, ..cluster };
+        writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::key(), encode(&row))]).await?;
+        Ok(until)
+    }
+
+    /// The site that the registry has for a client's certificate, whatever there is of its things.
+    pub(crate) fn registered_site_of_certificate(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
+        self.node.registry.site_of_certificate(sha256)
+    }
+
+    pub(crate) async fn ensure_device_master_key(&self) -> Result<[u8; 32], Refusal> {
+        if self.node.role_in(FIRST_CELL).is_active() {
+            return self.make_device_master_key().await;
+        }
+        self.node.ask_leader(FIRST_CELL, &MemberRequest::DeviceMasterKey).await
+    }
+
+    /// Returns the devices' master key, made if there is none; runs on the leader of the first cell.
+    pub(crate) async fn make_device_master_key(&self) -> Result<[u8; 32], Refusal> {
+        let writing = self.node.registry.writing().await?;
+        let cluster = self.node.registry.cluster()?;
+        if let Some(key) = cluster.device_master_key {
+            writing.confirm().await?;
+            return Ok(key);
+        }
+        let key = self.random_key()?;
+        let row = ClusterRow { device_master_key: Some(key), ..cluster };
+        writing.commit(vec![RowChange::put(Family::Cluster, cluster_family::key(), encode(&row))]).await?;
+        Ok(key)
+    }
+
+    pub(crate) fn random_key(&self) -> Result<[u8; 32], Refusal> {
+        let mut key = [0; 32];
+        self.node.options.random.fill(&mut key).map_err(|_| Refusal::Unavailable {
+            message: "the system gave no random bytes".to_owned(),
+            retry_after_ms: 1000,
+        })?;
+        Ok(key)
+    }
+}

@@ -1,0 +1,64 @@
+//! The first use of a cluster feature.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::refusal::Refusal;
+use twin_storage::{ClusterFeature, FORMAT_NAMED_FEATURES, FORMAT_VERSION};
+
+use super::handle::RegistryHandle;
+use crate::FIRST_CELL;
+use crate::node::MemberRequest;
+
+/// The reason why a cluster feature cannot be used.
+#[derive(Clone, Debug, PartialEq, thiserror::Error, serde::Serialize, serde::Deserialize)]
+pub enum FeatureError {
+    /// The registry cannot be read or written.
+    #[error(transparent)]
+    Refusal(#[from] Refusal),
+    /// A node, online or not, runs a release without the feature.
+    #[error("node {node} runs a release that does not support {feature}: upgrade it first")]
+    NodesTooOld {
+        /// The feature's name.
+        feature: String,
+        /// The node's name.
+        node: String,
+    },
+}
+
+impl RegistryHandle {
+    /// Checks that all nodes support a feature. The first use of a named feature is committed in the registry: from then on state files
+    /// and backups have [`FORMAT_NAMED_FEATURES`], and nodes without the feature can neither join nor start.
+    pub async fn require_feature(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
+        if feature.is_named() && self.node.registry.is_in_use(feature)? {
+            return Ok(());
+        }
+        self.check_nodes_support(feature)?;
+        if !feature.is_named() {
+            return Ok(());
+        }
+        if self.node.role_in(FIRST_CELL).is_active() {
+            return self.enable_feature(feature.name()).await;
+        }
+        self.node.ask_leader(FIRST_CELL, &MemberRequest::EnableFeature(feature.name().to_owned())).await?
+    }
+
+    /// Commits the first use of a named feature. Runs on the registry's leader, under the lock that joining nodes take.
+    pub(crate) async fn enable_feature(&self, name: &str) -> Result<(), FeatureError> {
+        let mut supported = self.node.options.features.iter().map(|hooks| hooks.cluster_feature);
+        let feature = supported.find(|feature| feature.name() == name).ok_or_else(owner_changed)?;
+        let writing = self.node.registry.writing().await?;
+        crate::refusals::newest(&writing, self.check_nodes_support(feature)).await?;
+        Ok(writing.commit(vec![crate::directory::Directory::feature_change(feature)]).await?)
+    }
+
+    fn check_nodes_support(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
+        match self.node.registry.node_lacking(feature)? {
+            Some(node) => Err(FeatureError::NodesTooOld { feature: feature.name().to_owned(), node }),
+            None => Ok(()),
+        }
+    }
+
+    /// The format of the rows in a backup. A backup has one cell, so only named features raise it.
+    pub fn backup_format(&self) -> Result<u32, Refusal> {
+        Ok(if self.node.registry.features_in_use()?.is_empty() { FORMAT_VERSION } else { FORMAT_NAMED_FEATURES })
+    }
+}

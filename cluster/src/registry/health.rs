@@ -1,0 +1,90 @@
+//! The health of all cells.
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+
+use super::handle::RegistryHandle;
+use crate::FIRST_CELL;
+use crate::directory::CellRow;
+use crate::gateways::GatewaysSummary;
+use crate::limits::CELL_HEALTH_TIMEOUT;
+use crate::membership::overview::ClusterView;
+use crate::node::MemberRequest;
+use crate::replica::CellHandle;
+
+/// A further cell, as the node sees it that leads it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct CellHealth {
+    leader: String,
+    /// Nodes without which the cell would take no writes.
+    needed: Vec<String>,
+    /// The number of voters that may be lost before the cell takes no writes.
+    losses_survived: usize,
+    /// The cell's gateways that have sessions.
+    gateways: GatewaysSummary,
+}
+
+impl RegistryHandle {
+    /// The nodes with what each cell needs of them: a node is needed where any cell needs it, and so many losses are survived as the weakest cell
+    /// survives. To be asked of the leader of the first cell.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`]: this node does not lead the first cell.
+    pub async fn overview_of_all_cells(&self) -> Result<ClusterView, Refusal> {
+        let mut view = self.node.first_cell().proven_overview().await?;
+        if !self.has_further_cells() {
+            return Ok(view);
+        }
+        let rows: Vec<CellRow> = self.node.registry.cells()?.into_iter().filter(|row| row.cell != FIRST_CELL).collect();
+        let asked = rows.iter().map(async |row: &CellRow| match self.node.cell(row.cell) {
+            Some(part) if part.role().is_active() => self.health_of_cell(row.cell),
+            _ => {
+                let question = MemberRequest::Health(row.cell);
+                let asked = timeout(CELL_HEALTH_TIMEOUT, self.node.ask_leader(row.cell, &question)).await;
+                asked.unwrap_or_else(|_| Err(owner_changed()))
+            }
+        });
+        let answers: Vec<Result<CellHealth, Refusal>> = join_all(asked).await;
+        let all_answer = answers.iter().all(Result::is_ok);
+        let members = self.node.registry.members()?;
+        for (row, health) in rows.iter().zip(answers) {
+            // Nobody leads it: each of its voters is needed.
+            let voters = members.iter().filter(|member| row.voters.contains(&member.replica));
+            let health = health.unwrap_or_else(|_| CellHealth {
+                leader: String::new(),
+                needed: voters.map(|member| member.name.clone()).collect(),
+                losses_survived: 0,
+                gateways: GatewaysSummary::default(),
+            });
+            view.losses_survived = view.losses_survived.map(|losses| losses.min(health.losses_survived));
+            for node in &mut view.nodes {
+                node.needed = node.needed.map(|needed| needed || health.needed.contains(&node.name));
+                if node.name == health.leader {
+                    node.gateways = Some(node.gateways.unwrap_or_default().and(health.gateways));
+                }
+            }
+        }
+        for node in view.nodes.iter_mut().filter(|_| all_answer) {
+            // Gateways have sessions with leaders only.
+            node.gateways.get_or_insert_default();
+        }
+        Ok(view)
+    }
+
+    /// Returns a cell's health, on the node that leads the cell.
+    pub(crate) fn health_of_cell(&self, cell: CellId) -> Result<CellHealth, Refusal> {
+        let part = self.node.cell(cell).filter(CellHandle::is_ready).ok_or_else(owner_changed)?;
+        let view = part.overview()?;
+        let needed = view.nodes.iter().filter(|node| node.needed == Some(true)).map(|node| node.name.clone());
+        Ok(CellHealth {
+            leader: self.node.this_node().name,
+            needed: needed.collect(),
+            losses_survived: view.losses_survived.ok_or_else(owner_changed)?,
+            gateways: part.gateways_summary(),
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! Inviting, preferring and removing nodes.
+
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+
+use super::handle::RegistryHandle;
+use crate::limits::VOTERS_MAX;
+use crate::membership::changes::NodeChangeError;
+use crate::membership::invitations::JoinToken;
+use crate::membership::overview::NodeState;
+
+impl RegistryHandle {
+    /// Names of the nodes that do not answer this one, which leads the first cell.
+    pub(crate) fn offline_nodes(&self) -> Result<Vec<String>, Refusal> {
+        let nodes = self.node.first_cell().overview()?.nodes.into_iter();
+        Ok(nodes.filter(|node| node.state == NodeState::Away).map(|node| node.name).collect())
+    }
+
+    /// Removes a node: it is a member no longer, and can come back only by a new invitation with an empty directory.
+    pub async fn remove_node(&self, name: &str) -> Result<(), NodeChangeError> {
+        let view = self.overview_of_all_cells().await?;
+        if self.cell_ids()?.len() > 1 && view.nodes.iter().any(|node| node.name == name) {
+            if let Some(cell) = self.cells().await?.into_iter().find(|cell| cell.leader.as_deref() == Some(name)) {
+                let cell = cell.name;
+                let message = format!("{name} leads cell {cell}: `twinctl node drain {name}` moves the lead first");
+                return Err(NodeChangeError::Needed(message));
+            }
+            if view.nodes.len() <= VOTERS_MAX {
+                let message = format!(
+                    "each cell has {VOTERS_MAX} nodes, and there are no more: add one first, or have it take the place of {name} by `twinctl node \
+                     invite --replace {name}`"
+                );
+                return Err(NodeChangeError::Needed(message));
+            }
+        }
+        self.node.membership.remove_node(&view, name).await
+    }
+
+    /// Moves the lead to a node, which must have caught up. If it has no vote, it gets that of another one first.
+    pub async fn prefer_node(&self, name: &str) -> Result<(), NodeChangeError> {
+        self.node
+            .membership
+            .prefer_node(&self.node.first_cell().raft()?, &self.node.first_cell().proven_overview().await?, name)
+            .await
+    }
+
+    /// Makes an invitation for one node, which ends after an hour. `replaces`: the name of a member that is lost, which goes once the new
+    /// node has caught up.
+    pub async fn invite_node(
+        &self,
+        ca: String,
+        replaces: Option<String>,
+    ) -> Result<(JoinToken, WallTime), NodeChangeError> {
+        self.node
+            .membership
+            .invite_node(&self.node.first_cell().raft()?, ca, replaces, &*self.node.options.random)
+            .await
+    }
+}

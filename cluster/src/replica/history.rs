@@ -1,0 +1,71 @@
+//! Reading twins' histories from committed rows.
+
+use twin_consensus::refusals::owner_changed;
+use twin_core::history::{History, HistoryEntry};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::rows::{HomeRow, RowKind, decode};
+use twin_storage::GroupReader;
+use twin_storage::families::{Family, cluster as cluster_family, home};
+
+use super::handle::CellHandle;
+use crate::refusals::unreadable;
+
+impl CellHandle {
+    /// The latest changes of a twin's `tags` and `desired`, oldest first. A linearizable reading that activates no grain. With a `limit`, twins of
+    /// other sites do not exist.
+    ///
+    /// # Errors
+    /// [`Refusal::NotFound`]; one with a retry time where another node leads or the twin's site is between two cells.
+    pub async fn history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
+        self.store.confirm_committed().await?;
+        // A caller who is limited to a site learns nothing of other cells' ids.
+        let closed = |site: Option<&SiteId>| self.directory.closed_to(twin, site.or(limit)).map_or(Ok(()), Err);
+        // Asked before the reading as well: a site that is still arriving may be open by the time its twin was not found.
+        let closed_before = closed(None);
+        let found = self.stored_history(twin, limit).await?;
+        closed(found.as_ref().map(|(site, _)| site))?;
+        if found.is_none() {
+            closed_before?;
+        }
+        entries(twin, found)
+    }
+
+    /// Reads a history like [`CellHandle::history`], but from the rows that are applied on this node, whichever leads.
+    pub async fn history_of_copy(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
+        entries(twin, self.stored_history(twin, limit).await?)
+    }
+
+    async fn stored_history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<FoundHistory, Refusal> {
+        self.check_site(limit)?;
+        let (reader, twin) = (self.store.reader().clone(), twin.clone());
+        let read = tokio::task::spawn_blocking(move || read_histories(&reader, std::iter::once(&twin))).await;
+        let found = read.unwrap_or_else(|_| Err(owner_changed()))?.pop().flatten();
+        Ok(found.filter(|(site, _)| limit.is_none_or(|own| own == site)))
+    }
+}
+
+/// Site and history of a twin; `None`: there is no such twin.
+type FoundHistory = Option<(SiteId, History)>;
+
+fn entries(twin: &TwinId, found: FoundHistory) -> Result<Vec<HistoryEntry>, Refusal> {
+    let (_, history) = found.ok_or_else(|| Refusal::NotFound { twin: twin.to_string() })?;
+    history.entries().map_err(|error| unreadable(twin, error))
+}
+
+/// Reads twins' histories, all of one snapshot. Blocks.
+pub(crate) fn read_histories<'a>(
+    reader: &GroupReader,
+    twins: impl Iterator<Item = &'a TwinId> + Clone,
+) -> Result<Vec<FoundHistory>, Refusal> {
+    let keys_of = |twin| [(Family::Home, home::key(twin)), (Family::Cluster, cluster_family::history(twin))];
+    let keys: Vec<_> = twins.clone().flat_map(keys_of).collect();
+    let rows = reader.get_many(&keys).map_err(|error| unreadable("histories on the disk", error))?;
+    let found = twins.zip(rows.chunks(2)).map(|(twin, rows)| {
+        let [Some(home), history] = rows else { return Ok(None) };
+        let home: HomeRow = decode(RowKind::Home, home).map_err(|error| unreadable(twin, error))?;
+        let history = History::of_life(home.incarnation, history.as_deref());
+        Ok(Some((home.site, history.map_err(|error| unreadable(twin, error))?)))
+    });
+    found.collect()
+}

@@ -1,0 +1,68 @@
+//! Counters and levels of a node's part of the cluster.
+
+use std::sync::atomic::Ordering;
+
+use super::handle::CellHandle;
+
+/// Counters and levels for `/metrics`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClusterStats {
+    /// Grains in memory now.
+    pub grains_active: u64,
+    /// Grains started.
+    pub activations: u64,
+    /// Grains stopped for idleness or for room.
+    pub passivations: u64,
+    /// Commands given to grains.
+    pub commands: u64,
+    /// Commands refused for want of budget.
+    pub commands_busy: u64,
+    /// Commands with alarms that were refused for want of budget.
+    pub alarms_busy: u64,
+    /// Entries committed.
+    pub entries: u64,
+    /// Row changes in the committed entries.
+    pub entry_changes: u64,
+    /// Bytes in the committed entries.
+    pub entry_bytes: u64,
+    /// Entries proposed and not yet applied.
+    pub entries_in_flight: u64,
+    /// Number of times that a chain was poisoned.
+    pub poisonings: u64,
+    /// Bytes of commands admitted and not yet answered.
+    pub admitted_bytes: u64,
+    /// Open gateway sessions.
+    pub sessions: u64,
+    /// Method calls made.
+    pub method_calls: u64,
+    /// Bytes of events that are kept for observers, as the leader knows them.
+    pub kept_event_bytes: u64,
+    /// Leaders that this node saw elected in the last five minutes, planned handovers included.
+    pub recent_elections: u64,
+}
+
+impl CellHandle {
+    /// Counters and levels.
+    pub fn stats(&self) -> ClusterStats {
+        let (counters, commits) = (&self.counters, &self.commits);
+        let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
+        ClusterStats {
+            grains_active: self.store.grains().active() as u64,
+            activations: read(&counters.activations),
+            passivations: read(&counters.passivations),
+            commands: read(&counters.commands),
+            commands_busy: read(&counters.commands_busy),
+            alarms_busy: read(&counters.alarms_busy),
+            entries: read(&commits.entries),
+            entry_changes: read(&commits.entry_changes),
+            entry_bytes: read(&commits.entry_bytes),
+            entries_in_flight: read(&commits.entries_in_flight),
+            poisonings: read(&commits.poisonings),
+            admitted_bytes: self.store.admitted_bytes() as u64,
+            sessions: self.sessions.count() as u64,
+            method_calls: read(&counters.method_calls),
+            kept_event_bytes: self.store.kept_event_bytes(),
+            recent_elections: self.route.recent_elections(),
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! Counts the twins of each site, and those that lack a desired value.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until};
+use twin_consensus::refusals::owner_changed;
+use twin_core::alarm::Severity;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::view::{StoredTwin, UnappliedDesired};
+use twin_storage::families::{Family, twin_alarms, twin_head};
+use twin_storage::{GroupReader, SameKeyRows};
+
+use super::handle::CellHandle;
+use crate::grains::load_many;
+use crate::limits::{ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, LATE_AFTER, LOAD_TWINS_MAX, QUESTION_PAGE_TWINS};
+use crate::refusals::unreadable;
+
+/// The twins of a site in a few numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SiteCounts {
+    /// Number of twins.
+    pub twins: u64,
+    /// Twins that lack a desired value which their device did not refuse.
+    pub unapplied: u64,
+    /// Twins that have lacked one for longer than [`LATE_AFTER`].
+    pub late: u64,
+    /// The twin that has lacked a value for longest, and when that was set; `None`: no twin is late.
+    pub latest: Option<(WallTime, TwinId)>,
+    /// Twins whose device refuses a desired value.
+    pub rejected: u64,
+    /// A twin whose device refuses a value.
+    pub rejected_by: Option<TwinId>,
+    /// Twins with an alarm of the last [`ALARM_SHOWN_FOR`] that has not ended.
+    pub alarms: u64,
+    /// The newest of these alarms.
+    pub latest_alarm: Option<SiteAlarm>,
+}
+
+/// An alarm of a site's device.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteAlarm {
+    /// The device.
+    pub twin: TwinId,
+    /// The alarm's name, such as `freezer-too-warm`.
+    pub name: String,
+    /// The alarm's severity.
+    pub severity: Severity,
+    /// When the twin took it.
+    pub at: WallTime,
+}
+
+impl SiteCounts {
+    fn add_twin(&mut self, rows: &SameKeyRows, unapplied: UnappliedDesired, now: WallTime) -> Result<(), Refusal> {
+        let id = || twin_head::decode(&rows.key).map_err(|error| unreadable("a twin's id", error));
+        self.twins += 1;
+        if unapplied.is_rejected {
+            self.rejected += 1;
+            if self.rejected_by.is_none() {
+                self.rejected_by = Some(id()?);
+            }
+        }
+        if let Some(since) = unapplied.since {
+            self.unapplied += 1;
+            if since < before(now, LATE_AFTER) {
+                self.late += 1;
+                if self.latest.as_ref().is_none_or(|(oldest, _)| since < *oldest) {
+                    self.latest = Some((since, id()?));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_alarm(&mut self, alarm: SiteAlarm) {
+        self.alarms += 1;
+        if self.latest_alarm.as_ref().is_none_or(|latest| latest.at < alarm.at) {
+            self.latest_alarm = Some(alarm);
+        }
+    }
+}
+
+fn before(now: WallTime, span: Duration) -> WallTime {
+    WallTime::new(now.get().saturating_sub(span.as_millis() as i64))
+}
+
+type CountsBySite = BTreeMap<SiteId, SiteCounts>;
+
+/// Adds a page of rows behind a key to the counts. Gives the key to go on behind, if there are more rows.
+type CountPage = fn(&GroupReader, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
+
+impl CellHandle {
+    /// Counts the twins of each site that has any, as they are applied here. Takes little of the node at a time, and so a while where there
+    /// are many: it pauses for [`COUNT_PAUSE_TIMES`] times as long as it reads.
+    ///
+    /// # Errors
+    /// [`Refusal::Unavailable`] where rows cannot be read.
+    pub async fn count_twins(&self) -> Result<BTreeMap<SiteId, SiteCounts>, Refusal> {
+        let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
+        self.count_pages(count_alarms, counts).await
+    }
+
+    async fn count_pages(&self, count: CountPage, mut counts: CountsBySite) -> Result<CountsBySite, Refusal> {
+        let mut after: Option<Bytes> = None;
+        loop {
+            let (reader, clock) = (self.store.reader().clone(), self.node.clock.clone());
+            let page = tokio::task::spawn_blocking(move || {
+                let begun = clock.monotonic();
+                let next = count(&reader, &mut counts, after.as_deref(), clock.wall())?;
+                Ok((counts, next, clock.monotonic().saturating_sub(begun)))
+            });
+            let took;
+            (counts, after, took) = page.await.unwrap_or_else(|_| Err(owner_changed()))?;
+            if after.is_none() {
+                return Ok(counts);
+            }
+            sleep_until(Instant::now() + took * COUNT_PAUSE_TIMES).await;
+        }
+    }
+}
+
+/// Counts a page of twins in file order, as a question does: no twin is loaded.
+fn count_twins(
+    reader: &GroupReader,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    now: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
+    let page = page.map_err(|error| unreadable("twins on the disk", error))?;
+    for rows in &page.rows {
+        let broken = |error: &dyn std::fmt::Display| unreadable(String::from_utf8_lossy(&rows.key), error);
+        let twin = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+        let site = SiteId::new(twin.site().map_err(|error| broken(&error))?).map_err(|error| broken(&error))?;
+        let unapplied = twin.view().and_then(|view| view.unapplied()).map_err(|error| broken(&error))?;
+        counts.entry(site).or_default().add_twin(rows, unapplied, now)?;
+    }
+    Ok(page.next)
+}
+
+/// Counts the open alarms of a page of those twins that ever raised one.
+fn count_alarms(
+    reader: &GroupReader,
+    counts: &mut CountsBySite,
+    after: Option<&[u8]>,
+    now: WallTime,
+) -> Result<Option<Bytes>, Refusal> {
+    let scan = reader.scan(Family::TwinAlarms, &[], after, LOAD_TWINS_MAX);
+    let scan = scan.map_err(|error| unreadable("alarms on the disk", error))?;
+    let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();
+    for twin in load_many(reader, &ids.map_err(|error| unreadable("a twin's id", error))?)? {
+        let twin = twin?;
+        let open = twin.alarms().and_then(|alarms| alarms.latest_open(before(now, ALARM_SHOWN_FOR)));
+        // A twin that was deleted since the scan has no site.
+        if let Some((site, taken)) = twin.site().zip(open) {
+            counts.entry(site.clone()).or_default().add_alarm(SiteAlarm {
+                twin: twin.id().clone(),
+                name: taken.alarm.name.clone(),
+                severity: taken.alarm.severity,
+                at: taken.taken_at,
+            });
+        }
+    }
+    Ok(scan.rows.into_iter().last().map(|(key, _)| key).filter(|_| scan.more))
+}

@@ -1,0 +1,189 @@
+//! The ids that a site's devices may have, where its enrolment is a list: given out beforehand, so that a gateway cannot make up more.
+//!
+//! They are rows of the site's cell. A device on the list is registered by its first attach, as where enrolment is open.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use twin_consensus::refusals::owner_changed;
+use twin_consensus::{LeaderHandle, WriteGuard};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::{Family, site_device};
+use twin_storage::{RowChange, ScanPage};
+
+use super::sites::Sites;
+use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_MAX, SITE_DEVICES_PATIENCE, SITE_DEVICES_PER_ENTRY};
+use crate::refusals::unreadable;
+
+/// The result of changing a site's device list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DevicesChanged {
+    /// Ids that were not on the list before.
+    pub added: usize,
+    /// Ids that were taken off the list.
+    pub removed: usize,
+    /// Ids that are on the list now.
+    pub total: usize,
+}
+
+/// The effective part of a change of a list.
+struct DeviceListDiff {
+    /// Number of ids on the list before it.
+    total: usize,
+    /// Ids to add that are not on the list.
+    new: Vec<TwinId>,
+    /// Ids to remove that are on the list.
+    old: Vec<TwinId>,
+}
+
+impl Sites {
+    /// Is the id on the site's list?
+    pub(crate) fn is_listed(&self, site: &SiteId, twin: &TwinId) -> bool {
+        let row = self.cell.store.reader().get(Family::SiteDevice, &site_device::key(site, twin));
+        row.map_err(|error| unreadable("a site's list", error)).is_ok_and(|row| row.is_some())
+    }
+
+    /// Adds ids to a site's list and removes others. Both do nothing to an id that is as asked already, so that a change whose outcome
+    /// is unknown may be made again. Removing an id leaves a twin that is registered as it is.
+    ///
+    /// The change is checked whole before its first entry, and goes on if the caller leaves.
+    ///
+    /// # Errors
+    /// [`Refusal::OutcomeUnknown`]: the lead was lost or the disk ran full, and a part may be carried out. Any other refusal changed nothing.
+    pub async fn change_devices(
+        &self,
+        site: &SiteId,
+        add: &[TwinId],
+        remove: &[TwinId],
+    ) -> Result<DevicesChanged, Refusal> {
+        let (this, site, add, remove) = (self.clone(), site.clone(), add.to_vec(), remove.to_vec());
+        let change = tokio::spawn(async move { this.change_list(site, add, remove).await });
+        change.await.unwrap_or(Err(Refusal::OutcomeUnknown))
+    }
+
+    async fn change_list(
+        &self,
+        site: SiteId,
+        add: Vec<TwinId>,
+        remove: Vec<TwinId>,
+    ) -> Result<DevicesChanged, Refusal> {
+        // Nothing new comes into a site that is being deleted.
+        let _inside = self.cell.gates.enter(&site)?;
+        self.open_site(&site).await?;
+        let writing = WriteGuard::new(self.cell.store.lead()?, self.cell.listing_devices.lock().await)?;
+        let (this, of) = (self.clone(), site.clone());
+        let compared = tokio::task::spawn_blocking(move || this.compare_with_list(&of, add, remove)).await;
+        let DeviceListDiff { total, new, old } = compared.unwrap_or_else(|_| Err(owner_changed()))?;
+        if total + new.len() > SITE_DEVICES_MAX + old.len() {
+            let more = new.len();
+            let message = format!(
+                "a site's list has at most {SITE_DEVICES_MAX} ids; this one has {total}, and {more} more do not fit"
+            );
+            writing.confirm().await?;
+            return Err(Refusal::Invalid { message });
+        }
+        let listed = Some(Bytes::from_static(&[1]));
+        let row =
+            |twin: &TwinId, value| RowChange { family: Family::SiteDevice, key: site_device::key(&site, twin), value };
+        let (removals, additions) = (old.len(), new.len());
+        for from in (0..removals + additions).step_by(SITE_DEVICES_PER_ENTRY) {
+            let row_at = |at: usize| match at.checked_sub(removals) {
+                None => row(&old[at], None),
+                Some(at) => row(&new[at], listed.clone()),
+            };
+            let rows: Vec<_> = (from..(from + SITE_DEVICES_PER_ENTRY).min(removals + additions)).map(row_at).collect();
+            if from == 0 {
+                writing.commit(rows).await?;
+            } else {
+                self.commit_with_retry(writing.lead(), rows).await.map_err(|_| Refusal::OutcomeUnknown)?;
+            }
+        }
+        Ok(DevicesChanged { added: additions, removed: removals, total: total + additions - removals })
+    }
+
+    /// Walks the site's list once, beside the sorted ids of a change. Blocks.
+    fn compare_with_list(
+        &self,
+        site: &SiteId,
+        mut add: Vec<TwinId>,
+        mut remove: Vec<TwinId>,
+    ) -> Result<DeviceListDiff, Refusal> {
+        for ids in [&mut add, &mut remove] {
+            ids.sort_unstable_by(|a, b| a.as_str().cmp(b.as_str()));
+            ids.dedup();
+        }
+        let find = |ids: &[TwinId], id: &[u8]| ids.binary_search_by(|other| other.as_str().as_bytes().cmp(id)).ok();
+        if let Some(both) = add.iter().find(|twin| find(&remove, twin.as_str().as_bytes()).is_some()) {
+            return Err(Refusal::Invalid { message: format!("{both} is both to be added and to be removed") });
+        }
+        let prefix_bytes = site_device::prefix(site).len();
+        let (mut total, mut is_new, mut old, mut after) = (0, vec![true; add.len()], Vec::new(), None::<Bytes>);
+        loop {
+            let scan = self.scan_devices(site, after.as_deref(), usize::MAX)?;
+            total += scan.rows.len();
+            for (key, _) in &scan.rows {
+                let id = &key[prefix_bytes..];
+                old.extend(find(&remove, id).map(|at| remove[at].clone()));
+                if let Some(at) = find(&add, id) {
+                    is_new[at] = false;
+                }
+            }
+            after = scan.rows.last().filter(|_| scan.more).map(|(key, _)| key.clone());
+            if after.is_none() {
+                let new = add.into_iter().zip(is_new).filter_map(|(twin, is_new)| is_new.then_some(twin)).collect();
+                return Ok(DeviceListDiff { total, new, old });
+            }
+        }
+    }
+
+    /// Commits rows, and waits where the budgets are used up: a long list fills them faster than checkpoints empty them.
+    pub(super) async fn commit_with_retry(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
+        let give_up_at = Instant::now() + SITE_DEVICES_PATIENCE;
+        loop {
+            match lead.commit_rows(rows.clone()).await {
+                Err(Refusal::Busy { .. })
+                    if Instant::now() < give_up_at && self.cell.pause(Duration::from_millis(RETRY_BUSY_MS)).await => {}
+                committed => return committed,
+            }
+        }
+    }
+
+    /// A page of a site's list, and where the next one begins.
+    pub async fn devices(
+        &self,
+        site: &SiteId,
+        after: Option<&TwinId>,
+        limit: usize,
+    ) -> Result<(Vec<TwinId>, Option<TwinId>), Refusal> {
+        self.cell.store.confirm_committed().await?;
+        self.devices_of_copy(site, after, limit)
+    }
+
+    /// Returns a page of a site's device list as applied here, which may be stale.
+    pub fn devices_of_copy(
+        &self,
+        site: &SiteId,
+        after: Option<&TwinId>,
+        limit: usize,
+    ) -> Result<(Vec<TwinId>, Option<TwinId>), Refusal> {
+        if self.cell.directory.site(site)?.is_none() {
+            return Err(Refusal::SiteNotFound { site: site.clone() });
+        }
+        let after = after.map(|twin| site_device::key(site, twin));
+        let scan = self.scan_devices(site, after.as_deref(), limit)?;
+        let devices: Vec<TwinId> = scan
+            .rows
+            .iter()
+            .map(|(key, _)| Ok(site_device::decode(key).map_err(|error| unreadable("a site's list", error))?.1))
+            .collect::<Result<_, Refusal>>()?;
+        let next = devices.last().filter(|_| scan.more).cloned();
+        Ok((devices, next))
+    }
+
+    fn scan_devices(&self, site: &SiteId, after: Option<&[u8]>, limit: usize) -> Result<ScanPage, Refusal> {
+        let scan = self.cell.store.reader().scan(Family::SiteDevice, &site_device::prefix(site), after, limit);
+        scan.map_err(|error| unreadable("a site's list", error))
+    }
+}
