@@ -21,7 +21,7 @@ fn a_query_that_repeats_a_field_is_refused_and_a_long_answer_arrives_whole() {
     let query = |text: &str| office.ask("POST /devices/query", "", &json!({"query": text}).to_string());
     let aliases: Vec<String> = (0..400).map(|n| format!("tags.note AS a{n}")).collect();
     let (status, refused) = query(&format!("SELECT {} FROM devices GROUP BY tags.note", aliases.join(",")));
-    assert_eq!(status, 422);
+    assert_eq!(status, 400, "Azure has no 422");
     assert!(refused.to_string().contains("16777216"), "{refused}");
     let (status, twins) = query("SELECT * FROM devices");
     assert_eq!((status, twins.as_array().map(Vec::len)), (200, Some(10)));
