@@ -1,0 +1,111 @@
+# Installs the tools that steps of `.ci/run` need, each once. Sourced by `.ci/run`.
+# An `offer_` function makes a tool available to the tests, which report that they skip if it is missing.
+
+CARGO_DENY_VERSION=0.20.2
+# Holds venvs, npm packages and released programs between runs.
+CACHE="${XDG_CACHE_HOME:-$HOME/.cache}"
+# A C compiler for the linker and ring, the commands of the manual, and what fuzzing, the S3 server, the MQTT clients and the browser need.
+DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients chromium chromium-driver debootstrap)
+
+install_debian_packages() {
+    local package missing=()
+    # For Azure's Node.js SDKs. An npm from elsewhere is kept.
+    if ! command -v npm >/dev/null; then DEBIAN_PACKAGES+=(npm); fi
+    for package in "${DEBIAN_PACKAGES[@]}"; do
+        dpkg -s "$package" >/dev/null 2>&1 || missing+=("$package")
+    done
+    if ((${#missing[@]} == 0)); then
+        echo "present: ${DEBIAN_PACKAGES[*]}"
+    elif ! apt-get -qq update || ! DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends "${missing[@]}"; then
+        skipped "packages: apt could not install ${missing[*]}"
+    fi
+}
+
+# Creates the venv $1 with the packages that the file $2 pins, unless it is up to date.
+make_venv() {
+    local venv=$1 pins=$2
+    if cmp -s "$pins" "$venv/installed"; then return; fi
+    rm -rf "$venv"
+    if ! python3 -m venv "$venv"; then
+        echo "python3 makes no venv here (Debian: python3-venv)"
+        return 1
+    fi
+    if ! timeout 300 "$venv/bin/pip" install --quiet --disable-pip-version-check --no-deps -r "$pins"; then
+        echo "pip could not install what $pins names"
+        return 1
+    fi
+    cp "$pins" "$venv/installed"
+}
+
+# Installs the packages that the lock file in the folder $2 pins into the folder $1, unless it is up to date.
+install_node_packages() {
+    local folder=$1 pins=$2
+    if ! command -v npm >/dev/null; then
+        echo "there is no npm here (Debian: npm)"
+        return 1
+    fi
+    if cmp -s "$pins/package-lock.json" "$folder/installed"; then return; fi
+    rm -rf "$folder"
+    mkdir -p "$folder"
+    cp "$pins/package.json" "$pins/package-lock.json" "$folder"
+    if ! (cd "$folder" && timeout 300 npm ci --ignore-scripts --no-audit --no-fund); then
+        echo "npm could not install what $pins names"
+        return 1
+    fi
+    cp "$pins/package-lock.json" "$folder/installed"
+}
+
+install_cargo_deny() {
+    local venv="$CACHE/twinmesh-cargo-deny"
+    if [[ $(cargo deny --version 2>/dev/null) == "cargo-deny $CARGO_DENY_VERSION" ]]; then
+        return
+    elif make_venv "$venv" .ci/cargo-deny/requirements.txt; then
+        PATH="$venv/bin:$PATH"
+    else
+        # Takes minutes.
+        cargo install cargo-deny --locked --version "$CARGO_DENY_VERSION" --debug
+    fi
+}
+
+# An S3 server.
+offer_moto() {
+    local venv="$CACHE/twinmesh-moto"
+    if make_venv "$venv" .ci/moto/requirements.txt; then PATH="$PATH:$venv/bin"; fi
+}
+
+offer_azure_sdk() {
+    local venv="$CACHE/twinmesh-azure-sdk"
+    if make_venv "$venv" .ci/azure-sdk/requirements.txt; then export TWINMESH_AZURE_PYTHON="$venv/bin/python"; fi
+}
+
+offer_azure_node_sdk() {
+    local folder="$CACHE/twinmesh-azure-sdk-node"
+    if install_node_packages "$folder" .ci/azure-sdk-node; then export TWINMESH_AZURE_NODE="$folder"; fi
+}
+
+offer_aws_sdk() {
+    local venv="$CACHE/twinmesh-aws-sdk"
+    if make_venv "$venv" .ci/aws-sdk/requirements.txt; then export TWINMESH_AWS_PYTHON="$venv/bin/python"; fi
+}
+
+# Checks the alert rules. Extracted from Debian's package, because installing the package would start a server.
+offer_promtool() {
+    local folder="$CACHE/twinmesh-promtool"
+    if command -v promtool >/dev/null; then return; fi
+    if [[ ! -x $folder/usr/bin/promtool ]]; then
+        rm -rf "$folder"
+        mkdir -p "$folder"
+        if ! (cd "$folder" && { apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } \
+            && dpkg-deb --fsys-tarfile prometheus_*.deb | tar x ./usr/bin/promtool && rm prometheus_*.deb); then
+            skipped "promtool: apt could not download the package prometheus"
+            return
+        fi
+    fi
+    PATH="$PATH:$folder/usr/bin"
+}
+
+# The programs of earlier releases, for the upgrade tests.
+offer_released() {
+    export TWINMESH_RELEASED="$CACHE/twinmesh-released"
+    .ci/released "$TWINMESH_RELEASED"
+}
