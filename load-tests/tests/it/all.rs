@@ -2,6 +2,7 @@ use std::process::Command;
 
 /// A tiny run of these scenarios: its standard output, its JSON, and the names of its plots.
 fn tiny(only: &str) -> (String, serde_json::Value, Vec<String>) {
+    twin_testkit::acquire_cluster_slot();
     let dir = tempfile::tempdir().unwrap();
     let (json, svg) = (dir.path().join("figures.json"), dir.path().join("svg"));
     let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
@@ -35,6 +36,7 @@ fn figure<'a>(report: &'a serde_json::Value, scenario: &str, name: &str) -> &'a 
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn updates_and_bytes_stand_beside_their_baselines() {
     let (table, report, plots) = tiny("W1,B1");
     for name in [
@@ -62,6 +64,7 @@ fn a_scenario_that_does_not_exist_is_refused_by_name() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn seeded_twins_are_read_and_weighed_as_any_other() {
     let (_, report, plots) = tiny("A1,M1");
     assert!(median(&report, "A1", "cold activations") > 0.0, "{report}");
@@ -74,6 +77,7 @@ fn seeded_twins_are_read_and_weighed_as_any_other() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn reports_of_any_seeded_twin_stand_beside_redb_alone() {
     let (_, report, plots) = tiny("S1,T1");
     for name in [
@@ -93,6 +97,7 @@ fn reports_of_any_seeded_twin_stand_beside_redb_alone() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn sealing_backups_and_observers_stand_beside_a_node_without() {
     let (table, report, _) = tiny("E1,K1,O1,O2");
     for name in ["durable updates, sealed", "CPU of the node, sealed", "state file a twin, sealed"] {
@@ -112,6 +117,7 @@ fn sealing_backups_and_observers_stand_beside_a_node_without() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn questions_stand_beside_a_node_that_is_asked_nothing() {
     let (_, report, _) = tiny("Q1");
     for name in ["a question of 2000 twins", "p99 of acks beside questions / without", "p50 of acks without questions"]
@@ -121,6 +127,7 @@ fn questions_stand_beside_a_node_that_is_asked_nothing() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn three_nodes_stand_beside_one() {
     let (_, report, _) = tiny("W3");
     for name in [
@@ -136,6 +143,7 @@ fn three_nodes_stand_beside_one() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_change_of_all_prices_stands_beside_the_same_as_a_batch() {
     let (_, report, _) = tiny("D2");
     assert!(median(&report, "D2", "until the last is applied, by a change / by a batch") > 0.0, "{report}");

@@ -1,6 +1,7 @@
 use std::process::{Command, Output};
 
 fn audit(args: &[&str]) -> Output {
+    twin_testkit::acquire_cluster_slot();
     let dir = tempfile::tempdir().unwrap();
     Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
         .arg("audit")

@@ -4,6 +4,7 @@ use std::process::Command;
 
 /// Runs it: its figures by their names, those that must be so on any machine.
 fn measure(args: &[&str]) -> impl Fn(&str) -> serde_json::Value {
+    twin_testkit::acquire_cluster_slot();
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");
     let output = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"))
@@ -26,6 +27,7 @@ fn measure(args: &[&str]) -> impl Fn(&str) -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_store_goes_on_when_the_active_node_is_killed_and_loses_nothing() {
     let figure = measure(&["failover", "--times", "1", "--gateways", "30"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
@@ -41,6 +43,7 @@ fn a_store_goes_on_when_the_active_node_is_killed_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_store_goes_on_while_the_active_node_is_drained_and_loses_nothing() {
     let figure = measure(&["drain", "--times", "1"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
@@ -52,6 +55,7 @@ fn a_store_goes_on_while_the_active_node_is_drained_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_standby_comes_back_and_gets_what_it_missed() {
     let figure = measure(&["returning", "--away-seconds", "1"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
@@ -60,6 +64,7 @@ fn a_standby_comes_back_and_gets_what_it_missed() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_third_node_joins_and_has_all_twins() {
     let figure = measure(&["join", "--twins", "1000"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
@@ -68,6 +73,7 @@ fn a_third_node_joins_and_has_all_twins() {
 }
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_store_goes_on_while_it_moves_to_another_cell_and_loses_nothing() {
     let figure = measure(&["site-move", "--times", "1"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_few_devices_on_mqtt_tell_what_each_takes_and_how_much_they_report() {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");

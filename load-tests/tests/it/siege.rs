@@ -39,6 +39,7 @@ fn all_reached(figures: &serde_json::Value, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn crowds_without_a_token_are_bounded_and_lock_nobody_out() {
     for kind in ["rest", "tls"] {
         let Some(figures) = besiege(kind, ATTACKERS) else { return };
@@ -47,12 +48,14 @@ fn crowds_without_a_token_are_bounded_and_lock_nobody_out() {
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn a_host_that_connects_without_end_is_bounded_and_locks_nobody_out() {
     let Some(figures) = besiege("connects", ATTACKERS) else { return };
     all_reached(&figures, &["strangers that are kept", "strangers that were cut", "node: growth"]);
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn strangers_at_the_mqtt_listener_are_bounded_and_lock_no_device_out() {
     for (kind, attackers) in [("mqtt", MQTT_ATTACKERS), ("mqtt-connects", ATTACKERS)] {
         let Some(figures) = besiege(kind, attackers) else { return };
@@ -61,12 +64,14 @@ fn strangers_at_the_mqtt_listener_are_bounded_and_lock_no_device_out() {
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn handshakes_that_lead_to_no_session_are_bounded_and_lock_nobody_out() {
     let Some(figures) = besiege("handshakes", HANDSHAKES) else { return };
     all_reached(&figures, &["connections at a time", "node: growth"]);
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn a_flood_of_first_packets_is_dropped_unread_and_locks_nobody_out() {
     let Some(figures) = besiege("first-packets", ATTACKERS) else { return };
     all_reached(&figures, &["first packets that were dropped", "strangers that had to show", "node: growth"]);

@@ -31,6 +31,7 @@ fn figure<'a>(report: &'a serde_json::Value, name: &str) -> &'a serde_json::Valu
 }
 
 #[test]
+#[ignore = "a soak: `.ci/run long` runs it"]
 fn clients_of_every_kind_come_and_go_and_leave_nothing_behind() {
     // Too short for any memory to be flat; what it shows is that the rest works. Longer where the machine does much else.
     let happened = [
@@ -65,6 +66,7 @@ fn clients_of_every_kind_come_and_go_and_leave_nothing_behind() {
 }
 
 #[test]
+#[ignore = "a soak: `.ci/run long` runs it"]
 fn a_node_that_leaks_is_found() {
     let (is_flat, table, report, _) = soak(&["--minutes", "0.1", "--rate", "200", "--leak-bytes-per-s", "50000000"]);
     assert!(!is_flat, "{table}");

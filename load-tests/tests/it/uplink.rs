@@ -3,6 +3,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_store_goes_on_when_the_holder_of_its_uplink_is_killed_or_paused_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");

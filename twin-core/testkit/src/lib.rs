@@ -2,10 +2,13 @@
 //!
 //! - [`until`] and [`wait_for`] poll for a condition in async tests, and those of [`blocking`] in synchronous tests.
 //! - [`ports`] reserves ports for a process that restarts on the same address.
+//! - [`acquire_cluster_slot`] limits how many tests run a cluster at once.
 
 pub mod blocking;
 mod limits;
 pub mod ports;
+mod slots;
 mod wait;
 
+pub use slots::acquire_cluster_slot;
 pub use wait::{Outcome, until, wait_for};

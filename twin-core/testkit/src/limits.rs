@@ -13,6 +13,9 @@ pub(crate) const BLOCKING_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Between those bounds, a pause is the time waited so far divided by this.
 pub(crate) const PAUSE_DIVISOR: u32 = 4;
 
+/// Tests that run a cluster at once, for each core.
+pub(crate) const CLUSTERS_PER_CORE: usize = 2;
+
 /// The lowest port that is reserved.
 pub(crate) const PORT_FIRST: u16 = 10_000;
 /// Ports that a process reserves at a time, at the cost of one open socket.

@@ -12,6 +12,7 @@ use crate::spans::spans;
 
 /// Runs the demo, small and short; returns what stood on stdout.
 fn demo(more: &[&str]) -> String {
+    twin_testkit::acquire_cluster_slot();
     let seconds = if more.contains(&"--seconds") { &[][..] } else { &["--seconds", "6"] };
     let arguments = ["demo", "--gateways", "2", "--devices", "40", "--http", "127.0.0.1:0"];
     let output = twind(&[&arguments[..], seconds, more].concat()).stdin(Stdio::null()).output().unwrap();
@@ -98,6 +99,7 @@ fn nothing_is_left_of_the_demo_when_its_terminal_closes() {
 
 #[test]
 fn ctrl_c_is_answered_while_the_nodes_start() {
+    twin_testkit::acquire_cluster_slot();
     let arguments = "demo --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -127,6 +129,7 @@ fn traces_of_the_demo_lead_into_its_nodes() {
 
 #[test]
 fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
+    twin_testkit::acquire_cluster_slot();
     let output = twind(&["demo", "--places"]).stdin(Stdio::null()).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));

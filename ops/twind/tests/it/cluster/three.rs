@@ -223,6 +223,7 @@ impl Three {
 
     /// Starts three voters that run this `twind`.
     pub fn start_program(program: &Path, first: Option<PathBuf>, options: &[&str]) -> Self {
+        twin_testkit::acquire_cluster_slot();
         let (folder, wires) = (tempfile::tempdir().unwrap(), TestNetwork::new().unwrap());
         let first = first.unwrap_or_else(|| folder.path().join("n1"));
         let founder = Member::start_program(program, free_wire(&wires), "n1", first, "", options);

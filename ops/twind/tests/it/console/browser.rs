@@ -31,6 +31,7 @@ pub struct Browser {
 impl Browser {
     /// `None`: this machine has no browser, which is said.
     pub fn start() -> Option<Self> {
+        twin_testkit::acquire_cluster_slot();
         let spawned = Command::new("chromedriver").arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let Ok(mut driver) = spawned else {
             skipped("the console in a browser: there is no chromedriver (Debian: chromium and chromium-driver)");

@@ -42,6 +42,7 @@ fn a_crowd_that_agrees_on_tls_and_says_nothing_keeps_no_device_out() {
 }
 
 #[test]
+#[ignore = "a siege: `.ci/run long` runs it"]
 fn a_fleet_that_comes_at_once_after_a_restart_is_let_in() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());

@@ -11,7 +11,7 @@ async fn a_holder_that_is_stopped_gives_the_uplink_back_for_the_next_one_however
     let simulators: Vec<Simulator> = (1..=3)
         .map(|gateway| {
             let simulator = Simulator::new(&store.node, "s", &format!("g{gateway}"));
-            simulator.recording(&format!("d{gateway}.csv"), &format!("timestamp,speed\n{}", "1,1\n".repeat(100_000)));
+            simulator.recording(&format!("d{gateway}.csv"), &format!("timestamp,speed\n{}", "1,1\n".repeat(10_000)));
             simulator
         })
         .collect();

@@ -1,0 +1,44 @@
+//! A limit on the tests that run a cluster at the same time.
+//!
+//! Most tests wait, so many run at once. A cluster uses CPU even while its test waits, and too many of them miss heartbeats and do little
+//! but elect.
+
+use std::cell::OnceCell;
+use std::num::NonZero;
+use std::sync::{Condvar, Mutex, PoisonError};
+
+use crate::limits::CLUSTERS_PER_CORE;
+
+static TAKEN: Mutex<usize> = Mutex::new(0);
+static RELEASED: Condvar = Condvar::new();
+
+thread_local! {
+    static SLOT: OnceCell<Slot> = const { OnceCell::new() };
+}
+
+struct Slot;
+
+impl Slot {
+    fn acquire() -> Self {
+        let slots = CLUSTERS_PER_CORE * std::thread::available_parallelism().map_or(1, NonZero::get);
+        let taken = TAKEN.lock().unwrap_or_else(PoisonError::into_inner);
+        *RELEASED.wait_while(taken, |taken| *taken >= slots).unwrap_or_else(PoisonError::into_inner) += 1;
+        Self
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        *TAKEN.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        RELEASED.notify_one();
+    }
+}
+
+/// Blocks until this test may run a cluster, or something as expensive, such as a browser.
+///
+/// Call it on the test's own thread, which holds the slot until it ends. Further calls on that thread return at once.
+pub fn acquire_cluster_slot() {
+    SLOT.with(|slot| {
+        slot.get_or_init(Slot::acquire);
+    });
+}
