@@ -115,7 +115,7 @@ impl CellRecovery {
         }
         // The new group began with one voter, whose reads needed no proof.
         if let Some(part) = self.node.further_cell(row.cell).filter(|_| row.voters.len() > 1) {
-            let _where_it_leads = part.directory.others_may_lead();
+            let _where_it_leads = part.directory.node_table().others_may_lead();
         }
         if !self.node.first_cell().is_ready() {
             return false;
@@ -161,8 +161,12 @@ impl RegistryHandle {
         }
         let registry = &self.node.registry;
         let row = registry.further_cell_named(name)?;
-        let members: Vec<_> =
-            registry.members()?.into_iter().filter(|member| row.voters.contains(&member.replica)).collect();
+        let members: Vec<_> = registry
+            .node_table()
+            .members()?
+            .into_iter()
+            .filter(|member| row.voters.contains(&member.replica))
+            .collect();
         let recovery = self.node.cell_recovery();
         let standings = join_all(members.iter().map(|member| recovery.standing_of(member.replica, row.cell))).await;
         let with = |is_wanted: fn(ReplicaStanding) -> bool| -> Vec<&str> {

@@ -14,7 +14,8 @@ use twin_core::rows::HomeRow;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
-use super::directory::{Directory, unreadable};
+use super::directory::unreadable;
+use super::views::AwsClients;
 use crate::limits::{CERTIFICATE_THINGS_MAX, CERTIFICATES_PER_ENTRY};
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
@@ -62,24 +63,24 @@ pub enum ThingAccess<'a> {
     AllThings,
 }
 
-impl Directory {
-    fn aws_certificate(&self, sha256: &[u8; 32]) -> Result<Option<AwsCertificateRow>, Refusal> {
-        self.get(Family::Cluster, &cluster_family::aws_certificate(sha256), "certificate")
+impl AwsClients<'_> {
+    fn aws_certificate(self, sha256: &[u8; 32]) -> Result<Option<AwsCertificateRow>, Refusal> {
+        self.directory.get(Family::Cluster, &cluster_family::aws_certificate(sha256), "certificate")
     }
 
-    fn is_alive(&self, thing: &ThingRow) -> Result<bool, Refusal> {
-        Ok(self.home(&thing.thing)?.is_some_and(|home| home.incarnation == thing.incarnation))
+    fn is_alive(self, thing: &ThingRow) -> Result<bool, Refusal> {
+        Ok(self.directory.home(&thing.thing)?.is_some_and(|home| home.incarnation == thing.incarnation))
     }
 
     /// The site for whose things a certificate stands, if it does. In the registry also those of further cells, whose things these cells know.
-    pub(crate) fn site_of_certificate(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
+    pub(crate) fn site_of_certificate(self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         Ok(self.aws_certificate(sha256)?.map(|row| row.site))
     }
 
     /// Records in the registry that a certificate stands for things of a site of a further cell. Refused where it has
     /// another site.
-    pub(crate) async fn place_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
+    pub(crate) async fn place_certificate(self, site: &SiteId, sha256: &[u8; 32]) -> Result<(), Refusal> {
+        let writing = self.directory.writing().await?;
         let placed = || {
             let known = self.aws_certificate(sha256)?;
             known.as_ref().map_or(Ok(()), |row| check_site(row, site))?;
@@ -94,11 +95,11 @@ impl Directory {
     }
 
     /// The site of a client; `None`: its certificate is not registered, or all of its things are gone or locked out.
-    pub(crate) fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
+    pub(crate) fn site_of_aws_client(self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(None) };
         let mut has_things = row.all_things;
         for thing in row.things.iter().take_while(|_| !row.all_things) {
-            has_things = self.is_alive(thing)? && !self.device_credentials(&thing.thing)?.is_disabled;
+            has_things = self.is_alive(thing)? && !self.directory.device_credentials(&thing.thing)?.is_disabled;
             if has_things {
                 break;
             }
@@ -107,26 +108,26 @@ impl Directory {
     }
 
     /// May a client touch this thing? Where it may touch all of its site, also one that there is not, or that is locked out.
-    pub(crate) fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
+    pub(crate) fn may_touch(self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(false) };
-        let home = self.home(thing)?;
+        let home = self.directory.home(thing)?;
         if row.all_things {
             return Ok(home.is_none_or(|home| home.site == row.site));
         }
         let is_its =
             |home: HomeRow| row.things.iter().any(|own| own.thing == *thing && own.incarnation == home.incarnation);
-        Ok(home.is_some_and(is_its) && !self.device_credentials(thing)?.is_disabled)
+        Ok(home.is_some_and(is_its) && !self.directory.device_credentials(thing)?.is_disabled)
     }
 
     /// Refuses what [`Self::let_touch`] would refuse of a certificate, before the thing is registered.
-    pub(crate) fn check_touch(&self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
+    pub(crate) fn check_touch(self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(()) };
         check_site(&row, site)?;
         if row.all_things { Ok(()) } else { self.others(row.things, thing).map(drop) }
     }
 
     /// The things besides this one that there still are; refused if there is no room for it.
-    fn others(&self, things: Vec<ThingRow>, thing: &TwinId) -> Result<Vec<ThingRow>, Refusal> {
+    fn others(self, things: Vec<ThingRow>, thing: &TwinId) -> Result<Vec<ThingRow>, Refusal> {
         let mut alive = Vec::with_capacity(things.len() + 1);
         for other in things.into_iter().filter(|other| other.thing != *thing) {
             if self.is_alive(&other)? {
@@ -145,12 +146,12 @@ impl Directory {
 
     /// Lets a certificate touch more. Done twice it changes nothing.
     pub(crate) async fn let_touch(
-        &self,
+        self,
         site: &SiteId,
         sha256: &[u8; 32],
         touch: ThingAccess<'_>,
     ) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
+        let writing = self.directory.writing().await?;
         match newest(&writing, self.touching(site, sha256, touch)).await? {
             Some(row) => {
                 let key = cluster_family::aws_certificate(sha256);
@@ -162,12 +163,12 @@ impl Directory {
 
     /// A certificate's row as it is to be; `None`: it is so already.
     fn touching(
-        &self,
+        self,
         site: &SiteId,
         sha256: &[u8; 32],
         touch: ThingAccess<'_>,
     ) -> Result<Option<AwsCertificateRow>, Refusal> {
-        self.open_site(site)?;
+        self.directory.open_site(site)?;
         let known = self.aws_certificate(sha256)?;
         let new = AwsCertificateRow { site: site.clone(), all_things: false, things: Vec::new() };
         let mut row = known.clone().unwrap_or(new);
@@ -177,7 +178,7 @@ impl Directory {
             // It may already.
             ThingAccess::Thing(_) if row.all_things => {}
             ThingAccess::Thing(thing) => {
-                let home = self.home(thing)?.ok_or_else(|| Refusal::NotFound { twin: thing.to_string() })?;
+                let home = self.directory.home(thing)?.ok_or_else(|| Refusal::NotFound { twin: thing.to_string() })?;
                 row.things = self.others(row.things, thing)?;
                 row.things.push(ThingRow { thing: thing.clone(), incarnation: home.incarnation });
                 row.things.sort_unstable_by(|a, b| a.thing.cmp(&b.thing));
@@ -187,8 +188,8 @@ impl Directory {
     }
 
     /// The certificate stands for nothing any more. `false`: it stood for nothing of this site.
-    pub(crate) async fn revoke_aws_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
-        let writing = self.writing().await?;
+    pub(crate) async fn revoke_aws_certificate(self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
+        let writing = self.directory.writing().await?;
         if self.aws_certificate(sha256)?.is_none_or(|row| row.site != *site) {
             writing.confirm().await?;
             return Ok(false);
@@ -199,12 +200,12 @@ impl Directory {
     }
 
     /// Revokes all certificates of a site, which is being deleted. Done twice it changes nothing.
-    pub(crate) async fn revoke_aws_certificates(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
-        let writing = self.writing_under(lead).await?;
+    pub(crate) async fn revoke_aws_certificates(self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
+        let writing = self.directory.writing_under(lead).await?;
         let mut after: Option<Bytes> = None;
         loop {
             let prefix = cluster_family::aws_certificates();
-            let scan = self.reader().scan(Family::Cluster, &prefix, after.as_deref(), CERTIFICATES_PER_ENTRY);
+            let scan = self.directory.reader().scan(Family::Cluster, &prefix, after.as_deref(), CERTIFICATES_PER_ENTRY);
             let scan = scan.map_err(unreadable)?;
             let mut gone = Vec::new();
             for (key, value) in &scan.rows {

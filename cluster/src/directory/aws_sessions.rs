@@ -2,7 +2,7 @@
 //! at whichever node.
 //!
 //! A session says when it ends, which is put off while the client is connected. So nothing has to be written when a connection breaks, or a node
-//! dies. Those that have ended are swept away, as are those whose certificate has gone by another way than [`Directory::revoke_aws_certificate`].
+//! dies. Those that have ended are swept away, as are those whose certificate has gone by another way than [`AwsClients::revoke_aws_certificate`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -14,7 +14,8 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
-use super::directory::{Directory, unreadable};
+use super::directory::unreadable;
+use super::views::AwsClients;
 use crate::limits::{AWS_SESSIONS_BYTES_MAX, CERTIFICATES_PER_ENTRY};
 use crate::rows::{decode, encode};
 
@@ -39,47 +40,47 @@ fn bytes(key: &[u8], row: &[u8]) -> u64 {
     (key.len() + row.len()) as u64
 }
 
-impl Directory {
+impl AwsClients<'_> {
     /// The session of a client, as committed and applied here; `None`: there is none, or it has ended.
-    pub(crate) fn aws_session(&self, sha256: &[u8; 32], client_id: &str) -> Result<Option<AwsSession>, Refusal> {
+    pub(crate) fn aws_session(self, sha256: &[u8; 32], client_id: &str) -> Result<Option<AwsSession>, Refusal> {
         let row: Option<AwsSession> =
-            self.get(Family::Cluster, &cluster_family::aws_session(sha256, client_id), "session")?;
-        Ok(row.filter(|session| session.ends_at > self.wall()))
+            self.directory.get(Family::Cluster, &cluster_family::aws_session(sha256, client_id), "session")?;
+        Ok(row.filter(|session| session.ends_at > self.directory.wall()))
     }
 
     /// Keeps a client's session in the place of what it had. `false`: there is no room for it, and nothing was changed.
     pub(crate) async fn keep_aws_session(
-        &self,
+        self,
         sha256: &[u8; 32],
         client_id: &str,
         session: &AwsSession,
     ) -> Result<bool, Refusal> {
         let (key, row) = (cluster_family::aws_session(sha256, client_id), encode(session));
-        let before = self.reader().get(Family::Cluster, &key).map_err(unreadable)?;
+        let before = self.directory.reader().get(Family::Cluster, &key).map_err(unreadable)?;
         let added = bytes(&key, &row).saturating_sub(before.map_or(0, |row| bytes(&key, &row)));
-        let SessionBytes(all) = &self.session_bytes;
+        let SessionBytes(all) = &self.directory.session_bytes;
         if all.fetch_add(added, Ordering::Relaxed) + added > AWS_SESSIONS_BYTES_MAX && added > 0 {
             all.fetch_sub(added, Ordering::Relaxed);
             return Ok(false);
         }
-        self.commit(vec![RowChange::put(Family::Cluster, key, row)]).await?;
+        self.directory.commit(vec![RowChange::put(Family::Cluster, key, row)]).await?;
         Ok(true)
     }
 
     /// Removes a client's session, if it has one.
-    pub(crate) async fn forget_aws_session(&self, sha256: &[u8; 32], client_id: &str) -> Result<(), Refusal> {
+    pub(crate) async fn forget_aws_session(self, sha256: &[u8; 32], client_id: &str) -> Result<(), Refusal> {
         let key = cluster_family::aws_session(sha256, client_id);
-        if self.reader().get(Family::Cluster, &key).map_err(unreadable)?.is_none() {
+        if self.directory.reader().get(Family::Cluster, &key).map_err(unreadable)?.is_none() {
             return Ok(());
         }
-        self.commit(vec![RowChange::delete(Family::Cluster, key)]).await
+        self.directory.commit(vec![RowChange::delete(Family::Cluster, key)]).await
     }
 
     /// Removes all sessions of a certificate.
-    pub(super) async fn forget_aws_sessions(&self, writing: &WriteGuard<'_>, sha256: &[u8; 32]) -> Result<(), Refusal> {
+    pub(super) async fn forget_aws_sessions(self, writing: &WriteGuard<'_>, sha256: &[u8; 32]) -> Result<(), Refusal> {
         let prefix = cluster_family::aws_sessions_of(sha256);
         loop {
-            let scan = self.reader().scan(Family::Cluster, &prefix, None, CERTIFICATES_PER_ENTRY);
+            let scan = self.directory.reader().scan(Family::Cluster, &prefix, None, CERTIFICATES_PER_ENTRY);
             let scan = scan.map_err(unreadable)?;
             let gone: Vec<_> = scan.rows.into_iter().map(|(key, _)| RowChange::delete(Family::Cluster, key)).collect();
             if !gone.is_empty() {
@@ -92,11 +93,11 @@ impl Directory {
     }
 
     /// Removes the sessions that have ended or have no certificate any more, and counts the others.
-    pub(crate) async fn sweep_aws_sessions(&self) -> Result<(), Refusal> {
+    pub(crate) async fn sweep_aws_sessions(self) -> Result<(), Refusal> {
         let (first, mut all) = (cluster_family::aws_sessions(), 0);
         let (mut after, mut certificate) = (first.clone(), None);
         loop {
-            let scan = self.reader().scan(Family::Cluster, &first, Some(&after), CERTIFICATES_PER_ENTRY);
+            let scan = self.directory.reader().scan(Family::Cluster, &first, Some(&after), CERTIFICATES_PER_ENTRY);
             let scan = scan.map_err(unreadable)?;
             let mut gone = Vec::new();
             for (key, row) in &scan.rows {
@@ -107,7 +108,7 @@ impl Directory {
                 }
             }
             if !gone.is_empty() {
-                self.commit(gone).await?;
+                self.directory.commit(gone).await?;
             }
             match scan.rows.into_iter().last() {
                 Some((key, _)) if scan.more => after = key,
@@ -115,13 +116,13 @@ impl Directory {
             }
             tokio::task::yield_now().await;
         }
-        self.session_bytes.0.store(all, Ordering::Relaxed);
+        self.directory.session_bytes.0.store(all, Ordering::Relaxed);
         Ok(())
     }
 
     /// `certificate` is that of the session before, which often is the same, and its site.
     fn is_session_over(
-        &self,
+        self,
         key: &[u8],
         row: &[u8],
         certificate: &mut Option<([u8; 32], Option<SiteId>)>,
@@ -135,7 +136,7 @@ impl Directory {
             Some((known, site)) if known == sha256 => site,
             _ => self.site_of_aws_client(&sha256)?,
         };
-        let is_over = session.ends_at <= self.wall() || site.as_ref() != Some(&session.site);
+        let is_over = session.ends_at <= self.directory.wall() || site.as_ref() != Some(&session.site);
         *certificate = Some((sha256, site));
         Ok(is_over)
     }

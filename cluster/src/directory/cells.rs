@@ -98,7 +98,7 @@ impl Directory {
     /// The row of a cell that is to be added, or the reason why it cannot be. Changes nothing.
     pub(crate) fn new_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
         let refuse = |message: String| Err(Refusal::Invalid { message });
-        let (cells, nodes) = (self.cells()?, self.nodes()?);
+        let (cells, nodes) = (self.cells()?, self.node_table().nodes()?);
         if cells.iter().any(|cell| cell.name == name) || name == FIRST_CELL_NAME {
             return refuse(format!("there is a cell {name} already"));
         }

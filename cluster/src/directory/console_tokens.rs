@@ -10,9 +10,9 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, token as token_family};
 
-use super::directory::Directory;
 use super::site_tokens::text_hash;
 use super::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenRow, removal, secret, token_text, view};
+use super::views::TokenStore;
 use crate::limits::{CONSOLE_TOKEN_LIFE, CONSOLE_TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::encode;
@@ -31,9 +31,9 @@ record! {
     }
 }
 
-impl Directory {
+impl TokenStore<'_> {
     /// Is a token still there, and not over, from which another one was derived?
-    pub(super) fn holds(&self, parent: &ParentToken, now: WallTime) -> Result<bool, Refusal> {
+    pub(super) fn holds(self, parent: &ParentToken, now: WallTime) -> Result<bool, Refusal> {
         Ok(self.token(&parent.name)?.is_some_and(|row| row.hash == parent.hash && !row.has_ended(now)))
     }
 
@@ -43,7 +43,7 @@ impl Directory {
     /// # Errors
     /// [`TokenError::NotFound`]: the admin token was revoked, or has ended.
     pub(crate) async fn make_console_token(
-        &self,
+        self,
         admin: &AuthenticatedAdmin,
         now: WallTime,
         random: &dyn SecureRandom,
@@ -53,7 +53,7 @@ impl Directory {
         let name = TokenName::new(&name).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
         // The name is no secret, and so not a part of what is.
         let text = token_text(&name, &secret(random)?);
-        let writing = self.writing().await?;
+        let writing = self.directory.writing().await?;
         let (ended, parent) = newest(&writing, self.before_console_token(&name, admin, now)).await?;
         let ends = WallTime::new(now.get().saturating_add(CONSOLE_TOKEN_LIFE.as_millis() as i64));
         let row = TokenRow {
@@ -72,14 +72,14 @@ impl Directory {
     }
 
     /// Deletes the console's tokens that were derived from this one.
-    pub(super) fn console_tokens_removal(&self, parent: &TokenName) -> Result<Vec<RowChange>, Refusal> {
+    pub(super) fn console_tokens_removal(self, parent: &TokenName) -> Result<Vec<RowChange>, Refusal> {
         let is_derived = |row: &TokenRow| row.parent.as_ref().is_some_and(|of| of.name == *parent);
         Ok(self.tokens(PREFIX)?.iter().filter(|(_, row)| is_derived(row)).map(|(name, _)| removal(name)).collect())
     }
 
     /// The tokens that are to go, and the row of the admin token.
     fn before_console_token(
-        &self,
+        self,
         name: &TokenName,
         admin: &AuthenticatedAdmin,
         now: WallTime,

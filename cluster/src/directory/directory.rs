@@ -135,6 +135,10 @@ impl Directory {
         Ok(())
     }
 
+    pub(crate) fn cluster_change(cluster: &ClusterRow) -> RowChange {
+        RowChange::put(Family::Cluster, cluster_family::key(), encode(cluster))
+    }
+
     /// The cluster's own row.
     pub(crate) fn cluster(&self) -> Result<ClusterRow, Refusal> {
         self.get(Family::Cluster, &cluster_family::key(), "cluster")?.ok_or_else(owner_changed)
@@ -269,7 +273,7 @@ impl Directory {
     /// Deletes the first cell's row of a site which has nothing hanging on it any more, in whichever cell. Done twice it changes nothing.
     pub(crate) async fn erase_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         // Nobody registers another one: the site's gate is closed, or it is marked as being deleted.
-        self.revoke_aws_certificates(lead, site).await?;
+        self.aws_clients().revoke_aws_certificates(lead, site).await?;
         let writing = self.writing_under(lead).await?;
         let Some(row) = self.placed(site)? else { return writing.confirm().await };
         self.sealed.check(site)?;
@@ -281,7 +285,7 @@ impl Directory {
             RowChange::delete(Family::Site, site_family::key(site)),
             RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster)),
         ];
-        rows.extend(self.site_tokens_removal(site)?);
+        rows.extend(self.token_store().site_tokens_removal(site)?);
         if self.has_further_cells() {
             rows.push(RowChange::delete(Family::Cluster, cluster_family::site_move(site)));
         }

@@ -4,8 +4,9 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, feature as feature_family};
 use twin_storage::{ClusterFeature, RowChange};
 
-use super::directory::{Directory, unreadable};
+use super::directory::unreadable;
 use super::rows::NodeRow;
+use super::views::NodeTable;
 use crate::rows::encode;
 
 impl NodeRow {
@@ -15,28 +16,29 @@ impl NodeRow {
     }
 }
 
-impl Directory {
+impl NodeTable<'_> {
     /// The name of a node that does not support a feature, online or not. A single node needs no announcement: it is this one.
-    pub(crate) fn node_lacking(&self, feature: ClusterFeature) -> Result<Option<String>, Refusal> {
-        let nodes = self.registry().nodes()?;
+    pub(crate) fn node_lacking(self, feature: ClusterFeature) -> Result<Option<String>, Refusal> {
+        let nodes = self.directory.registry().node_table().nodes()?;
         let lacking = nodes.iter().find(|(_, node)| nodes.len() > 1 && !node.supports(feature));
         Ok(lacking.map(|(_, node)| node.name.clone()))
     }
 
     /// The names of the named features that are in use.
-    pub(crate) fn features_in_use(&self) -> Result<Vec<String>, Refusal> {
-        let scan = self.registry().reader().scan(Family::Feature, &[], None, usize::MAX).map_err(unreadable)?;
+    pub(crate) fn features_in_use(self) -> Result<Vec<String>, Refusal> {
+        let scan =
+            self.directory.registry().reader().scan(Family::Feature, &[], None, usize::MAX).map_err(unreadable)?;
         scan.rows.iter().map(|(key, _)| Ok(feature_family::decode(key).map_err(unreadable)?.to_owned())).collect()
     }
 
     /// A feature in use that is not among `supported`.
-    pub(crate) fn feature_missing_from(&self, supported: &[String]) -> Result<Option<String>, Refusal> {
+    pub(crate) fn feature_missing_from(self, supported: &[String]) -> Result<Option<String>, Refusal> {
         Ok(self.features_in_use()?.into_iter().find(|name| !supported.contains(name)))
     }
 
     /// Is a named feature in use?
-    pub(crate) fn is_in_use(&self, feature: ClusterFeature) -> Result<bool, Refusal> {
-        let row = self.registry().reader().get(Family::Feature, &feature_family::key(feature.name()));
+    pub(crate) fn is_in_use(self, feature: ClusterFeature) -> Result<bool, Refusal> {
+        let row = self.directory.registry().reader().get(Family::Feature, &feature_family::key(feature.name()));
         Ok(row.map_err(unreadable)?.is_some())
     }
 

@@ -28,6 +28,7 @@ mod sites;
 pub mod tokens;
 mod tokens_read;
 mod uplinks;
+mod views;
 
 pub use cell_removal::CellChangeError;
 pub use cells::FIRST_CELL_NAME;
@@ -43,3 +44,4 @@ pub(crate) use roster::MemberRoster;
 pub(crate) use rows::{CellRow, ClusterRow, FormerDeviceKey, InvitationRow, NodeRow, SiteRow};
 pub(crate) use site_moves::MoveRequestOutcome;
 pub use sites::{ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome};
+pub(crate) use views::NodeTable;

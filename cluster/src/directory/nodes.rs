@@ -10,8 +10,10 @@ use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
 use twin_storage::{FORMAT_CELLS, FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
 
-use super::directory::{Directory, unreadable};
+use super::directory::Directory;
+use super::directory::unreadable;
 use super::rows::{CellRow, ClusterRow, NodeRow};
+use super::views::NodeTable;
 use crate::FIRST_CELL;
 use crate::limits::NODES_MAX;
 use crate::rows::{decode, encode};
@@ -24,10 +26,10 @@ impl NodeRow {
     }
 }
 
-impl Directory {
+impl NodeTable<'_> {
     /// All nodes, by number, as committed and applied here.
-    pub(crate) fn nodes(&self) -> Result<Vec<(NodeId, NodeRow)>, Refusal> {
-        let scan = self.reader().scan(Family::Node, &[], None, NODES_MAX).map_err(unreadable)?;
+    pub(crate) fn nodes(self) -> Result<Vec<(NodeId, NodeRow)>, Refusal> {
+        let scan = self.directory.reader().scan(Family::Node, &[], None, NODES_MAX).map_err(unreadable)?;
         scan.rows
             .iter()
             .map(|(key, value)| {
@@ -37,7 +39,7 @@ impl Directory {
     }
 
     /// All nodes, in the form that other nodes need.
-    pub(crate) fn members(&self) -> Result<Vec<ClusterMember>, Refusal> {
+    pub(crate) fn members(self) -> Result<Vec<ClusterMember>, Refusal> {
         let member = |(id, row): (NodeId, NodeRow)| {
             let NodeRow { name, replica, key, peer, http, quic, .. } = row;
             ClusterMember { node: id.get(), name, replica, key, peer, http, quic }
@@ -46,8 +48,8 @@ impl Directory {
     }
 
     /// The oldest format that a joining node must read, apart from the named features that it must support.
-    pub(crate) fn written_format(&self) -> Result<u32, Refusal> {
-        if self.last_cell()? != FIRST_CELL {
+    pub(crate) fn written_format(self) -> Result<u32, Refusal> {
+        if self.directory.last_cell()? != FIRST_CELL {
             return Ok(FORMAT_CELLS);
         }
         let read_by_all = self.nodes()?.iter().map(|(_, row)| row.state_format).min();
@@ -55,7 +57,7 @@ impl Directory {
     }
 
     /// Does the directory know this node as it is now? One that was given another node's name keeps its own.
-    pub(crate) fn knows(&self, me: &ClusterMember, features: &[String]) -> bool {
+    pub(crate) fn knows(self, me: &ClusterMember, features: &[String]) -> bool {
         let Ok(nodes) = self.nodes() else { return false };
         let is_named = |row: &NodeRow| row.name == row.name_when_given(&me.name, &nodes);
         let is_me = |row: &NodeRow| {
@@ -70,7 +72,7 @@ impl Directory {
 
     /// The addresses at which gateways reach the nodes. A single node has none to send, and a node that only knows its wildcard address is
     /// left out.
-    pub(crate) fn gateway_addresses(&self) -> Vec<String> {
+    pub(crate) fn gateway_addresses(self) -> Vec<String> {
         let members = self.members().unwrap_or_default();
         if members.len() < 2 {
             return Vec::new();
@@ -78,13 +80,9 @@ impl Directory {
         members.into_iter().filter_map(gateway_address).collect()
     }
 
-    pub(crate) fn cluster_change(cluster: &ClusterRow) -> RowChange {
-        RowChange::put(Family::Cluster, cluster_family::key(), encode(cluster))
-    }
-
     /// Notes the zone of the node that has this replica.
-    pub(crate) async fn set_zone(&self, replica: ReplicaId, zone: String) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
+    pub(crate) async fn set_zone(self, replica: ReplicaId, zone: String) -> Result<(), Refusal> {
+        let writing = self.directory.writing().await?;
         match self.nodes()?.into_iter().find(|(_, row)| row.replica == replica && row.zone != zone) {
             Some((id, row)) => {
                 let row = NodeRow { zone, ..row };
@@ -95,8 +93,8 @@ impl Directory {
     }
 
     /// Removes a node. The node that took its place is a node like any other from then on.
-    pub(crate) async fn erase_node(&self, node: NodeId) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
+    pub(crate) async fn erase_node(self, node: NodeId) -> Result<(), Refusal> {
+        let writing = self.directory.writing().await?;
         let mut changes = vec![RowChange::delete(Family::Node, node_family::key(node))];
         for (id, row) in self.nodes()?.into_iter().filter(|(_, row)| row.replaces == Some(node.get())) {
             let row = NodeRow { replaces: None, ..row };
@@ -110,19 +108,19 @@ impl Directory {
     /// **Invariants:** a restored or recovered cluster has another life than the one that it came from, before any other node can reach it.
     /// And no two nodes get one name, but for a node and the one whose place it takes.
     pub(crate) async fn settle(
-        &self,
+        self,
         me: &ClusterMember,
         features: &[String],
         new_life: ClusterIncarnation,
     ) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
-        let (mut cluster, lineage, nodes) = (self.cluster()?, self.cell()?.lineage, self.nodes()?);
+        let writing = self.directory.writing().await?;
+        let (mut cluster, lineage, nodes) = (self.directory.cluster()?, self.directory.cell()?.lineage, self.nodes()?);
         let mut changes = Vec::new();
         let is_new_life = cluster.life_lineage != lineage;
         if is_new_life {
             (cluster.life, cluster.life_lineage) = (new_life, lineage);
             cluster.invitations.clear();
-            changes.push(Self::cluster_change(&cluster));
+            changes.push(Directory::cluster_change(&cluster));
         }
         let own = nodes
             .iter()
@@ -168,8 +166,8 @@ impl Directory {
     }
 
     /// Notes that other nodes may lead: from now on a read needs a round that proves this node's lead.
-    pub(crate) fn others_may_lead(&self) -> Result<(), Refusal> {
-        self.lead()?.others_may_lead();
+    pub(crate) fn others_may_lead(self) -> Result<(), Refusal> {
+        self.directory.lead()?.others_may_lead();
         Ok(())
     }
 }

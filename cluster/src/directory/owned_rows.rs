@@ -129,6 +129,9 @@ impl Directory {
 
     /// May an entry name a type of row, if only to delete one? A node of an earlier release stops at a family that it does not know.
     pub(crate) fn may_write(&self, row_type: &RowType) -> bool {
-        row_type.feature.filter(|feature| feature.is_named()).is_none_or(|feature| self.is_in_use(feature) == Ok(true))
+        row_type
+            .feature
+            .filter(|feature| feature.is_named())
+            .is_none_or(|feature| self.node_table().is_in_use(feature) == Ok(true))
     }
 }

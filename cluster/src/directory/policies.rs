@@ -7,8 +7,8 @@ use twin_core::ids::{SiteId, TokenName};
 use twin_core::numbers::WallTime;
 use twin_core::record;
 
-use super::directory::Directory;
 use super::tokens::{AuthenticatedAdmin, TokenRejection};
+use super::views::TokenStore;
 
 record! {
     /// The fields that an Azure back office's policy has in addition to a token's.
@@ -27,10 +27,10 @@ impl fmt::Debug for PolicyRow {
     }
 }
 
-impl Directory {
+impl TokenStore<'_> {
     /// The holder of the policy of this name, where `is_signed` says that its key signed the request, and the site of its new devices.
     pub(crate) fn admit_policy(
-        &self,
+        self,
         name: TokenName,
         is_signed: impl FnOnce(&[u8; 32]) -> bool,
         now: WallTime,

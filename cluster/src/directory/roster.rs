@@ -67,7 +67,7 @@ impl MemberRoster {
     fn members_of_record(&self) -> Vec<ClusterMember> {
         match self.newer_than_rows() {
             Some(told) => told.members,
-            None => self.directory.members().unwrap_or_default(),
+            None => self.directory.node_table().members().unwrap_or_default(),
         }
     }
 

@@ -12,8 +12,8 @@ use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 
-use super::directory::Directory;
 use super::tokens::{TokenError, TokenRow, hash, removal};
+use super::views::TokenStore;
 use crate::limits::{SITE_TOKENS_MAX, TOKENS_MAX};
 
 /// Stands before the text of a site's token where that is hashed. No UTF-8 text has this byte.
@@ -69,10 +69,11 @@ impl CachedTokenCounts {
     }
 }
 
-impl Directory {
+impl TokenStore<'_> {
     /// Takes the numbers of tokens out of the cache, or counts them. For the holder of the lock for writing.
-    pub(super) fn take_token_counts(&self, lead: &LeaderHandle) -> Result<TokenCounts, Refusal> {
-        if let Some((_, counts)) = self.token_counts.0.lock().take().filter(|(epoch, _)| *epoch == lead.epoch) {
+    pub(super) fn take_token_counts(self, lead: &LeaderHandle) -> Result<TokenCounts, Refusal> {
+        if let Some((_, counts)) = self.directory.token_counts.0.lock().take().filter(|(epoch, _)| *epoch == lead.epoch)
+        {
             return Ok(counts);
         }
         let mut counts = TokenCounts::default();
@@ -83,8 +84,8 @@ impl Directory {
     }
 
     /// Refuses a site that is in no cell, or is being deleted.
-    pub(super) fn check_token_site(&self, site: &SiteId) -> Result<(), Refusal> {
-        match self.placed(site)? {
+    pub(super) fn check_token_site(self, site: &SiteId) -> Result<(), Refusal> {
+        match self.directory.placed(site)? {
             None => Err(Refusal::SiteNotFound { site: site.clone() }),
             Some(row) if row.deleting => Err(Refusal::SiteDeleting { site: site.clone() }),
             Some(_) => Ok(()),
@@ -92,14 +93,14 @@ impl Directory {
     }
 
     /// Is the token limited to a site that is gone, or being deleted?
-    pub(super) fn has_lost_site(&self, token: &TokenRow) -> Result<bool, Refusal> {
+    pub(super) fn has_lost_site(self, token: &TokenRow) -> Result<bool, Refusal> {
         let Some(site) = &token.site else { return Ok(false) };
-        Ok(self.placed(site)?.is_none_or(|row| row.deleting))
+        Ok(self.directory.placed(site)?.is_none_or(|row| row.deleting))
     }
 
     /// Deletes the tokens of a site, in the entry that deletes its row. For the holder of the lock for writing.
-    pub(super) fn site_tokens_removal(&self, site: &SiteId) -> Result<Vec<RowChange>, Refusal> {
-        self.token_counts.clear();
+    pub(super) fn site_tokens_removal(self, site: &SiteId) -> Result<Vec<RowChange>, Refusal> {
+        self.directory.token_counts.clear();
         let tokens = self.tokens("")?;
         Ok(tokens.iter().filter(|(_, row)| row.site.as_ref() == Some(site)).map(|(name, _)| removal(name)).collect())
     }

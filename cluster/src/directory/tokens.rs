@@ -27,14 +27,16 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, token as token_family};
 
 use super::console_tokens::ParentToken;
-use super::directory::{Directory, unreadable};
+use super::directory::unreadable;
 use super::policies::PolicyRow;
 use super::rows::ClusterRow;
-pub use super::scopes::TokenScope;
 use super::site_tokens::{TokenCounts, text_hash};
+use super::views::TokenStore;
 use crate::limits::{SITE_TOKENS_MAX, TOKEN_KEYS_MAX, TOKENS_MAX};
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
+
+pub use super::scopes::TokenScope;
 
 /// Name of the token that is in a node's data directory at its first start.
 pub const FIRST_TOKEN: &str = "admin";
@@ -208,17 +210,17 @@ fn claimed(text: &str) -> Option<TokenName> {
     }
 }
 
-impl Directory {
-    pub(crate) fn token(&self, name: &TokenName) -> Result<Option<TokenRow>, Refusal> {
-        let read = || self.get(Family::Token, &token_family::key(name), "token");
-        self.tokens_read.row(name, || self.reader().applied(), read)
+impl TokenStore<'_> {
+    pub(crate) fn token(self, name: &TokenName) -> Result<Option<TokenRow>, Refusal> {
+        let read = || self.directory.get(Family::Token, &token_family::key(name), "token");
+        self.directory.tokens_read.row(name, || self.directory.reader().applied(), read)
     }
 
     /// The tokens whose names begin with `prefix`, by name.
-    pub(super) fn tokens(&self, prefix: &str) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
+    pub(super) fn tokens(self, prefix: &str) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
         let (mut tokens, mut after) = (Vec::new(), None);
         loop {
-            let scan = self.reader().scan(Family::Token, prefix.as_bytes(), after.as_deref(), usize::MAX);
+            let scan = self.directory.reader().scan(Family::Token, prefix.as_bytes(), after.as_deref(), usize::MAX);
             let scan = scan.map_err(unreadable)?;
             for (key, value) in &scan.rows {
                 tokens.push((
@@ -235,7 +237,7 @@ impl Directory {
 
     /// **Invariant:** whatever is wrong with the token, the same is computed: one hash, one row looked for, one comparison that takes
     /// as long wherever it fails. An attacker learns nothing from the time but whether a name is taken, and names are no secret.
-    pub(crate) fn admit(&self, text: &str, now: WallTime) -> Result<AuthenticatedAdmin, TokenRejection> {
+    pub(crate) fn admit(self, text: &str, now: WallTime) -> Result<AuthenticatedAdmin, TokenRejection> {
         let name = claimed(text);
         let row =
             name.as_ref().map(|name| self.token(name)).transpose().map_err(TokenRejection::Unavailable)?.flatten();
@@ -256,7 +258,7 @@ impl Directory {
     }
 
     /// Has the token ended with its site, or with the token that it was derived from?
-    fn is_orphan(&self, row: &TokenRow, now: WallTime) -> Result<bool, Refusal> {
+    fn is_orphan(self, row: &TokenRow, now: WallTime) -> Result<bool, Refusal> {
         let has_parent = row.parent.as_ref().map_or(Ok(true), |parent| self.holds(parent, now))?;
         Ok(!has_parent || self.has_lost_site(row)?)
     }
@@ -264,10 +266,10 @@ impl Directory {
     /// Returns the result of `find`. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is
     /// cut off has not heard of those that were made since.
     pub(crate) async fn proven_unknown<T>(
-        &self,
+        self,
         find: impl Fn() -> Result<T, TokenRejection>,
     ) -> Result<T, TokenRejection> {
-        let lead = self.lead().map_err(TokenRejection::Unavailable)?;
+        let lead = self.directory.lead().map_err(TokenRejection::Unavailable)?;
         let found = find();
         if matches!(found, Err(TokenRejection::Unknown)) {
             lead.proven().await.map_err(TokenRejection::Unavailable)?;
@@ -276,7 +278,7 @@ impl Directory {
     }
 
     /// Is the admin's token still valid?
-    pub(crate) fn still_admits(&self, admin: &AuthenticatedAdmin, now: WallTime) -> bool {
+    pub(crate) fn still_admits(self, admin: &AuthenticatedAdmin, now: WallTime) -> bool {
         match self.token(&admin.name) {
             Ok(Some(row)) => row.hash == admin.hash && !row.has_ended(now) && self.is_orphan(&row, now) != Ok(true),
             Ok(None) => false,
@@ -286,18 +288,18 @@ impl Directory {
     }
 
     /// All tokens, by name.
-    pub(crate) fn token_views(&self, now: WallTime) -> Result<Vec<TokenView>, Refusal> {
+    pub(crate) fn token_views(self, now: WallTime) -> Result<Vec<TokenView>, Refusal> {
         Ok(self.tokens("")?.into_iter().map(|(name, row)| view(name, &row, now)).collect())
     }
 
     /// The token of this name; `None`: there is none of this name.
-    pub(crate) fn token_view(&self, name: &TokenName, now: WallTime) -> Result<Option<TokenView>, Refusal> {
+    pub(crate) fn token_view(self, name: &TokenName, now: WallTime) -> Result<Option<TokenView>, Refusal> {
         Ok(self.token(name)?.map(|row| view(name.clone(), &row, now)))
     }
 
     /// Makes a token, with secrets from `random`.
     pub(crate) async fn make_token(
-        &self,
+        self,
         wanted: TokenRequest,
         now: WallTime,
         random: &dyn SecureRandom,
@@ -308,7 +310,7 @@ impl Directory {
             let message = "a token of a site has scope read or steer, and is no policy".to_owned();
             return Err(Refusal::Invalid { message }.into());
         }
-        let writing = self.writing().await?;
+        let writing = self.directory.writing().await?;
         let (spent, counts) = newest(&writing, self.room_for(writing.lead(), &name, site.as_ref(), once)).await?;
         let key = secret(random)?;
         let (text, hash, policy) = if let Some(site) = policy_site {
@@ -323,14 +325,14 @@ impl Directory {
         let mut changes: Vec<RowChange> = spent.into_iter().collect();
         changes.push(RowChange::put(Family::Token, token_family::key(&name), encode(&row)));
         writing.commit(changes).await?;
-        self.token_counts.keep(writing.lead(), counts);
+        self.directory.token_counts.keep(writing.lead(), counts);
         Ok(NewToken { view: view(name, &row, now), text })
     }
 
     /// Refuses a token that can't be made. Gives the row that remembers the key that it is made with, if it has one, and the numbers of
     /// tokens with it.
     fn room_for(
-        &self,
+        self,
         lead: &LeaderHandle,
         name: &TokenName,
         site: Option<&SiteId>,
@@ -347,9 +349,9 @@ impl Directory {
     }
 
     /// The row that remembers the key of a token that is made. Refused where it made a token before, also one that was revoked since.
-    fn spend(&self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
-        let mut cluster = self.cluster()?;
-        let time = self.time()?;
+    fn spend(self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
+        let mut cluster = self.directory.cluster()?;
+        let time = self.directory.time()?;
         if cluster.token_keys.find(&once, time, TOKEN_KEYS_MAX, &"tokens made")?.is_some() {
             return Err(Refusal::KeySpent {
                 key: once.key.to_string(),
@@ -361,16 +363,16 @@ impl Directory {
         Ok(RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster)))
     }
 
-    pub(crate) async fn revoke_token(&self, name: &TokenName) -> Result<(), TokenError> {
-        let writing = self.writing().await?;
+    pub(crate) async fn revoke_token(self, name: &TokenName) -> Result<(), TokenError> {
+        let writing = self.directory.writing().await?;
         newest(&writing, self.may_revoke(name)).await?;
         let mut changes = self.console_tokens_removal(name)?;
         changes.push(removal(name));
-        self.token_counts.clear();
+        self.directory.token_counts.clear();
         Ok(writing.commit(changes).await?)
     }
 
-    fn may_revoke(&self, name: &TokenName) -> Result<(), TokenError> {
+    fn may_revoke(self, name: &TokenName) -> Result<(), TokenError> {
         let row = self.token(name)?.ok_or_else(|| TokenError::NotFound { name: name.clone() })?;
         // A policy makes none.
         let lasting =
@@ -383,9 +385,9 @@ impl Directory {
 
     /// Makes the token that a data directory hands over the token [`FIRST_TOKEN`], replacing an older one. The same text is accepted only
     /// once, so that a revoked token does not come back because its file was forgotten.
-    pub(crate) async fn hand_over(&self, text: &str, now: WallTime) -> Result<(), Refusal> {
-        let writing = self.writing().await?;
-        let cluster = self.cluster()?;
+    pub(crate) async fn hand_over(self, text: &str, now: WallTime) -> Result<(), Refusal> {
+        let writing = self.directory.writing().await?;
+        let cluster = self.directory.cluster()?;
         let hash = hash(text);
         if cluster.handed_over == Some(hash) {
             return writing.confirm().await;
@@ -400,7 +402,7 @@ impl Directory {
             parent: None,
             site: None,
         };
-        self.token_counts.clear();
+        self.directory.token_counts.clear();
         writing
             .commit(vec![
                 RowChange::put(Family::Token, token_family::key(&name), encode(&row)),
@@ -413,8 +415,8 @@ impl Directory {
             .await
     }
 
-    pub(crate) fn was_handed_over(&self) -> Result<bool, Refusal> {
-        Ok(self.cluster()?.handed_over.is_some() || !self.tokens("")?.is_empty())
+    pub(crate) fn was_handed_over(self) -> Result<bool, Refusal> {
+        Ok(self.directory.cluster()?.handed_over.is_some() || !self.tokens("")?.is_empty())
     }
 }
 

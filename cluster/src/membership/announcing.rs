@@ -40,7 +40,7 @@ impl Membership {
         loop {
             // Its name may be known only once its copy has it.
             let me = self.own_member();
-            let is_known = self.directory.knows(&me, &self.own.features);
+            let is_known = self.directory.node_table().knows(&me, &self.own.features);
             if is_known && self.own.peers.is_none() {
                 return;
             }
@@ -78,7 +78,7 @@ impl Membership {
     ) -> Result<AnnouncementAnswer, String> {
         let to = match self.route.role() {
             NodeRole::Active => {
-                let settled = self.directory.settle(me, &self.own.features, [0; 16]).await;
+                let settled = self.directory.node_table().settle(me, &self.own.features, [0; 16]).await;
                 return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
             }
             NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),

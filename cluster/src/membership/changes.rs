@@ -52,10 +52,13 @@ impl Membership {
                  away or lag first"
             )));
         }
-        let members = self.directory.members()?;
+        let members = self.directory.node_table().members()?;
         // Names are unique but for a node that is being replaced, which is the older one.
         let id = members.iter().find(|member| member.name == name).map(|member| NodeId::new(member.node));
-        self.directory.erase_node(id.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?).await?;
+        self.directory
+            .node_table()
+            .erase_node(id.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?)
+            .await?;
         self.changed.notify_one();
         Ok(())
     }
@@ -71,7 +74,7 @@ impl Membership {
             let message = format!("{name} is being drained: `twinctl node resume {name}` ends that");
             return Err(NodeChangeError::Needed(message));
         }
-        let nodes = self.directory.nodes()?;
+        let nodes = self.directory.node_table().nodes()?;
         let row = nodes.iter().map(|(_, row)| row).find(|row| row.name == name);
         let row = row.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
         // With the vote of a third one there would be a voter fewer once the one that is replaced goes.

@@ -129,7 +129,7 @@ impl Membership {
     /// The vote of one node goes to another one, in one change. If it is the only vote, this node leads on without it.
     async fn give_vote_to(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
         // From here on another node may lead: reads need their proof before the change is in any log.
-        self.directory.others_may_lead()?;
+        self.directory.node_table().others_may_lead()?;
         let voters = ChangeMembers::ReplaceAllVoters(voters_with(&raft.metrics().borrow_watched(), replica));
         match timeout(HANDOVER_STEP_TIMEOUT, raft.change_membership(voters, true)).await {
             Ok(Ok(_)) => return Ok(()),

@@ -84,7 +84,7 @@ impl Membership {
     /// The cluster's row, with room for another invitation. Refused where there is none, and where the node that is to be replaced is not lost.
     fn may_invite(&self, raft: &Raft, replaces: Option<&str>, now: WallTime) -> Result<ClusterRow, NodeChangeError> {
         if let Some(name) = replaces {
-            let members = self.directory.members()?;
+            let members = self.directory.node_table().members()?;
             let replaced = members.iter().find(|member| member.name == name).ok_or_else(|| Refusal::Invalid {
                 message: format!("there is no node {name} that could be replaced"),
             })?;

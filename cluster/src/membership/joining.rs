@@ -25,7 +25,8 @@ use twin_transports::tls::PeerTls;
 use super::changes::NodeChangeError;
 use super::invitations::hash;
 use super::taking_part::Membership;
-use crate::directory::{Directory, JoinedCluster, NodeRow};
+use crate::directory::Directory;
+use crate::directory::{JoinedCluster, NodeRow, NodeTable};
 use crate::events::{OnSecurityEvent, SecurityEvent};
 use crate::limits::{JOIN_ANSWER_TIMEOUT_MAX, NODES_MAX};
 use crate::routing::NodeRole;
@@ -182,7 +183,7 @@ impl JoinHandler {
                 "the cluster seals all that it stores: remove the node's data directory, and start it with --encrypt-state as well".into(),
             );
         }
-        let written = membership.directory.written_format().unwrap_or(FORMAT_READ);
+        let written = membership.directory.node_table().written_format().unwrap_or(FORMAT_READ);
         (request.state_format < written).then(|| {
             format!(
                 "it reads the state up to format {}, and the cluster writes {written}: install the cluster's release",
@@ -219,7 +220,7 @@ impl JoinHandler {
         let knows_removal = request.encrypts.is_some();
         let its_key = request.renewed.map_or(key, |renewed| renewed.key);
         let check_lost = |row: &NodeRow| membership.check_lost(&self.raft, &row.name, row.replica);
-        match membership.directory.admit_node(key, request, membership.clock.wall(), check_lost).await {
+        match membership.directory.node_table().admit_node(key, request, membership.clock.wall(), check_lost).await {
             Ok(JoinDecision::Stranger { life, why }) => match refused(why) {
                 JoinAnswer::Refused { why } if knows_removal => JoinAnswer::Removed { life, why },
                 answer => answer,
@@ -229,7 +230,7 @@ impl JoinHandler {
                     self.notify(SecurityEvent::NodeJoined { name: name.clone(), peer: peer.clone() });
                 }
                 membership.changed.notify_one();
-                let joined = membership.directory.members().and_then(|members| {
+                let joined = membership.directory.node_table().members().and_then(|members| {
                     let life = membership.directory.cluster()?.life;
                     let replica =
                         members.iter().find(|member| member.key == its_key).map_or(0, |member| member.replica);
@@ -263,19 +264,19 @@ enum JoinDecision {
     },
 }
 
-impl Directory {
+impl NodeTable<'_> {
     /// Makes a node a member, or takes note of where a member is reached now, and of its name. `check_lost` refuses unless a node may be
     /// replaced.
     ///
     /// **Invariant:** only a proven leader says no: the rows of an old one may lack the node.
     async fn admit_node(
-        &self,
+        self,
         key: [u8; 32],
         request: JoinRequest,
         now: WallTime,
         check_lost: impl Fn(&NodeRow) -> Result<(), NodeChangeError>,
     ) -> Result<JoinDecision, Refusal> {
-        let writing = self.writing().await?;
+        let writing = self.directory.writing().await?;
         let admission = self.admission(key, request, now, check_lost);
         match &admission {
             Ok((_, changes)) if !changes.is_empty() => writing.commit(changes.clone()).await?,
@@ -286,7 +287,7 @@ impl Directory {
 
     /// Decides on a join request, and returns the row changes that carry out the decision.
     fn admission(
-        &self,
+        self,
         key: [u8; 32],
         request: JoinRequest,
         now: WallTime,
@@ -309,7 +310,7 @@ impl Directory {
             let changed = (now != *row).then(|| RowChange::put(Family::Node, node_family::key(*id), encode(&now)));
             return Ok((JoinDecision::Member, changed.into_iter().collect()));
         }
-        let mut cluster = self.cluster()?;
+        let mut cluster = self.directory.cluster()?;
         let Some(secret) = secret else {
             let why = format!(
                 "{name} is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)"
@@ -358,14 +359,14 @@ impl Directory {
             features,
         };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
-        Ok((JoinDecision::New, vec![member, Self::cluster_change(&cluster)]))
+        Ok((JoinDecision::New, vec![member, Directory::cluster_change(&cluster)]))
     }
 }
 
-impl Directory {
+impl NodeTable<'_> {
     /// A member whose disk was set back joins as a new node, which takes its place and its vote once it has caught up. Asked again it changes nothing.
     fn renewal(
-        &self,
+        self,
         key: [u8; 32],
         renewed: RenewedIdentity,
         nodes: &[(NodeId, NodeRow)],
@@ -373,7 +374,7 @@ impl Directory {
         if nodes.iter().any(|(_, row)| row.key == renewed.key) {
             return Ok((JoinDecision::Member, Vec::new()));
         }
-        let mut cluster = self.cluster()?;
+        let mut cluster = self.directory.cluster()?;
         let Some((old, row)) = nodes.iter().find(|(_, row)| row.key == key) else {
             let why =
                 "it is no member, or no longer: remove its data directory and invite it anew (`twinctl node invite`)";
@@ -396,7 +397,7 @@ impl Directory {
         cluster.last_node += 1;
         let row = NodeRow { replica: renewed.replica, key: renewed.key, replaces: Some(old.get()), ..row.clone() };
         changes.push(RowChange::put(Family::Node, node_family::key(NodeId::new(cluster.last_node)), encode(&row)));
-        changes.push(Self::cluster_change(&cluster));
+        changes.push(Directory::cluster_change(&cluster));
         Ok((JoinDecision::New, changes))
     }
 }

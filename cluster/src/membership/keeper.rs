@@ -201,7 +201,7 @@ impl Membership {
                 continue;
             }
             self.lags.look(FIRST_CELL, &raft, self.clock.monotonic());
-            let nodes = match self.directory.nodes() {
+            let nodes = match self.directory.node_table().nodes() {
                 Ok(nodes) if !nodes.is_empty() => nodes,
                 _ => continue,
             };
@@ -227,7 +227,7 @@ impl Membership {
         voters: &[ReplicaId],
     ) -> Result<(), Refusal> {
         self.lags.look(cell, raft, self.clock.monotonic());
-        let nodes = self.directory.nodes()?.into_iter().filter(|(_, row)| voters.contains(&row.replica));
+        let nodes = self.directory.node_table().nodes()?.into_iter().filter(|(_, row)| voters.contains(&row.replica));
         let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
         // While a node is missing that shall vote, all stay as they are.
         if nodes.len() != voters.len() {
@@ -257,11 +257,11 @@ impl Membership {
             }
             MembershipStep::Voters(voters) => {
                 // From here on another node may lead: reads need their proof before the change is in any log.
-                self.directory.others_may_lead()?;
+                self.directory.node_table().others_may_lead()?;
                 ChangeMembers::ReplaceAllVoters(voters)
             }
             MembershipStep::Forget(gone) => ChangeMembers::RemoveNodes(gone),
-            MembershipStep::Replaced(node) => return self.directory.erase_node(node).await,
+            MembershipStep::Replaced(node) => return self.directory.node_table().erase_node(node).await,
             MembershipStep::LeaveLead => {
                 self.route.set_drained(true);
                 return Ok(());

@@ -115,7 +115,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
     let is_recovered = directory.is_new_lineage();
-    let others = directory.members().unwrap_or_default();
+    let others = directory.node_table().members().unwrap_or_default();
     let others = others.into_iter().filter(|member| {
         let is_me = !is_recovered && member.replica == peers.replica();
         !is_me && !member.peer.is_empty()

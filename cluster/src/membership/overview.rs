@@ -166,7 +166,7 @@ impl Membership {
     ) -> Result<ClusterView, Refusal> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (members, rows) = (self.directory.members()?, self.directory.nodes()?);
+        let (members, rows) = (self.directory.node_table().members()?, self.directory.node_table().nodes()?);
         let config = metrics.membership_config.membership();
         let voters: Vec<ReplicaId> = config.voter_ids().collect();
         let last_log = metrics.last_log_index.unwrap_or_default();

@@ -20,7 +20,7 @@ impl MqttDevices {
         let part = self.cell.node().led_cell_of_site(site).ok_or_else(owner_changed)?;
         part.committed_before().await?;
         let _inside = part.mqtt_devices().enter_site(site)?;
-        Ok(part.directory.aws_session(sha256, client_id)?.filter(|session| session.site == *site))
+        Ok(part.directory.aws_clients().aws_session(sha256, client_id)?.filter(|session| session.site == *site))
     }
 
     /// Keeps a client's session in the place of what it had. `false`: there is no room for it, and nothing was changed.
@@ -32,14 +32,14 @@ impl MqttDevices {
     ) -> Result<bool, Refusal> {
         let part = self.cell.node().led_cell_of_site(&session.site).ok_or_else(owner_changed)?;
         let _inside = part.mqtt_devices().enter_site(&session.site)?;
-        part.directory.keep_aws_session(sha256, client_id, session).await
+        part.directory.aws_clients().keep_aws_session(sha256, client_id, session).await
     }
 
     /// Removes a client's session, if it has one.
     pub async fn forget_aws_session(&self, site: &SiteId, sha256: &[u8; 32], client_id: &str) -> Result<(), Refusal> {
         let part = self.cell.node().led_cell_of_site(site).ok_or_else(owner_changed)?;
         let _inside = part.mqtt_devices().enter_site(site)?;
-        part.directory.forget_aws_session(sha256, client_id).await
+        part.directory.aws_clients().forget_aws_session(sha256, client_id).await
     }
 
     /// Removes the sessions that have ended, in the cells that this node leads.
@@ -47,7 +47,7 @@ impl MqttDevices {
         let mut parts: Vec<CellHandle> = self.cell.node.further_cells.lock().values().cloned().collect();
         parts.push(self.cell.node().first_cell());
         for part in parts.iter().filter(|part| part.role().is_active()) {
-            part.directory.sweep_aws_sessions().await?;
+            part.directory.aws_clients().sweep_aws_sessions().await?;
         }
         Ok(())
     }

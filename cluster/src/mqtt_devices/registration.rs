@@ -81,18 +81,18 @@ impl MqttDevices {
     /// The site of a client of AWS's device shadows, by the SHA-256 of its certificate's public key, as committed and applied here; `None`: it
     /// is not registered, or all of its things are gone or locked out.
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
-        self.cell.directory.site_of_aws_client(sha256)
+        self.cell.directory.aws_clients().site_of_aws_client(sha256)
     }
 
     /// May that client read and change this thing, as committed and applied here?
     pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
-        self.cell.directory.may_touch(sha256, thing)
+        self.cell.directory.aws_clients().may_touch(sha256, thing)
     }
 
     /// Refuses what [`Self::let_touch`] would refuse of a client's certificate, before the thing is registered.
     pub async fn check_touch(&self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
-        directory.proven(|| directory.check_touch(site, sha256, thing)).await
+        directory.proven(|| directory.aws_clients().check_touch(site, sha256, thing)).await
     }
 
     /// Lets a client touch a thing that is registered, or all of a site. Done twice it changes nothing.
@@ -101,25 +101,25 @@ impl MqttDevices {
         if self.cell.id != FIRST_CELL {
             let (node, question) = (&self.cell.node, MemberRequest::PlaceCertificate(site.clone(), *sha256));
             if self.cell.node().role_in(FIRST_CELL).is_active() {
-                node.registry.place_certificate(site, sha256).await?;
+                node.registry.aws_clients().place_certificate(site, sha256).await?;
             } else {
                 self.cell.node().ask_leader::<()>(FIRST_CELL, &question).await?;
             }
         }
         let _inside = self.cell.gates.enter(site)?;
-        self.cell.directory.let_touch(site, sha256, touch).await
+        self.cell.directory.aws_clients().let_touch(site, sha256, touch).await
     }
 
     /// Lets a client in no longer. `false`: it touched nothing of this site.
     pub async fn revoke_aws_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
         let inside = self.enter_site(site)?;
-        let revoked = self.cell.directory.revoke_aws_certificate(site, sha256).await?;
+        let revoked = self.cell.directory.aws_clients().revoke_aws_certificate(site, sha256).await?;
         drop(inside);
         if self.cell.id != FIRST_CELL {
             // Done again where an answer was lost.
             let question = MemberRequest::ForgetCertificate(site.clone(), *sha256);
             let forgotten = if self.cell.node().role_in(FIRST_CELL).is_active() {
-                self.cell.node.registry.revoke_aws_certificate(site, sha256).await?
+                self.cell.node.registry.aws_clients().revoke_aws_certificate(site, sha256).await?
             } else {
                 self.cell.node().ask_leader::<bool>(FIRST_CELL, &question).await?
             };

@@ -26,7 +26,7 @@ impl NodeHandle {
     pub(crate) async fn reconcile_voters(&self, row: &CellRow) -> Result<(), Refusal> {
         if self.role_in(FIRST_CELL).is_active() {
             let registry = &self.registry;
-            if let Some(voters) = replaced(row, &registry.cells()?, &registry.members()?) {
+            if let Some(voters) = replaced(row, &registry.cells()?, &registry.node_table().members()?) {
                 tracing::info!(cell = row.name, "another node takes the place of one that is gone");
                 return registry.set_voters_of_cell(row.cell, voters).await;
             }

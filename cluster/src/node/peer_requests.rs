@@ -113,7 +113,9 @@ impl NodeHandle {
     async fn answer(&self, question: MemberRequest) -> Vec<u8> {
         match question {
             MemberRequest::RaiseFormat => encode_response(&self.raise_format_for_cells().await),
-            MemberRequest::Zone(replica, zone) => encode_response(&self.registry.set_zone(replica, zone).await),
+            MemberRequest::Zone(replica, zone) => {
+                encode_response(&self.registry.node_table().set_zone(replica, zone).await)
+            }
             MemberRequest::Leader(cell) => encode_response(&Ok::<_, Refusal>(self.known_leader(cell))),
             MemberRequest::Standing(group) => encode_response(&Ok::<_, Refusal>(self.cell_recovery().standing(group))),
             MemberRequest::GivenUp(group) => encode_response(&self.cell_recovery().is_given_up(group)),
@@ -160,10 +162,10 @@ impl NodeHandle {
             MemberRequest::Placement => encode_response(&self.registry().placement_here().await),
             MemberRequest::DeviceMasterKey => encode_response(&self.registry().make_device_master_key().await),
             MemberRequest::PlaceCertificate(site, sha256) => {
-                encode_response(&self.registry.place_certificate(&site, &sha256).await)
+                encode_response(&self.registry.aws_clients().place_certificate(&site, &sha256).await)
             }
             MemberRequest::ForgetCertificate(site, sha256) => {
-                encode_response(&self.registry.revoke_aws_certificate(&site, &sha256).await)
+                encode_response(&self.registry.aws_clients().revoke_aws_certificate(&site, &sha256).await)
             }
         }
     }

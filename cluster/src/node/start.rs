@@ -41,8 +41,10 @@ impl NodeHandle {
         let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
         let registry = stored.directory().clone();
         let features = options.features.names();
-        if let Some(feature) =
-            registry.feature_missing_from(&features).map_err(|error| StartError::group("registry", error))?
+        if let Some(feature) = registry
+            .node_table()
+            .feature_missing_from(&features)
+            .map_err(|error| StartError::group("registry", error))?
         {
             return Err(StartError::UnsupportedFeature(feature));
         }
@@ -164,7 +166,7 @@ impl NodeHandle {
         *self.storage.lock() = storage;
         // A node that joined just before this one was killed stood in the log only until now. Nobody was served yet.
         if let Some(peers) = self.peers.as_ref().filter(|_| !asked)
-            && directory.members().is_ok_and(|members| members.len() == 2)
+            && directory.node_table().members().is_ok_and(|members| members.len() == 2)
         {
             may_stand(peers, directory).await?;
         }
@@ -172,7 +174,7 @@ impl NodeHandle {
         let found = || directory.found(name, || new_cluster(&*options.random));
         once_there_is_room(budgets, found).await.map_err(StartError::Founding)?;
         let (me, life) = (self.membership.own_member(), leading_bytes(&random_bytes(&*options.random)));
-        once_there_is_room(budgets, || directory.settle(&me, &self.membership.own.features, life))
+        once_there_is_room(budgets, || directory.node_table().settle(&me, &self.membership.own.features, life))
             .await
             .map_err(StartError::Founding)?;
         // The sender lives as long as this handle.
@@ -253,7 +255,7 @@ async fn meet_peers(
     let serving = (peers.clone(), peers.clone().run(stop.clone()));
     tasks.spawn(async move { serving.0.on_threads(serving.1).await });
     // What was just recovered has no other members, and of two nodes one votes alone: both would go on at once.
-    let must_ask = registry.is_new_lineage() || registry.members().is_ok_and(|members| members.len() == 2);
+    let must_ask = registry.is_new_lineage() || registry.node_table().members().is_ok_and(|members| members.len() == 2);
     if must_ask {
         may_stand(peers, registry).await?;
     }

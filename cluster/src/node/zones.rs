@@ -28,14 +28,14 @@ impl NodeHandle {
         let node = &self;
         let (me, zone) = (node.membership.own.replica, node.options.zone.as_ref().map_or("", Zone::as_str));
         loop {
-            let nodes = node.registry.nodes().unwrap_or_default();
+            let nodes = node.registry.node_table().nodes().unwrap_or_default();
             let row_of = |replica| nodes.iter().map(|(_, row)| row).find(|row| row.replica == replica);
             let is_noted = row_of(me).is_some_and(|row| row.zone == zone);
             let knows_zones = |leader| row_of(leader).is_some_and(|row| row.supports(ClusterFeature::ZONES));
             let tell = async {
                 match self.first_cell().role() {
                     _ if is_noted => Ok(()),
-                    NodeRole::Active => node.registry.set_zone(me, zone.to_owned()).await,
+                    NodeRole::Active => node.registry.node_table().set_zone(me, zone.to_owned()).await,
                     NodeRole::Standby { active: Some(leader) }
                         if knows_zones(leader.replica) && row_of(me).is_some() =>
                     {
@@ -81,7 +81,7 @@ impl NodeHandle {
     fn eligible_voters_in_zone(&self, row: &CellRow, raft: &Raft) -> Vec<ReplicaId> {
         let Some(peers) = &self.peers else { return Vec::new() };
         let (drained, conditions) = (peers.drained(), peers.conditions());
-        let nodes = self.registry.nodes().unwrap_or_default();
+        let nodes = self.registry.node_table().nodes().unwrap_or_default();
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_fit = |voter: &ReplicaId| {

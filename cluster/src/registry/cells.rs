@@ -40,7 +40,7 @@ impl RegistryHandle {
     pub async fn cells(&self) -> Result<Vec<CellView>, Refusal> {
         self.node.first_cell().committed_before().await?;
         let registry = &self.node.registry;
-        let (members, sites) = (registry.members()?, registry.sites_by_cell()?);
+        let (members, sites) = (registry.node_table().members()?, registry.sites_by_cell()?);
         let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
         let away = self.offline_nodes()?;
         let view = |row: CellRow| {
@@ -111,7 +111,7 @@ impl RegistryHandle {
     async fn voters_near(&self, near: Option<&str>) -> Result<Vec<ReplicaId>, NodeChangeError> {
         let view = self.node.first_cell().proven_overview().await?;
         let cells = self.node.registry.cells()?;
-        let members = self.node.registry.members()?;
+        let members = self.node.registry.node_table().members()?;
         if let Some(name) = near
             && members.iter().all(|member| member.name != name)
         {
@@ -145,7 +145,7 @@ impl RegistryHandle {
 
     /// All nodes as candidates for a vote in a further cell, with their names.
     pub(crate) fn candidates(&self) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
-        let (cells, nodes) = (self.node.registry.cells()?, self.node.registry.nodes()?);
+        let (cells, nodes) = (self.node.registry.cells()?, self.node.registry.node_table().nodes()?);
         let candidates = nodes.into_iter().map(|(_, row)| {
             let votes = cells.iter().filter(|cell| cell.voters.contains(&row.replica)).count();
             (row.name, VoterCandidate { replica: row.replica, zone: row.zone, votes })

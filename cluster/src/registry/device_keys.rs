@@ -31,7 +31,7 @@ impl RegistryHandle {
     pub async fn rotate_device_master_key(&self, overlap: Duration) -> Result<WallTime, Refusal> {
         let writing = self.node.registry.writing().await?;
         let cluster = self.node.registry.cluster()?;
-        if let Some(node) = self.node.registry.node_lacking(ClusterFeature::DEVICE_KEY_ROTATION)? {
+        if let Some(node) = self.node.registry.node_table().node_lacking(ClusterFeature::DEVICE_KEY_ROTATION)? {
             let message = format!("node {node} has a release that would forget the old key at once: upgrade it first");
             return Err(Refusal::Invalid { message });
         }
@@ -44,7 +44,7 @@ impl RegistryHandle {
 
     /// The site that the registry has for a client's certificate, whatever there is of its things.
     pub(crate) fn registered_site_of_certificate(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
-        self.node.registry.site_of_certificate(sha256)
+        self.node.registry.aws_clients().site_of_certificate(sha256)
     }
 
     pub(crate) async fn ensure_device_master_key(&self) -> Result<[u8; 32], Refusal> {

@@ -6,6 +6,7 @@ use twin_storage::{ClusterFeature, FORMAT_NAMED_FEATURES, FORMAT_VERSION};
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
+use crate::directory::NodeTable;
 use crate::node::MemberRequest;
 
 /// The reason why a cluster feature cannot be used.
@@ -28,7 +29,7 @@ impl RegistryHandle {
     /// Checks that all nodes support a feature. The first use of a named feature is committed in the registry: from then on state files
     /// and backups have [`FORMAT_NAMED_FEATURES`], and nodes without the feature can neither join nor start.
     pub async fn require_feature(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
-        if feature.is_named() && self.node.registry.is_in_use(feature)? {
+        if feature.is_named() && self.node.registry.node_table().is_in_use(feature)? {
             return Ok(());
         }
         self.check_nodes_support(feature)?;
@@ -47,11 +48,11 @@ impl RegistryHandle {
         let feature = supported.find(|feature| feature.name() == name).ok_or_else(owner_changed)?;
         let writing = self.node.registry.writing().await?;
         crate::refusals::newest(&writing, self.check_nodes_support(feature)).await?;
-        Ok(writing.commit(vec![crate::directory::Directory::feature_change(feature)]).await?)
+        Ok(writing.commit(vec![NodeTable::feature_change(feature)]).await?)
     }
 
     fn check_nodes_support(&self, feature: ClusterFeature) -> Result<(), FeatureError> {
-        match self.node.registry.node_lacking(feature)? {
+        match self.node.registry.node_table().node_lacking(feature)? {
             Some(node) => Err(FeatureError::NodesTooOld { feature: feature.name().to_owned(), node }),
             None => Ok(()),
         }
@@ -59,6 +60,10 @@ impl RegistryHandle {
 
     /// The format of the rows in a backup. A backup has one cell, so only named features raise it.
     pub fn backup_format(&self) -> Result<u32, Refusal> {
-        Ok(if self.node.registry.features_in_use()?.is_empty() { FORMAT_VERSION } else { FORMAT_NAMED_FEATURES })
+        Ok(if self.node.registry.node_table().features_in_use()?.is_empty() {
+            FORMAT_VERSION
+        } else {
+            FORMAT_NAMED_FEATURES
+        })
     }
 }

@@ -50,7 +50,7 @@ impl RegistryHandle {
         });
         let answers: Vec<Result<CellHealth, Refusal>> = join_all(asked).await;
         let all_answer = answers.iter().all(Result::is_ok);
-        let members = self.node.registry.members()?;
+        let members = self.node.registry.node_table().members()?;
         for (row, health) in rows.iter().zip(answers) {
             // Nobody leads it: each of its voters is needed.
             let voters = members.iter().filter(|member| row.voters.contains(&member.replica));

@@ -14,13 +14,13 @@ use crate::node::once_there_is_room;
 impl RegistryHandle {
     /// Authenticates a token by this node's own copy of the registry.
     pub fn admit(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
-        self.node.registry.admit(text, self.node.clock.wall())
+        self.node.registry.token_store().admit(text, self.node.clock.wall())
     }
 
     /// Authenticates a token on the leading node, for an answer to the caller: it reports an unknown token only once it has proven its
     /// lead. All callers that wait for that share one round to the other nodes.
     pub async fn admit_proven(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
-        self.node.registry.proven_unknown(|| self.admit(text)).await
+        self.node.registry.token_store().proven_unknown(|| self.admit(text)).await
     }
 
     /// Authenticates a policy, and returns it with the site of the devices that it registers. `is_signed` says whether a key signed the
@@ -31,7 +31,7 @@ impl RegistryHandle {
         is_signed: impl Fn(&[u8; 32]) -> bool,
     ) -> Result<(AuthenticatedAdmin, SiteId), TokenRejection> {
         let directory = &self.node.registry;
-        let find = || directory.admit_policy(name.clone(), &is_signed, self.node.clock.wall());
+        let find = || directory.token_store().admit_policy(name.clone(), &is_signed, self.node.clock.wall());
         // The leader of a further cell goes by its copy. What is not in that may have been made just now.
         if self.has_further_cells() && !self.node.role_in(FIRST_CELL).is_active() {
             return match find() {
@@ -42,12 +42,12 @@ impl RegistryHandle {
                 found => found,
             };
         }
-        directory.proven_unknown(find).await
+        directory.token_store().proven_unknown(find).await
     }
 
     /// Is the admin's token still valid? For answers that take long: they end with the token.
     pub fn still_admits(&self, admin: &AuthenticatedAdmin) -> bool {
-        self.node.registry.still_admits(admin, self.node.clock.wall())
+        self.node.registry.token_store().still_admits(admin, self.node.clock.wall())
     }
 
     /// Makes a token. Its text is in the answer and nowhere else; with a key that made one before, it is [`Refusal::KeySpent`].
@@ -60,52 +60,58 @@ impl RegistryHandle {
             }
         }
         let (now, random) = (self.node.clock.wall(), &*self.node.options.random);
-        self.node.registry.make_token(wanted, now, random, once).await
+        self.node.registry.token_store().make_token(wanted, now, random, once).await
     }
 
     /// Was this token made for the console?
     pub fn is_of_console(&self, admin: &AuthenticatedAdmin) -> Result<bool, Refusal> {
-        Ok(self.node.registry.token(&admin.name)?.is_some_and(|row| row.parent.is_some()))
+        Ok(self.node.registry.token_store().token(&admin.name)?.is_some_and(|row| row.parent.is_some()))
     }
 
     /// Makes a token for the console that may do what this one may, and ends with it. Its text is in the answer and nowhere else.
     pub async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
         let (now, random) = (self.node.clock.wall(), &*self.node.options.random);
-        self.node.registry.make_console_token(admin, now, random).await
+        self.node.registry.token_store().make_console_token(admin, now, random).await
     }
 
     /// All tokens, by name.
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Refusal> {
         self.node.registry.confirm_committed().await?;
         let (registry, now) = (self.node.registry.clone(), self.node.clock.wall());
-        tokio::task::spawn_blocking(move || registry.token_views(now)).await.unwrap_or_else(|_| Err(owner_changed()))
+        tokio::task::spawn_blocking(move || registry.token_store().token_views(now))
+            .await
+            .unwrap_or_else(|_| Err(owner_changed()))
     }
 
     /// The token of this name; `None`: there is none of this name.
     pub async fn token(&self, name: &TokenName) -> Result<Option<TokenView>, Refusal> {
         self.node.registry.confirm_committed().await?;
-        self.node.registry.token_view(name, self.node.clock.wall())
+        self.node.registry.token_store().token_view(name, self.node.clock.wall())
     }
 
     /// Removes a token: the next request that shows it is refused.
     pub async fn revoke_token(&self, name: &TokenName) -> Result<(), TokenError> {
-        self.node.registry.revoke_token(name).await
+        self.node.registry.token_store().revoke_token(name).await
     }
 
     /// Takes the token of a data directory's file over as [`FIRST_TOKEN`](crate::tokens::FIRST_TOKEN), unless it did so before. Where the
     /// disk has no room for it, when it has.
     pub async fn hand_over_token(&self, text: &str) -> Result<(), Refusal> {
-        once_there_is_room(&self.node.budgets, || self.node.registry.hand_over(text, self.node.clock.wall())).await
+        once_there_is_room(&self.node.budgets, || {
+            self.node.registry.token_store().hand_over(text, self.node.clock.wall())
+        })
+        .await
     }
 
     /// Is there any token, or was there one? If not, a first one must be made.
     pub fn has_tokens(&self) -> Result<bool, Refusal> {
-        self.node.registry.was_handed_over()
+        self.node.registry.token_store().was_handed_over()
     }
 
     /// The author that histories name for the admin token or policy of this name.
     pub fn author(&self, name: &str) -> Author {
-        let row = TokenName::new(name).ok().and_then(|name| self.node.registry.token(&name).ok().flatten());
+        let row =
+            TokenName::new(name).ok().and_then(|name| self.node.registry.token_store().token(&name).ok().flatten());
         if row.as_ref().is_some_and(|row| row.policy.is_some()) {
             return Author { policy: Some(name.into()), ..Author::default() };
         }

@@ -286,7 +286,7 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn gateway_addresses(&self) -> Vec<String> {
-        self.cell.node.registry.gateway_addresses()
+        self.cell.node.registry.node_table().gateway_addresses()
     }
 
     fn close_session(&self, gateway: &GatewayId, session: u64) {

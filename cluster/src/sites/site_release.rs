@@ -49,7 +49,7 @@ impl Sites {
         let directory = &self.cell.directory;
         let Some(row) = directory.placed(site)? else { return Ok(()) };
         let release = |legacy| SiteRelease { site: site.clone(), cell: self.cell.id, epoch: row.epoch, legacy };
-        directory.revoke_aws_certificates(lead, site).await?;
+        directory.aws_clients().revoke_aws_certificates(lead, site).await?;
         let (mut after, mut devices) = (None, Vec::new());
         loop {
             let (credentials, next) = self.credentials_without_twins(site, after).await?;

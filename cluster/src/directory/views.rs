@@ -1,0 +1,38 @@
+//! Parts of the directory that have a job of their own, as borrowed views of it.
+
+use super::directory::Directory;
+
+/// The certificates and persistent sessions of a cell's AWS clients.
+#[derive(Clone, Copy)]
+pub(crate) struct AwsClients<'a> {
+    pub(super) directory: &'a Directory,
+}
+
+/// The registry's tokens and policies.
+#[derive(Clone, Copy)]
+pub(crate) struct TokenStore<'a> {
+    pub(super) directory: &'a Directory,
+}
+
+/// The registry's nodes, and the features that they support and use.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeTable<'a> {
+    pub(crate) directory: &'a Directory,
+}
+
+impl Directory {
+    /// The AWS clients of this cell.
+    pub(crate) fn aws_clients(&self) -> AwsClients<'_> {
+        AwsClients { directory: self }
+    }
+
+    /// The tokens. Only the first cell's directory has any.
+    pub(crate) fn token_store(&self) -> TokenStore<'_> {
+        TokenStore { directory: self }
+    }
+
+    /// The nodes. Only the first cell's directory has any.
+    pub(crate) fn node_table(&self) -> NodeTable<'_> {
+        NodeTable { directory: self }
+    }
+}
