@@ -12,19 +12,21 @@ use crate::measure::LatencyHistogram;
 /// Size of a write: a page.
 const SYNC_BYTES: usize = 4096;
 
-/// How long it takes, one after the other.
+/// Times consecutive syncs for `lasting`, and at least one.
 pub(crate) fn fdatasync(path: &Path, lasting: Duration) -> anyhow::Result<LatencyHistogram> {
     let mut file = OpenOptions::new().create(true).append(true).open(path).context("a file to sync")?;
     let page = [0x5a; SYNC_BYTES];
     let started = Instant::now();
     let mut latencies = LatencyHistogram::default();
-    while started.elapsed() < lasting {
+    loop {
         let begun = Instant::now();
         file.write_all(&page)?;
         file.sync_data()?;
         latencies.note(begun.elapsed(), 1);
+        if started.elapsed() >= lasting {
+            return Ok(latencies);
+        }
     }
-    Ok(latencies)
 }
 
 #[cfg(test)]
@@ -34,6 +36,6 @@ mod tests {
     #[test]
     fn syncs_are_timed() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(fdatasync(&dir.path().join("file"), Duration::from_millis(5)).unwrap().ms(0.5) > 0.0);
+        assert!(fdatasync(&dir.path().join("file"), Duration::ZERO).unwrap().ms(0.5) > 0.0);
     }
 }

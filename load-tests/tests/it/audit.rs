@@ -24,6 +24,7 @@ fn counts(output: &Output) -> impl Fn(&str) -> u64 {
 }
 
 #[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn twenty_kills_of_node_and_gateways_lose_double_and_turn_back_nothing() {
     let output = audit(&["--kills", "20", "--seed", "20"]);
     let count = counts(&output);
@@ -35,6 +36,7 @@ fn twenty_kills_of_node_and_gateways_lose_double_and_turn_back_nothing() {
 }
 
 #[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn a_node_that_acks_before_it_commits_is_found() {
     // One of them must fall between an ack and its commit, which is soon after.
     let output = audit(&["--kills", "12", "--seed", "6", "--who", "node", "--plant", "ack-before-commit"]);
@@ -44,6 +46,7 @@ fn a_node_that_acks_before_it_commits_is_found() {
 }
 
 #[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn a_cluster_keeps_everything_and_shows_nothing_old_whatever_happens_to_its_nodes_and_gateways() {
     let nodes = ["--nodes", "3", "--who", "both", "--kills", "6", "--seed", "115"];
     let output = audit(&[&nodes[..], &["--gateways", "2", "--devices", "5"]].concat());
@@ -57,6 +60,7 @@ fn a_cluster_keeps_everything_and_shows_nothing_old_whatever_happens_to_its_node
 }
 
 #[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn a_cluster_goes_on_behind_a_full_disk_and_its_doctor_says_which() {
     // It takes the program beside this one.
     let built = std::path::Path::new(env!("CARGO_BIN_EXE_twin-load-tests")).with_file_name("twinctl");

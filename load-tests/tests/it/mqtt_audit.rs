@@ -1,6 +1,7 @@
 use std::process::Command;
 
 #[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn kills_of_a_node_lose_nothing_that_a_device_was_acked_by_mqtt() {
     let dir = tempfile::tempdir().unwrap();
     let mut audit = Command::new(env!("CARGO_BIN_EXE_twin-load-tests"));

@@ -8,6 +8,7 @@ use twin_node::{Node, NodeOptions};
 use twin_testkit::blocking::until;
 
 use crate::batch_stream::{Batch, Results, head, register, setting};
+use crate::exclusive::ExclusiveCpu;
 use crate::world::World;
 
 /// Longer than a node waits for a client that takes nothing, and the system for one that acknowledges nothing.
@@ -15,6 +16,8 @@ const PATIENCE: Duration = Duration::from_secs(90);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_reads_nothing_is_bounded_then_cut_off_and_holds_up_nobody() {
+    // Results must fill the sockets and the window before the node's `UNREAD_TIMEOUT` cuts the connection.
+    let exclusive = ExclusiveCpu::acquire();
     let world = World::start().await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
@@ -33,6 +36,7 @@ async fn a_client_that_reads_nothing_is_bounded_then_cut_off_and_holds_up_nobody
     });
     until("a window, full", || client.metric::<u64>("twinmesh_batch_update_items_in_flight") >= 4_096);
     assert_eq!(client.metric::<u64>("twinmesh_batch_update_items_in_flight"), 4_096, "and no fuller");
+    drop(exclusive);
 
     // Others go on, in a batch as well.
     client.patch("twins/t-0", json!({"desired": {"other": 1}})).expect(200);

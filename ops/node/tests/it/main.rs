@@ -33,6 +33,7 @@ mod credit;
 mod deployment;
 mod device_lists;
 mod events;
+mod exclusive;
 mod exports;
 mod gateway;
 mod gateway_removal;

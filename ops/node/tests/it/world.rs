@@ -7,6 +7,7 @@ use tempfile::TempDir;
 use twin_core::clock::{Clock, SystemClock};
 use twin_node::{Node, NodeOptions};
 
+use crate::exclusive::share_cpu;
 use crate::http::Client;
 
 pub struct World {
@@ -26,6 +27,7 @@ impl World {
 
     /// With other options.
     pub async fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
+        share_cpu();
         let dir = tempfile::tempdir().unwrap();
         let options = change(NodeOptions::local(data_dir(dir.path())));
         let node = Node::start(options).await.unwrap();
