@@ -1,6 +1,6 @@
 //! The cluster's membership: how nodes join and leave.
 //!
-//! - [`joining`] is what a new node and the active one say to each other, on an invitation from [`invitations`];
+//! - [`joining`] is what a new node and the active one say to each other, on an invitation from [`invitations`], and `admission` decides on it;
 //! - [`changes`] is what operators ask for;
 //! - `drains` keeps a node from the lead that is to be restarted;
 //! - `keeper` brings Raft's membership in line with the directory's nodes, on whichever node leads;
@@ -15,6 +15,7 @@
 //!   hangs, or where nothing is committed (`commit_probe`);
 //! - `telling_condition` tells the other nodes how this one's disk is, and `telling_people` writes into the log who is gone and who leads.
 
+mod admission;
 mod announcing;
 pub mod changes;
 mod commit_probe;

@@ -53,7 +53,7 @@ impl MqttDevices {
         Ok(self.cell.directory.home(device)?.map(|home| home.site))
     }
 
-    /// [`Self::device_master_key`] where this node is the gateway of the site's MQTT devices, of that name and product key; `None`: no device
+    /// [`crate::RegistryHandle::device_master_key`] where this node is the gateway of the site's MQTT devices, of that name and product key; `None`: no device
     /// of the site has a key.
     pub fn master_key_of_site(
         &self,

@@ -13,6 +13,7 @@ mod faulty_disk;
 mod model;
 mod opening;
 mod power;
+mod raised_formats;
 mod replica;
 mod restart;
 mod rolled_back;
