@@ -163,7 +163,10 @@ impl Changes {
         outcomes: &[(CallSlot, ChangeTwinRow)],
     ) -> Result<(), Refusal> {
         let writing = self.write_twin_rows(&self.cell.lead()?).await?;
-        self.cell.site_epoch(site)?;
+        if self.cell.site_epoch(site)?.is_none() {
+            // The site was deleted with its rows: a successor with its id must not inherit these.
+            return Ok(());
+        }
         let mut rows = Vec::with_capacity(outcomes.len());
         for (slot, row) in outcomes {
             let key = cluster_family::change_twin(number, site, &slot.twin);

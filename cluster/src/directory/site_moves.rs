@@ -227,7 +227,7 @@ impl Directory {
     }
 
     /// Refuses for a moment while the site is on its way. To be asked of the registry, with the right to write it.
-    pub(super) fn check_stays(&self, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) fn check_stays(&self, site: &SiteId) -> Result<(), Refusal> {
         let is_registry = self.registry.is_none() && self.has_further_cells();
         if is_registry && self.latest_move(site)?.is_some_and(|row| row.is_under_way()) {
             return Err(moves(site));

@@ -71,6 +71,9 @@ impl Sites {
                 if is_further {
                     return directory.mark_deleting(&lead, site).await.map(|()| true);
                 }
+                // Refuse a moving site before anything of it is erased.
+                directory.sealed.check(site)?;
+                directory.check_stays(site)?;
                 // Of those that were removed.
                 for (name, _) in self.cell.gateways.rows_of_site(site)? {
                     self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;
