@@ -176,9 +176,24 @@ impl NodeTable<'_> {
 /// may not show yet.
 ///
 /// **Invariant:** no other node starts as the founder's replica, whatever it lost of its files: two would vote under one number.
-pub fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
-    let nodes = nodes_of(storage);
-    nodes.len() > 1 && nodes.iter().any(|row| row.replica == FOUNDING_REPLICA && row.key == *key)
+pub async fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
+    let mut nodes = nodes_of(storage);
+    // After a kill, the latest joins may be in the log only. An unreadable log stops the node's start later on.
+    if let Ok(mut tail) = storage.log_tail(FIRST_CELL).await {
+        while !is_founder_among(&nodes, key)
+            && let Ok(Some(rows)) = tail.next().await
+        {
+            let written = rows.into_iter().filter(|row| row.family == Family::Node).filter_map(|row| row.value);
+            nodes.extend(written.filter_map(|row| decode::<NodeRow>("node", &row).ok()));
+        }
+    }
+    is_founder_among(&nodes, key)
+}
+
+/// Do the rows, which may include several versions of one, name this founder and another node?
+fn is_founder_among(nodes: &[NodeRow], key: &[u8; 32]) -> bool {
+    nodes.iter().any(|row| row.replica != FOUNDING_REPLICA)
+        && nodes.iter().any(|row| row.replica == FOUNDING_REPLICA && row.key == *key)
 }
 
 /// Does a storage that no node runs on belong to a cluster that the node with this key joined, or has no part in? One that was restored or recovered
@@ -191,7 +206,7 @@ pub fn is_of_member(storage: &Storage, key: &[u8; 32]) -> bool {
     let lineage = cell.and_then(|row| decode::<CellRow>("cell", &row).ok()).map(|row| row.lineage);
     let nodes = nodes_of(storage);
     let joined = nodes.iter().any(|row| row.replica != FOUNDING_REPLICA && row.key == *key);
-    lineage.is_some() && lineage == life_lineage && (joined || nodes.len() > 1 && !is_founder_of_others(storage, key))
+    lineage.is_some() && lineage == life_lineage && (joined || nodes.len() > 1 && !is_founder_among(&nodes, key))
 }
 
 fn nodes_of(storage: &Storage) -> Vec<NodeRow> {

@@ -149,7 +149,7 @@ pub(crate) async fn joined(
             return Err(MemberError::FileLost { path });
         }
         // The founder of a cluster may have been given what the others have.
-        let may_start = peer.join.is_none() || is_founder_of_others(storage, &key);
+        let may_start = peer.join.is_none() || is_founder_of_others(storage, &key).await;
         return if may_start { Ok(None) } else { Err(MemberError::Founded) };
     }
     let Some(asked) = &peer.join else { return Ok(None) };
