@@ -227,37 +227,37 @@ impl FeatureContext {
         }
     }
 
-    /// See [`RegistryHandle::has_further_cells`].
+    /// See [`crate::RegistryHandle::has_further_cells`].
     pub fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()
     }
 
-    /// See [`RegistryHandle::cell_ids`].
+    /// See [`crate::RegistryHandle::cell_ids`].
     pub fn cell_ids(&self) -> Result<Vec<CellId>, Refusal> {
         self.cell.registry().cell_ids()
     }
 
-    /// See [`RegistryHandle::name_of_cell`].
+    /// See [`crate::RegistryHandle::name_of_cell`].
     pub fn name_of_cell(&self, cell: CellId) -> Result<String, Refusal> {
         self.cell.registry().name_of_cell(cell)
     }
 
-    /// See [`RegistryHandle::cell_of_site`].
+    /// See [`crate::RegistryHandle::cell_of_site`].
     pub fn cell_of_site(&self, site: &SiteId) -> Result<Option<CellId>, Refusal> {
         self.cell.registry().cell_of_site(site)
     }
 
-    /// See [`RegistryHandle::cell_of_twin`].
+    /// See [`crate::RegistryHandle::cell_of_twin`].
     pub fn cell_of_twin(&self, twin: &TwinId) -> Result<CellId, Refusal> {
         self.cell.registry().cell_of_twin(twin)
     }
 
-    /// See [`RegistryHandle::placement`].
+    /// See [`crate::RegistryHandle::placement`].
     pub fn placement(&self) -> Result<Option<u64>, Refusal> {
         self.cell.registry().placement()
     }
 
-    /// See [`RegistryHandle::proven_placement`].
+    /// See [`crate::RegistryHandle::proven_placement`].
     pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
         self.cell.registry().proven_placement().await
     }

@@ -24,7 +24,8 @@ use crate::rows::RowError;
 
 /// A capability that lives in a crate of its own, and sees a cell through a [`FeatureContext`].
 ///
-/// A value is a cheap handle to the feature in one cell, made by [`FeatureContext::feature`] or [`CellHandle::feature`].
+/// A value is a cheap handle to the feature in one cell, made by [`FeatureContext::feature`] or
+/// [`crate::CellHandle::feature`].
 pub trait Feature: Sized + Send + 'static {
     /// The cluster feature that nodes with this feature announce, and that its [row types](RowType) name.
     const CLUSTER_FEATURE: ClusterFeature;

@@ -76,7 +76,7 @@ impl DeviceCells {
         check_open().map(|()| credentials)
     }
 
-    /// The site of a client of AWS's device shadows: see [`MqttDevices::site_of_aws_client`].
+    /// The site of a client of AWS's device shadows: see [`crate::MqttDevices::site_of_aws_client`].
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
